@@ -15,7 +15,7 @@ use relais_journal::Journal;
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{
-    CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Reply,
+    CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, OrdersAnswer, Reply,
 };
 use relais_protocol::network::NodeAddress;
 use relais_transport::{
@@ -139,6 +139,11 @@ impl Services {
     async fn on_orders_call(self: Arc<Self>, call: OrdersCall) -> Result<Bytes, String> {
         match call {
             OrdersCall::Orders(orders) => {
+                // The worker's lease is from its own side of a split. That side would drop the result of a job that it lacks.
+                if self.replica.history.follows().is_some_and(|own| own < orders.dispatcher_term.generation) {
+                    return encode(&OrdersAnswer::NoLease);
+                }
+
                 let answer = self.node.worker.order(orders).await;
                 encode(&answer.ok_or_else(|| "the worker is being restarted".to_owned())?)
             }
