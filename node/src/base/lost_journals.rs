@@ -46,8 +46,15 @@ impl LostJournals {
 
     /// Names of the nodes whose votes are lost for good; empty while the others can form a majority.
     fn lost_for_good(&self) -> Vec<String> {
+        let Some(journal) = self.node.journal() else { return Vec::new() };
+        let status = journal.status().borrow().clone();
+        // A journal that catches up passes through old memberships, whose journals have long been replaced.
+        if !status.voters.contains(&status.id) && !status.learners.contains(&status.id) {
+            return Vec::new();
+        }
+
         let lost = self.voters();
-        let voters = self.node.journal().map_or(0, |journal| journal.status().borrow().voters.len());
+        let voters = status.voters.len();
         if lost.is_empty() || (voters - lost.len().min(voters)) * 2 > voters {
             return Vec::new();
         }

@@ -235,27 +235,25 @@ impl Replica {
             let status = status.borrow();
             (status.id, status.history)
         };
-        self.update_journal_number(move |number| number.max(id.journal())).await?;
+        self.save_journal_number(id.journal()).await?;
         self.node.facts.write().journal = id.journal();
         self.history.set(history);
         self.node.report_facts();
         Ok(())
     }
 
-    /// Returns a journal number that was never used before. It is saved already.
-    pub(crate) async fn next_journal_number(&self) -> Result<u32, String> {
-        self.update_journal_number(|number| number + 1).await
+    /// Returns the number for the next journal. It is saved only when that journal exists, because a node refuses to start with
+    /// a journal below the saved number.
+    pub(crate) fn next_journal_number(journal: &dyn Journal) -> u32 {
+        journal.status().borrow().id.journal() + 1
     }
 
-    /// Changes the saved journal number. Returns the new one.
-    async fn update_journal_number(&self, change: impl FnOnce(u32) -> u32 + Send + 'static) -> Result<u32, String> {
+    async fn save_journal_number(&self, number: u32) -> Result<(), String> {
         let dir = self.dir.clone();
-        let numbered = tokio::task::spawn_blocking(move || {
-            let mut dir = dir.lock();
-            dir.update(|node| node.journal = change(node.journal)).map(|()| dir.node().journal)
-        });
-        let numbered = numbered.await.map_err(|error| error.to_string())?;
-        numbered.map_err(|error| format!("could not save the number of the journal: {error}"))
+        let saving =
+            tokio::task::spawn_blocking(move || dir.lock().update(|node| node.journal = node.journal.max(number)));
+        let saved = saving.await.map_err(|error| error.to_string())?;
+        saved.map_err(|error| format!("could not save the number of the journal: {error}"))
     }
 
     /// Forks the journal: it becomes a history of this node alone, and the first dispatcher term of it begins.
@@ -266,7 +264,7 @@ impl Replica {
         // A fork that waited for a rejoin would begin its history from the new journal, which has not caught up.
         let _guard = self.change.try_lock().map_err(|_| "a merge or another takeover is under way")?;
         let journal = self.node.journal().ok_or("the journal has not started")?;
-        let number = self.next_journal_number().await?;
+        let number = Self::next_journal_number(&*journal);
         let held = self.history.hold();
         let fork = journal.fork(Fork { generation, journal: number }).await.map_err(|error| error.to_string())?;
         self.record_journal().await?;

@@ -134,7 +134,7 @@ impl Rejoin {
         tracing::warn!(chunks, jobs = merged.jobs, duplicates = merged.duplicates, aliases = merged.aliases,
             conflicts = merged.conflicts, file = %file.with_extension("done").display(),
             "the dispatcher has merged the changes that only this node had");
-        let number = self.replica.next_journal_number().await?;
+        let number = Replica::next_journal_number(&*journal);
         let held = self.replica.history.hold();
         let id = journal.reset(number).await.map_err(|error| error.to_string())?;
         self.replica.record_journal().await?;
@@ -156,7 +156,7 @@ impl Rejoin {
         let has_tail = status.last_log.map(|at| at.index) != status.applied.map(|index| index.0);
         let is_one_of_many = status.voters.contains(&status.id) && status.voters.len() > 2;
         if has_tail && is_one_of_many && own < dispatcher_term.generation {
-            let number = self.replica.next_journal_number().await?;
+            let number = Replica::next_journal_number(journal);
             let _held = self.replica.history.hold();
             journal.fork(Fork { generation: own, journal: number }).await.map_err(|error| error.to_string())?;
             self.replica.record_journal().await?;
