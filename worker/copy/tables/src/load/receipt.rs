@@ -18,6 +18,8 @@ pub(super) struct Receipt {
     check: ReceiptCheck,
     /// The key of the loaded table's row, as a literal.
     lock: String,
+    /// The loaded table, quoted.
+    target: String,
 }
 
 impl Receipt {
@@ -37,12 +39,12 @@ impl Receipt {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Self { table, key: key.to_owned(), check: check.clone(), lock })
+        Ok(Self { table, key: key.to_owned(), check: check.clone(), lock, target: session.quote_table(target) })
     }
 
     /// Waits for its turn, and inserts the row. If it exists, this ends the transaction and returns the numbers of good and bad rows.
     pub(super) fn claim(&self, session: &mut dyn Session) -> Result<Option<(u64, u64)>> {
-        let Self { table, key, check, lock } = self;
+        let Self { table, key, check, lock, .. } = self;
         session.execute(&format!("UPDATE {table} SET loaded_at = CURRENT_TIMESTAMP WHERE job = {lock}"))?;
         for former in &check.former_keys {
             if let Some(counts) = self.find(session, former)? {
@@ -62,19 +64,34 @@ impl Receipt {
         }
     }
 
-    /// Returns the counts of a receipt. Fails if the receipt is for other work.
+    /// Returns the counts of a receipt. Fails if the receipt is for other work, or if its rows are gone.
     fn find(&self, session: &mut dyn Session, key: &str) -> Result<Option<(u64, u64)>> {
         let job = literal(key);
         let Some(counts) = self.numbers(session, &job)? else { return Ok(None) };
         let work = self.numbers(session, &work_row(key))?.map(|(work, _)| work);
+        let delete = format!("DELETE FROM {} WHERE job IN ({job}, {})", self.table, work_row(key));
         if !self.check.accepts(work) {
-            return Err(Error::other_work(&format!(
-                "DELETE FROM {} WHERE job IN ({job}, {})",
-                self.table,
-                work_row(key)
+            return Err(Error::other_work(&delete));
+        }
+
+        // After a restore or a split, the script that empties a staging table can run a second time.
+        let (rows, _) = counts;
+        if rows > 0 && self.is_target_empty(session)? {
+            return Err(Error::Fatal(format!(
+                "an earlier attempt has loaded {rows} rows, but {} was emptied since; if they were used, mark the step as \
+                 done, or else load them again by a retry after `{delete}`",
+                self.target
             )));
         }
         Ok(Some(counts))
+    }
+
+    fn is_target_empty(&self, session: &mut dyn Session) -> Result<bool> {
+        match session.values(&format!("SELECT 1 FROM {} LIMIT 1", self.target)) {
+            // The user of a load may have only the right to insert.
+            Err(Error::Fatal(_)) => Ok(false),
+            rows => Ok(rows?.is_empty()),
+        }
     }
 
     fn numbers(&self, session: &mut dyn Session, job: &str) -> Result<Option<(u64, u64)>> {
