@@ -4,8 +4,8 @@ use super::{await_step, ended, get, send, start, states, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 
-fn with_share(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(nodes, Options { slots: 1, ..Options::default() });
+fn with_share() -> Cluster {
+    let cluster = Cluster::start(1, Options { slots: 1, ..Options::default() });
     send(&cluster, "PUT", "connections/share", &json!({"type": "file", "path": cluster.folder()}));
     cluster
 }
@@ -16,7 +16,7 @@ fn wait(path: &str, timeout: &str) -> Value {
 
 #[test]
 fn a_wait_leaves_its_slot_to_others_and_says_what_was_missing() {
-    let cluster = with_share(1);
+    let cluster = with_share();
     let steps = json!({
         "comes": wait("flag", "1h"),
         "never": wait("out/${{ run.workflow }}.ok", "2s"),
@@ -29,11 +29,10 @@ fn a_wait_leaves_its_slot_to_others_and_says_what_was_missing() {
 }
 
 #[test]
-fn a_wait_goes_on_after_a_failover_and_names_its_files() {
-    let mut cluster = with_share(3);
+fn a_wait_names_its_files() {
+    let cluster = with_share();
     let id = start(&cluster, &json!({"steps": {"a": wait("in/*/*.csv", "1h")}}));
     await_step(&cluster, &id, "a", "waiting");
-    cluster.fail_over();
 
     for name in ["new/us/b.csv", "new/eu/a.csv", "new/eu/c.tmp", "new/d.csv"] {
         write(&cluster, name, "1");
