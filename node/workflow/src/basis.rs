@@ -1,21 +1,35 @@
-//! A step counts only together with the very executions that it has built on.
+//! A step counts only together with the results and files that it has built on.
 //!
 //! Both sides of a split pair can build, and the merge keeps one execution of each step. If it kept the build of one side and the
 //! test of the other, the run would ship what nobody has tested. So a step notes its [`Basis`], and the driver compares that with
 //! the ledger before the step's end counts.
+//!
+//! Two successes that hand on the same are alike. Otherwise a machine without a network would void the work of the other one, just
+//! by running a local step before it.
 
 use crate::definition::{Step, Workflow};
 use crate::state::{Progress, Source, StepState, each_job_of, groups_of};
 use relais_core::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
+use relais_protocol::state::JobState;
 use relais_protocol::workflow::Basis;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns whether steps note their basis. A split begins with a takeover, so other clusters are spared reading all items.
 pub(crate) fn is_needed(ledger: &Ledger) -> bool {
     !ledger.lineage().is_empty() && Feature::StepBases.is_in(ledger.rules())
+}
+
+/// The two ways in which a basis identifies a step that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hashes {
+    /// By the attempts that have ended its jobs. The rules of 0.7.0 know only this one.
+    of_attempts: u64,
+    /// By the results and files of its successes, and by the attempts of its other jobs.
+    of_products: u64,
 }
 
 /// The executions of a run's steps that have ended.
@@ -25,7 +39,7 @@ pub(crate) struct Executions<'a, S> {
     pub(crate) run: &'a Job,
     pub(crate) all: &'a [Progress],
     /// The hashes that are known already, by the position of the step.
-    pub(crate) hashes: &'a mut BTreeMap<usize, u64>,
+    pub(crate) hashes: &'a mut BTreeMap<usize, Hashes>,
 }
 
 impl<S: Source> Executions<'_, S> {
@@ -40,7 +54,10 @@ impl<S: Source> Executions<'_, S> {
                 }
             }
         }
-        found.into_iter().map(|at| (self.workflow.steps[at].name.clone(), self.hash(at))).collect()
+
+        let notes_products = Feature::MergeKeepsWork.is_in(self.source.ledger().rules());
+        let choose = |hashes: Hashes| if notes_products { hashes.of_products } else { hashes.of_attempts };
+        found.into_iter().map(|at| (self.workflow.steps[at].name.clone(), choose(self.hashes_of(at)))).collect()
     }
 
     /// Returns whether a step has built on an execution that the ledger does not have any more.
@@ -50,29 +67,48 @@ impl<S: Source> Executions<'_, S> {
 
         specs.filter_map(|spec| spec.fields.basis()).flatten().any(|(name, noted)| {
             // A newer version of the workflow may have dropped that need.
-            self.workflow.position(name).is_ok_and(|at| step.before[at] && self.hash(at) != *noted)
+            self.workflow.position(name).is_ok_and(|at| step.before[at] && !self.has_hash(at, *noted))
         })
     }
 
-    /// Stored steps have these hashes, so their recipe must not change.
-    fn hash(&mut self, at: usize) -> u64 {
+    fn has_hash(&mut self, at: usize, noted: u64) -> bool {
+        let hashes = self.hashes_of(at);
+        noted == hashes.of_products || noted == hashes.of_attempts
+    }
+
+    /// Stored steps have these hashes, so their recipes must not change.
+    fn hashes_of(&mut self, at: usize) -> Hashes {
         if let Some(known) = self.hashes.get(&at) {
             return *known;
         }
 
         let progress = self.all[at];
-        let mut hash = if progress == Progress::Broken { 0 } else { xxh3_64(progress.as_str().as_bytes()) };
+        let of_progress = if progress == Progress::Broken { 0 } else { xxh3_64(progress.as_str().as_bytes()) };
+        let mut hashes = Hashes { of_attempts: of_progress, of_products: of_progress };
         _ = each_job_of(self.source, self.run, &self.workflow.steps[at], |job| {
-            if let Some(mark) = job.spec.fields.mark() {
-                hash ^= xxh3_64(mark.result.as_deref().unwrap_or_default().as_bytes());
-            }
-            if let Some(fence) = job.ended_by {
-                hash ^= xxh3_64(&[&job.id.0.to_be_bytes()[..], &fence.0.to_be_bytes()].concat());
-            }
+            let has_products = job.state == JobState::Succeeded && job.ended_by.is_some();
+            hashes.of_attempts ^= hash_of_end(&job);
+            hashes.of_products ^= if has_products { hash_of_products(&job) } else { hash_of_end(&job) };
             Ok(())
         });
 
-        self.hashes.insert(at, hash);
-        hash
+        self.hashes.insert(at, hashes);
+        hashes
     }
+}
+
+fn hash_of_end(job: &Job) -> u64 {
+    let mut hash = 0;
+    if let Some(mark) = job.spec.fields.mark() {
+        hash ^= xxh3_64(mark.result.as_deref().unwrap_or_default().as_bytes());
+    }
+    if let Some(fence) = job.ended_by {
+        hash ^= xxh3_64(&[&job.id.0.to_be_bytes()[..], &fence.0.to_be_bytes()].concat());
+    }
+    hash
+}
+
+fn hash_of_products(job: &Job) -> u64 {
+    let files: Vec<String> = job.kept_files().iter().map(|file| format!("{} {}", file.sha256, file.path)).collect();
+    xxh3_64(json!([job.id.to_string(), job.rerun, job.result, files]).to_string().as_bytes())
 }

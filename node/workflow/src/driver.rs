@@ -89,7 +89,7 @@ struct OpenRun {
     changed: Vec<usize>,
     /// The steps that have ended, but whose [`basis`] is not confirmed yet. Until then they count as open.
     unconfirmed: BTreeSet<usize>,
-    execution_hashes: BTreeMap<usize, u64>,
+    execution_hashes: BTreeMap<usize, basis::Hashes>,
 }
 
 impl Driver {

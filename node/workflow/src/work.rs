@@ -313,7 +313,7 @@ impl<S: Source> Decision<'_, S> {
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
-        // A merge mixes the items of both sides, so a group is contested as soon as the sides have built on different executions.
+        // A merge mixes the items of both sides, so a group is contested as soon as the sides have built on different results.
         let of_basis = self.basis.iter().flatten().fold(0, |all, (_, hash)| all ^ hash);
         let body_hash = (body_hash ^ (of_basis >> 1)) | 1;
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);

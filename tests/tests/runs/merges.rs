@@ -99,6 +99,42 @@ fn a_step_that_the_good_side_has_not_reached_is_open_work() {
 }
 
 #[test]
+fn a_local_step_of_the_side_without_a_network_voids_no_later_success() {
+    let steps = json!({
+        "prepare": {"run": ":"},
+        "load": {"run": ":", "needs": ["prepare"]},
+        "each": {"run": ":", "needs": ["prepare"], "for_each": [1, 2]},
+        "report": {"run": ":", "needs": ["load", "each"]},
+    });
+    let good: Outcomes<'_> = (&["prepare", "load", "each"], &[]);
+    assert_merge(&steps, good, (&["prepare"], &["load", "each"]), &["report"], StateName::Succeeded);
+    assert_merge(&steps, good, (&["prepare"], &[]), &["report"], StateName::Succeeded);
+}
+
+#[test]
+fn a_test_of_another_build_does_not_count() {
+    let steps = json!({
+        "build": {"run": ":"},
+        "test": {"run": ":", "needs": ["build"]},
+        "ship": {"run": ":", "needs": ["test"]},
+    });
+    let (mut sides, run) = split(&steps);
+    for (version, side) in sides.iter_mut().enumerate() {
+        side.decide_all();
+        let build = step(side, run, "build");
+        side.apply(vec![RunsInMemory::end_of(&build, AttemptOutcome::Succeeded, Some(version.to_string()))]);
+    }
+
+    let [loser, mut winner] = sides;
+    work(&mut winner, (&["test"], &[]));
+    winner.merge(&loser);
+    winner.settle(|_| "null".to_owned());
+
+    assert_eq!(step(&winner, run, "build").result.as_deref(), Some("0"));
+    assert_eq!(job(&winner, run).state.name(), StateName::Failed);
+}
+
+#[test]
 fn a_cancel_stops_the_steps_of_the_other_side() {
     let steps = json!({"a": {"run": ":"}});
     for cancelling in [0, 1] {

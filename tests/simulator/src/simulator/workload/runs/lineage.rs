@@ -1,4 +1,4 @@
-//! A step counts only together with the very executions that it has built on.
+//! A step counts only together with the results and files that it has built on.
 //!
 //! The checker watches what the drivers on both sides of a split see when they start a step. It does not read the product's own
 //! notes about that.
@@ -6,7 +6,7 @@
 use crate::simulator::Simulation;
 use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
-use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 use relais_protocol::state::StateName;
@@ -14,11 +14,14 @@ use relais_protocol::workflow::{RunChange, step_ids};
 use relais_workflow::{Need, Step, Versions, Workflow};
 use std::collections::BTreeSet;
 
+/// The result and the kept files of a success, as text.
+type Products = String;
+
 /// The executions with which steps were started, on any side.
 #[derive(Default)]
 pub(crate) struct Sightings {
-    /// The job of a step, the job of one of its needs, and the attempt by which that had ended.
-    seen: BTreeSet<(JobId, JobId, Fence)>,
+    /// The job of a step, the job of one of its needs, and what that had handed on.
+    seen: BTreeSet<(JobId, JobId, Products)>,
     versions: Versions,
 }
 
@@ -29,19 +32,19 @@ struct RunView<'a> {
 }
 
 impl RunView<'_> {
-    /// Returns the jobs of a step in its last round that have succeeded, each with its attempt.
-    fn successes(&self, step: &Step) -> Vec<(JobId, Fence)> {
+    /// Returns the jobs of a step in its last round that have succeeded, each with what it hands on.
+    fn successes(&self, step: &Step) -> Vec<(JobId, Products)> {
         let (group, single) = step_ids(self.run.id, self.run.round_of(&step.name), &step.name);
         let jobs = self.ledger.jobs_between(group.as_job(), single, usize::MAX).into_iter();
-        jobs.filter(|job| job.state.name() == StateName::Succeeded)
-            .filter_map(|job| Some((job.id, job.ended_by?)))
+        jobs.filter(|job| job.state.name() == StateName::Succeeded && job.ended_by.is_some())
+            .map(|job| (job.id, format!("{:?} {:?}", job.result, job.kept_files())))
             .collect()
     }
 
-    fn inputs(&self, step: &Step) -> Vec<(JobId, JobId, Fence)> {
+    fn inputs(&self, step: &Step) -> Vec<(JobId, JobId, Products)> {
         let (_, own) = step_ids(self.run.id, self.run.round_of(&step.name), &step.name);
         let of_needs = step.needs.iter().flat_map(|(need, _)| self.successes(&self.workflow.steps[*need]));
-        of_needs.map(|(job, fence)| (own, job, fence)).collect()
+        of_needs.map(|(job, products)| (own, job, products)).collect()
     }
 
     /// Returns the steps on whose success a step relies, directly or not.
@@ -75,10 +78,11 @@ impl Simulation {
             for step in
                 counting.into_iter().map(|at| &workflow.steps[at]).filter(|step| !view.successes(step).is_empty())
             {
-                if let Some((_, job, fence)) =
+                if let Some((_, job, products)) =
                     view.inputs(step).into_iter().find(|input| !self.sightings.seen.contains(input))
                 {
-                    let seen = format!("`{}` of {} counts, but has never seen {job}/{fence}", step.name, run.id);
+                    let seen =
+                        format!("`{}` of {} counts, but has never seen {job} with {products}", step.name, run.id);
                     self.violations.push(Violation { property: "steps-count-with-their-inputs", seen });
                 }
             }
