@@ -78,7 +78,9 @@ impl LearnerThrottle {
         }
         let pause = took.saturating_mul(PAUSE_FACTOR).min(CYCLE_MAX.saturating_sub(took));
         if status.last_log.is_some_and(|end| end.index > last.saturating_add(BEHIND)) {
-            return pause;
+            // After a takeover, all data is on one disk until the other node has caught up.
+            let works_alone = status.fork.is_some() && status.voters.len() == 1;
+            return if works_alone { Duration::ZERO } else { pause };
         }
         let learners = u32::try_from(status.learners.len()).unwrap_or(u32::MAX);
         let collect = COLLECT_PER_LEARNER.saturating_mul(learners).min(COLLECT_MAX);
