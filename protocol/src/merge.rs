@@ -87,6 +87,17 @@ pub enum MergeRow {
     DeletedJob(Box<DeletedJob>),
     /// What is left of a run.
     RunSummary(Box<RunSummary>),
+    /// The progress of a run. It comes before the rows of its steps.
+    RunProgress(JobId, RunProgress),
+}
+
+/// How far one side has taken a run since the split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunProgress {
+    /// The number of steps that have succeeded before the first failure.
+    pub succeeded: u32,
+    /// The number of steps with a failure.
+    pub failed: u32,
 }
 
 /// The id of a deleted row.

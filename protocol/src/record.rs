@@ -431,6 +431,7 @@ impl Record {
             Self::DocumentUsed(..) | Self::SecretResealed(_) => Some(Feature::Documents),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, Some(row.id.kind.feature())),
+                MergeRow::RunProgress(..) => Feature::newer(newest, Some(Feature::MergeKeepsWork)),
                 MergeRow::DeletedJob(_) | MergeRow::RunSummary(_) => Feature::newer(newest, Some(Feature::History)),
                 _ => newest,
             }),

@@ -12,7 +12,6 @@ use crate::state::{Progress, Source, StepState, each_job_of, groups_of};
 use relais_core::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
-use relais_protocol::state::JobState;
 use relais_protocol::workflow::Basis;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +27,7 @@ pub(crate) fn is_needed(ledger: &Ledger) -> bool {
 pub(crate) struct Hashes {
     /// By the attempts that have ended its jobs. The rules of 0.7.0 know only this one.
     of_attempts: u64,
-    /// By the results and files of its successes, and by the attempts of its other jobs.
+    /// By the results and files of its jobs, and by their own bases.
     of_products: u64,
 }
 
@@ -86,7 +85,7 @@ impl<S: Source> Executions<'_, S> {
         let of_progress = if progress == Progress::Broken { 0 } else { xxh3_64(progress.as_str().as_bytes()) };
         let mut hashes = Hashes { of_attempts: of_progress, of_products: of_progress };
         _ = each_job_of(self.source, self.run, &self.workflow.steps[at], |job| {
-            let has_products = job.state == JobState::Succeeded && job.ended_by.is_some();
+            let has_products = job.ended_by.is_some();
             hashes.of_attempts ^= hash_of_end(&job);
             hashes.of_products ^= if has_products { hash_of_products(&job) } else { hash_of_end(&job) };
             Ok(())
@@ -110,5 +109,7 @@ fn hash_of_end(job: &Job) -> u64 {
 
 fn hash_of_products(job: &Job) -> u64 {
     let files: Vec<String> = job.kept_files().iter().map(|file| format!("{} {}", file.sha256, file.path)).collect();
-    xxh3_64(json!([job.id.to_string(), job.rerun, job.result, files]).to_string().as_bytes())
+    // A later step can read the results of all earlier ones, but notes only its own needs.
+    let basis = job.spec.fields.basis();
+    xxh3_64(json!([job.id.to_string(), job.rerun, job.result, files, basis]).to_string().as_bytes())
 }

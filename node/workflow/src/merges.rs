@@ -28,11 +28,16 @@ impl<S: Source> Executions<'_, S> {
                 self.is_outdated(step, state)
             }
             (Progress::Skipped(_), _) | (_, Gate::Skip(..)) => true,
-            // A success is not repeated unasked, but a clean-up must come after the work.
-            (Progress::Succeeded | Progress::Broken, _) if !step.cleans_up() => false,
+            // A success is not repeated unasked, but a clean-up or a report must come after the real work.
+            (Progress::Succeeded | Progress::Broken, _) if !self.may_follow_failure(step) => false,
             _ => may_start_again && self.is_outdated(step, state),
         };
         is_void.then_some(RunChange::Discard(job.id, job.rerun))
+    }
+
+    fn may_follow_failure(&self, step: &Step) -> bool {
+        let mut earlier = self.workflow.steps.iter().enumerate().filter(|(at, _)| step.before[*at]);
+        step.cleans_up() || earlier.any(|(_, other)| other.tolerates_failure())
     }
 
     fn may_discard(&self, step: &Step, job: &Job) -> bool {

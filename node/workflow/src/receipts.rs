@@ -12,6 +12,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::link::{DEPTH_MAX, WaitFor};
 use relais_protocol::role::JobRole;
+use relais_protocol::state::StateName;
 use relais_protocol::workflow::{ReceiptRounds, step_ids};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -39,10 +40,10 @@ pub fn of_job(
     let calls = calls_above(ledger, &run);
     let root = calls.last().map_or(run.id, |call| call.run.id);
     let lasting_run = calls.iter().rev().fold(root, |above, call| {
-        let id = id_in_round(above, call.rounds.first, &call.step, &call.wait);
+        let id = lasting_id(above, call.rounds.first, &call.step, &call.wait);
         JobId::v7(above.unix_ms(), xxh3_128(format!("{id} {}", call.workflow).as_bytes()))
     });
-    let lasting = id_in_round(lasting_run, rounds.first, &step.name, job);
+    let lasting = lasting_id(lasting_run, rounds.first, &step.name, job);
     // A worker of 0.7.0 would take the receipt of another job without comparing the work.
     let id = if Feature::StepReceipts.is_in(ledger.rules()) { lasting } else { job.id };
 
@@ -50,7 +51,12 @@ pub fn of_job(
     let mut former = vec![first, job.id];
     former.dedup();
     let is_same = |other: Job| other.spec.payload == job.spec.payload && other.spec.files() == job.spec.files();
-    let inputs: Vec<u16> = calls.iter().map(|call| call.rounds.inputs).chain([rounds.inputs]).collect();
+    let mut inputs: Vec<u16> = calls.iter().map(|call| call.rounds.inputs).chain([rounds.inputs]).collect();
+    // A merge has taken back a success that came before the real work. Its commit must not pass for this one.
+    if job.endings.iter().any(|ending| ending.rerun < job.rerun && ending.state == StateName::Succeeded) {
+        inputs.push(job.rerun);
+    }
+
     let check = ReceiptCheck {
         work: Some(hash_of_work(job, files, &inputs)?),
         former_keys: former.into_iter().filter(|other| *other != id).map(&key_of).collect(),
@@ -91,6 +97,16 @@ fn call_of(ledger: &Ledger, child: &Job) -> Option<Call> {
 fn id_in_round(run: JobId, round: u16, step: &str, job: &Job) -> JobId {
     let (group, single) = step_ids(run, round, step);
     item_of(job).map_or(single, |(index, _)| group.member(index))
+}
+
+/// Like [`id_in_round`], but an item goes by its value. After a restore or on the other side of a split, the list may have
+/// grown, and the item may have another index.
+fn lasting_id(run: JobId, round: u16, step: &str, job: &Job) -> JobId {
+    let Some((_, item)) = item_of(job).filter(|_| job.spec.fields.distinct_items().is_some()) else {
+        return id_in_round(run, round, step, job);
+    };
+    let (_, single) = step_ids(run, round, step);
+    JobId::v7(single.unix_ms(), xxh3_128(format!("{single} {item}").as_bytes()))
 }
 
 fn hash_of_work(job: &Job, files: &[JobFile], inputs: &[u16]) -> Result<u64, String> {

@@ -32,6 +32,8 @@ pub enum Reason {
     Asked,
     /// It keeps the run from succeeding.
     Unfinished,
+    /// It has succeeded, but it is [broken](Progress::Broken).
+    Outdated,
     /// The old version does not have it.
     New,
     /// The new version gives it other work.
@@ -47,6 +49,7 @@ impl fmt::Display for Reason {
         match self {
             Self::Asked => f.write_str("the run continues from here"),
             Self::Unfinished => f.write_str("it has not succeeded"),
+            Self::Outdated => f.write_str("a merge or a deletion has made its success void"),
             Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or its files have changed"),
@@ -107,6 +110,7 @@ struct Past<'a> {
     old: &'a Step,
     progress: Progress,
     is_unfinished: bool,
+    has_void_success: bool,
     has_later_success: bool,
     succeeded_items: u64,
 }
@@ -138,6 +142,10 @@ fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workf
         .map(|step| groups_of(source, run, step).iter().map(|group| group.counts[StateName::Succeeded as usize]).sum())
         .collect();
     let has_success = |at: usize| all[at] == Progress::Succeeded || succeeded_items[at] > 0;
+    let has_job_succeeded = |at: usize| {
+        let job = StepState::read(&source.ledger(), run, &old.steps[at]).job;
+        job.is_some_and(|job| job.state.name() == StateName::Succeeded)
+    };
 
     let past_of = |step: &Step| {
         let at = old.position(&step.name).ok()?;
@@ -145,6 +153,7 @@ fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workf
             old: &old.steps[at],
             progress: all[at],
             is_unfinished: is_unfinished(old, at, &all) || all[at] == Progress::Failed && !step.allow_failure,
+            has_void_success: all[at] == Progress::Broken && (has_success(at) || has_job_succeeded(at)),
             has_later_success: (0..all.len()).any(|later| old.steps[later].before[at] && has_success(later)),
             succeeded_items: succeeded_items[at],
         })
@@ -184,6 +193,7 @@ pub fn next(
             (_, Some(need)) => Reason::After(new.steps[need].name.clone()),
             _ if wish.marked.contains(&at) => Reason::Marked,
             (Some(past), _) if !past.counts_for(step, wish) => Reason::Changed,
+            (Some(past), _) if past.has_void_success => Reason::Outdated,
             (Some(past), _) if past.is_unfinished => Reason::Unfinished,
             (Some(past), _) => {
                 plan.rounds.insert(step.name.clone(), run.rounds_of(&step.name));
@@ -207,7 +217,9 @@ pub fn next(
             plan.rounds.insert(step.name.clone(), rounds);
         }
 
-        let repeats_success = progress == Progress::Succeeded || succeeded_items > 0 && !keeps_items;
+        let has_void_success = past.is_some_and(|past| past.has_void_success) && reason != Reason::Marked;
+        let repeats_success =
+            progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
         if repeats_success && wish.keeps_succeeded && is_only_for_version(old, new, &pasts, at, &reason, wish) {
             return Err(PlanError::CannotKeep(step.name.clone()));
         }
@@ -256,7 +268,7 @@ fn is_only_for_version(
 
     let came_before = |other: &Past<'_>| old.position(&other.old.name).is_ok_and(|other| own.old.before[other]);
     let followed_failure = pasts.iter().flatten().any(|other| other.is_unfinished && came_before(other));
-    !(is_asked || followed_failure || *reason == Reason::Unfinished)
+    !(is_asked || followed_failure || matches!(reason, Reason::Unfinished | Reason::Outdated))
 }
 
 /// Names the failed steps that the new version does not have.

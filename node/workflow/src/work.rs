@@ -20,6 +20,7 @@ use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Submit;
 
+use relais_protocol::feature::Feature;
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
@@ -56,6 +57,7 @@ struct Items {
     pieces: Vec<String>,
     lines: String,
     first_payload: String,
+    are_distinct: bool,
 }
 
 /// What the expressions of a step need of their run, beside its parameters.
@@ -304,9 +306,12 @@ impl<S: Source> Decision<'_, S> {
         };
 
         let id = step_ids(self.run.id, self.run.round_of(&step.name), &step.name).0;
-        if let Some(Items { pieces, lines, .. }) = items {
+        if let Some(Items { pieces, lines, are_distinct, .. }) = items {
             size = GroupSize::Inputs(lines);
             spec.fields.set(field::Pieces(pieces));
+            if are_distinct && Feature::StepReceipts.is_in(self.source.ledger().rules()) {
+                spec.fields.set(field::DistinctItems(()));
+            }
         }
         if let Some(limit) = step.count("parallel")
             && spec.role().takes_slot()
@@ -343,7 +348,10 @@ impl<S: Source> Decision<'_, S> {
         }
 
         let (pieces, texts) = payload.render_around_item(scope)?;
-        let mut items = Items { pieces, lines: String::new(), first_payload: String::new() };
+        let mut seen = BTreeSet::new();
+        let are_distinct = list.items().all(|item| seen.insert(xxh3_64(item.text().as_bytes())));
+
+        let mut items = Items { pieces, lines: String::new(), first_payload: String::new(), are_distinct };
         for (index, item) in list.items().enumerate() {
             if succeeded.get(&index).is_some_and(|earlier| earlier == item.text()) {
                 continue;

@@ -263,4 +263,6 @@ fields! {
     pub Unfit(Unfitness) as unfit, since Fitness, of [NodeFacts];
     /// Of a run that was continued: the receipts that its steps leave in databases.
     pub Receipts(step::Receipts) as receipts, since StepReceipts, of [NextRound], hidden in [JobSpec];
+    /// Of an item: no two items of its list are equal, so its value identifies its receipt.
+    pub DistinctItems(()) as distinct_items, since StepReceipts, of [JobSpec];
 }

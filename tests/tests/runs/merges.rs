@@ -111,27 +111,58 @@ fn a_local_step_of_the_side_without_a_network_voids_no_later_success() {
     assert_merge(&steps, good, (&["prepare"], &[]), &["report"], StateName::Succeeded);
 }
 
-#[test]
-fn a_test_of_another_build_does_not_count() {
+/// Lets each side make a build of its own, whose result is the side's index. Returns the run's end and the build that is kept.
+fn merge_builds(outcomes: [Outcomes<'_>; 2]) -> (StateName, String) {
     let steps = json!({
         "build": {"run": ":"},
-        "test": {"run": ":", "needs": ["build"]},
-        "ship": {"run": ":", "needs": ["test"]},
+        "pack": {"run": ":", "needs": ["build"]},
+        "test": {"run": ":", "needs": ["pack"], "env": {"BUILD": "${{ steps.build.result }}"}},
+        "scan": {"run": ":", "needs": ["pack"]},
+        "ship": {"run": ":", "needs": ["test", "scan"]},
     });
     let (mut sides, run) = split(&steps);
     for (version, side) in sides.iter_mut().enumerate() {
         side.decide_all();
         let build = step(side, run, "build");
         side.apply(vec![RunsInMemory::end_of(&build, AttemptOutcome::Succeeded, Some(version.to_string()))]);
+        work(side, (&["pack"], &[]));
+        work(side, outcomes[version]);
     }
 
     let [loser, mut winner] = sides;
-    work(&mut winner, (&["test"], &[]));
     winner.merge(&loser);
     winner.settle(|_| "null".to_owned());
+    winner.ledger.check_invariants().unwrap();
+    (job(&winner, run).state.name(), step(&winner, run, "build").result.unwrap())
+}
 
-    assert_eq!(step(&winner, run, "build").result.as_deref(), Some("0"));
-    assert_eq!(job(&winner, run).state.name(), StateName::Failed);
+#[test]
+fn the_build_on_which_the_good_work_rests_is_kept() {
+    let tested: Outcomes<'_> = (&["test"], &[]);
+    let testing: Outcomes<'_> = (&[], &[]);
+    let cut_off: Outcomes<'_> = (&[], &["test", "scan"]);
+
+    for (good, other) in [(tested, testing), (tested, cut_off), (testing, cut_off)] {
+        assert_eq!(merge_builds([good, other]), (StateName::Succeeded, "0".to_owned()), "{good:?} {other:?}");
+        assert_eq!(merge_builds([other, good]), (StateName::Succeeded, "1".to_owned()), "{other:?} {good:?}");
+    }
+}
+
+#[test]
+fn a_check_of_another_build_does_not_count() {
+    assert_eq!(merge_builds([(&["test"], &[]), (&["scan"], &[])]).0, StateName::Failed);
+}
+
+#[test]
+fn tolerated_failures_of_one_side_do_not_end_the_run() {
+    let steps = json!({
+        "load": {"run": ":", "allow_failure": true},
+        "each": {"run": ":", "for_each": [1, 2], "max_failures": 2},
+        "report": {"run": ":", "needs": {"load": "ran", "each": "succeeded"}},
+    });
+    let cut_off: Outcomes<'_> = (&["report"], &["load", "each"]);
+    assert_merge(&steps, (&[], &[]), cut_off, &["each", "each", "load", "report"], StateName::Succeeded);
+    assert_merge(&steps, (&["load", "each", "report"], &[]), cut_off, &[], StateName::Succeeded);
 }
 
 #[test]

@@ -138,6 +138,11 @@ impl Step {
         self.needs.iter().any(|(_, need)| *need == Need::Finished)
     }
 
+    /// Returns whether the run can succeed although this step or one of its items fails.
+    pub(crate) fn tolerates_failure(&self) -> bool {
+        self.allow_failure || self.count("max_failures") > Some(0)
+    }
+
     /// Returns whether it runs a program in a private folder.
     pub(crate) fn has_folder(&self) -> bool {
         self.kind.runs_program() && self.own_or_default("cwd").is_none()

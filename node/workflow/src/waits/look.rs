@@ -278,7 +278,7 @@ impl<S: Source> OpenWait<'_, S> {
             step: self.step.name.clone(),
             wait: self.wait.id,
             round: self.run.rerun,
-            allows_failure: self.step.allow_failure || self.step.count("max_failures") > Some(0),
+            allows_failure: self.step.tolerates_failure(),
         };
         StartedBy {
             parent: Some(parent),

@@ -179,6 +179,7 @@ impl ClockError {
             MergeRow::RunSummary(row) => row.finished_at = row.finished_at.min(Some(now)),
             MergeRow::Token(_)
             | MergeRow::LimitedToken(_)
+            | MergeRow::RunProgress(..)
             | MergeRow::Failover(_)
             | MergeRow::GroupSpec(_)
             | MergeRow::GroupInputs(_)

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts
 /// that run on them. Tombstones and keys come before jobs, so that no deleted job or alias is placed. Groups come before
-/// their members, and files before the jobs that need them.
-pub(in crate::ledger) const TABLES: [u8; 19] = [
+/// their members, and files before the jobs that need them. The progress of a run comes before its steps.
+pub(in crate::ledger) const TABLES: [u8; 20] = [
     tables::REMOVED_NODE,
     tables::NODE,
     tables::SETTING,
@@ -26,6 +26,7 @@ pub(in crate::ledger) const TABLES: [u8; 19] = [
     tables::TOMBSTONE,
     tables::IDEMPOTENCY_KEY,
     tables::FILE,
+    tables::MERGE_FINDINGS,
     tables::GROUP_SPEC,
     tables::GROUP_INPUTS,
     tables::GROUP,
@@ -126,6 +127,7 @@ impl Ledger {
             tables::FILE => {
                 self.export_files(since, after, |key, piece| chunk.push(key, MergeRow::FilePiece(Box::new(piece))))
             }
+            tables::MERGE_FINDINGS => self.export_progress(since, after, chunk),
             tables::SCHEDULE => self.export_schedules(since, after, chunk),
             tables::GROUP | tables::GROUP_SPEC | tables::GROUP_INPUTS => self.export_groups(table, since, after, chunk),
             tables::DELETED_JOB => self.export_rows(table, after, chunk, |row: Box<DeletedJob>| {

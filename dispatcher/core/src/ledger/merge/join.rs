@@ -28,8 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Joins two versions of a job.
 #[must_use]
 pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job, order: MergeOrder) -> Job {
-    let puts_work_first = order == MergeOrder::WorkFirst;
     let winner = if order.compare(a, b) == Ordering::Less { b } else { a };
+    join_around(winner, a, b, order)
+}
+
+/// Joins two versions of a job, and keeps the state of `winner`, which is one of them.
+pub(super) fn join_around(winner: &Job, a: &Job, b: &Job, order: MergeOrder) -> Job {
+    let puts_work_first = order == MergeOrder::WorkFirst;
     let first = if creation_order(a) <= creation_order(b) { a } else { b };
     let mut joined = winner.clone();
     joined.place = first.place;

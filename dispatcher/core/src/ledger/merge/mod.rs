@@ -124,6 +124,7 @@ impl Ledger {
             MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
             MergeRow::DeletedJob(row) => self.store_deleted_job(*row),
             MergeRow::RunSummary(row) => self.merge_run_summary(*row),
+            MergeRow::RunProgress(run, progress) => self.merge_progress(run, progress, split),
             MergeRow::LimitedToken(row) => self.merge_token(row.into(), since, merged),
         }
     }

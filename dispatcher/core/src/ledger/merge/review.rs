@@ -11,6 +11,7 @@ use relais_protocol::codec;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::merge::RunProgress;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,6 +35,8 @@ pub(in crate::ledger) struct Findings {
     pub(in crate::ledger) is_open_on_one_side: bool,
     /// The members of a group below this index are reviewed.
     pub(in crate::ledger) next_member: u32,
+    /// The progress of a run before the merge: on this side, and on the other one.
+    pub(in crate::ledger) progress: Option<[RunProgress; 2]>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +74,10 @@ impl Ledger {
     #[must_use]
     pub fn waits_for_merge(&self, id: JobId) -> bool {
         self.review.phase.is_some() && self.is_half_merged(id)
+    }
+
+    pub(in crate::ledger) fn compared_progress(&self, run: JobId) -> Option<[RunProgress; 2]> {
+        self.review.affected.get(&Affected::Job(run))?.progress
     }
 
     pub(in crate::ledger) fn next_review_due(&self) -> Option<UnixMs> {

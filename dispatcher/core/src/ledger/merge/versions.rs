@@ -1,7 +1,7 @@
 //! Combines the two versions of a job with what a [join](super::join) can't know: which side has seen what.
 
 use super::Split;
-use super::join::join_jobs;
+use super::join::{join_around, join_jobs};
 use super::order::{MergeOrder, Rank, running_attempt};
 use crate::ledger::Ledger;
 use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
@@ -25,7 +25,12 @@ impl Ledger {
         }
 
         let versions = [self.corrected(own, incoming, true), self.corrected(incoming, own, false)];
-        let mut joined = join_jobs(&versions[0], &versions[1], order);
+        let mut joined = match self.choose_by_progress(&versions) {
+            Some(chosen) => {
+                Job { body_hash: chosen.body_hash, ..join_around(chosen, &versions[0], &versions[1], order) }
+            }
+            None => join_jobs(&versions[0], &versions[1], order),
+        };
 
         if running_attempt(&joined).is_some()
             && let Some(attempt) = joined.attempts.last_mut()

@@ -6,6 +6,7 @@
 mod backfills;
 mod links;
 mod merge;
+mod progress;
 mod scans;
 mod steps;
 mod summaries;

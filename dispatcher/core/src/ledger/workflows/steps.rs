@@ -50,6 +50,10 @@ impl StepIndex {
         }
     }
 
+    pub(super) fn runs(&self) -> impl Iterator<Item = JobId> {
+        self.0.keys().copied()
+    }
+
     pub(super) fn of(&self, run: JobId) -> impl Iterator<Item = GroupId> {
         self.0.get(&run).into_iter().flat_map(|steps| &steps.by_step).map(|(step, _)| *step)
     }

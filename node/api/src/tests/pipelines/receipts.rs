@@ -86,6 +86,18 @@ async fn an_item_keeps_its_receipt_when_it_is_the_only_one_left() {
 }
 
 #[actix_web::test]
+async fn an_item_keeps_its_receipt_at_another_place_in_the_list() {
+    let booking = |items: Value| json!({"steps": {"book": {"for_each": items, "run": ":"}}});
+    let (server, run) = started(booking(json!(["b"]))).await;
+    let (of_b, _) = book(&server, AttemptOutcome::Failed);
+
+    put(&server, "main", booking(json!(["a", "b"]))).await;
+    retry(&server, &run, json!({"latest": true})).await;
+    assert_ne!(book(&server, AttemptOutcome::Succeeded).0, of_b);
+    assert_eq!(book(&server, AttemptOutcome::Succeeded).0, of_b);
+}
+
+#[actix_web::test]
 async fn a_success_that_a_merge_has_contested_keeps_its_receipt() {
     let (server, run) = started(payment("100")).await;
     let job = next_booking(&server);
