@@ -8,7 +8,7 @@
 //! by running a local step before it.
 
 use crate::definition::{Step, Workflow};
-use crate::state::{Progress, Source, StepState, each_job_of, groups_of};
+use crate::state::{Progress, Source, StepState, each_job_of, each_success, groups_of};
 use relais_core::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
@@ -63,8 +63,17 @@ impl<S: Source> Executions<'_, S> {
     pub(crate) fn is_outdated(&mut self, step: &Step, state: &StepState) -> bool {
         let groups = groups_of(self.source, self.run, step);
         let specs = groups.iter().map(|group| &group.spec.spec).chain(state.job.as_ref().map(|job| &*job.spec));
+        let mut bases: BTreeSet<Basis> = specs.filter_map(|spec| spec.fields.basis().cloned()).collect();
 
-        specs.filter_map(|spec| spec.fields.basis()).flatten().any(|(name, noted)| {
+        // A merge mixes the items of both sides.
+        for group in &groups {
+            _ = each_success(self.source, group.row.id, |item| {
+                bases.extend(item.spec.fields.basis().cloned());
+                Ok(())
+            });
+        }
+
+        bases.iter().flatten().any(|(name, noted)| {
             // A newer version of the workflow may have dropped that need.
             self.workflow.position(name).is_ok_and(|at| step.before[at] && !self.has_hash(at, *noted))
         })

@@ -318,9 +318,10 @@ impl<S: Source> Decision<'_, S> {
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
-        // A merge mixes the items of both sides, so a group is contested as soon as the sides have built on different results.
+        // A merge mixes the items of both sides, and a driver of 0.7.0 does not check the basis of each.
         let of_basis = self.basis.iter().flatten().fold(0, |all, (_, hash)| all ^ hash);
-        let body_hash = (body_hash ^ (of_basis >> 1)) | 1;
+        let checks_each_item = Feature::MergeKeepsWork.is_in(self.source.ledger().rules());
+        let body_hash = if checks_each_item { body_hash } else { (body_hash ^ (of_basis >> 1)) | 1 };
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
         let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))

@@ -117,7 +117,7 @@ fn merge_builds(outcomes: [Outcomes<'_>; 2]) -> (StateName, String) {
         "build": {"run": ":"},
         "pack": {"run": ":", "needs": ["build"]},
         "test": {"run": ":", "needs": ["pack"], "env": {"BUILD": "${{ steps.build.result }}"}},
-        "scan": {"run": ":", "needs": ["pack"]},
+        "scan": {"run": ":", "needs": ["pack"], "for_each": [1, 2]},
         "ship": {"run": ":", "needs": ["test", "scan"]},
     });
     let (mut sides, run) = split(&steps);
@@ -139,10 +139,11 @@ fn merge_builds(outcomes: [Outcomes<'_>; 2]) -> (StateName, String) {
 #[test]
 fn the_build_on_which_the_good_work_rests_is_kept() {
     let tested: Outcomes<'_> = (&["test"], &[]);
+    let scanned: Outcomes<'_> = (&["scan"], &[]);
     let testing: Outcomes<'_> = (&[], &[]);
     let cut_off: Outcomes<'_> = (&[], &["test", "scan"]);
 
-    for (good, other) in [(tested, testing), (tested, cut_off), (testing, cut_off)] {
+    for (good, other) in [(tested, testing), (tested, cut_off), (scanned, cut_off), (testing, cut_off)] {
         assert_eq!(merge_builds([good, other]), (StateName::Succeeded, "0".to_owned()), "{good:?} {other:?}");
         assert_eq!(merge_builds([other, good]), (StateName::Succeeded, "1".to_owned()), "{other:?} {good:?}");
     }
@@ -151,6 +152,7 @@ fn the_build_on_which_the_good_work_rests_is_kept() {
 #[test]
 fn a_check_of_another_build_does_not_count() {
     assert_eq!(merge_builds([(&["test"], &[]), (&["scan"], &[])]).0, StateName::Failed);
+    assert_eq!(merge_builds([(&["scan"], &[]), (&["test"], &[])]).0, StateName::Failed);
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl Ledger {
             MergeRow::Job(job) => self.merge_job(*job, split, merged),
             MergeRow::Queue(row) => self.merge_queue(*row, since, merged),
             MergeRow::Schedule(row, log) => self.merge_schedule(*row, *log, split, merged),
-            MergeRow::GroupSpec(row) => self.store_group_spec(&row),
+            MergeRow::GroupSpec(row) => self.merge_group_spec(*row),
             MergeRow::GroupInputs(row) => self.store_group_inputs(&row),
             MergeRow::Group(row) => self.merge_group(*row, split),
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),

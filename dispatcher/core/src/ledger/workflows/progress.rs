@@ -6,11 +6,13 @@
 use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::{Affected, ChunkBuilder, Rank, Split, has_used_its_only_start, parse_key};
-use relais_protocol::group::GroupId;
+use relais_protocol::fields::field;
+use relais_protocol::group::{GroupId, GroupSpec};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::merge::{MergeRow, RunProgress};
+use relais_protocol::spec::JobSpec;
 use relais_protocol::state::{JobState, StateName};
 use std::cmp::Reverse;
 
@@ -71,6 +73,24 @@ impl Ledger {
         });
     }
 
+    /// Returns whether this side leads in the run of a step. It is `None` unless both sides have had that run.
+    fn leads(&self, step: &JobSpec) -> Option<bool> {
+        let sides = self.compared_progress(step.role().step()?.run.id)?;
+        let [here, there] = sides.map(|side| (side.succeeded, Reverse(side.failed)));
+        Some(here > there)
+    }
+
+    /// The items that have no job yet will rest on the results of the leading side.
+    pub(in crate::ledger) fn merge_group_spec(&mut self, mut incoming: GroupSpec) {
+        if self.leads(&incoming.spec) == Some(true)
+            && let Some(own) = self.group_spec(incoming.id)
+            && let Some(basis) = own.spec.fields.basis()
+        {
+            incoming.spec.fields.set(field::Basis(basis.clone()));
+        }
+        self.store_group_spec(&incoming);
+    }
+
     /// Returns the version of a run or a step that the progress of the two sides calls for, if there is one.
     pub(in crate::ledger) fn choose_by_progress<'a>(&self, [own, incoming]: &'a [Job; 2]) -> Option<&'a Job> {
         if own.rerun != incoming.rerun {
@@ -85,9 +105,7 @@ impl Ledger {
             return (is_hollow && Rank::of(cleaner) == Rank::Running && cleaner.cancel.is_none()).then_some(cleaner);
         }
 
-        let sides = self.compared_progress(own.role().step()?.run.id)?;
-        let [here, there] = sides.map(|side| (side.succeeded, Reverse(side.failed)));
-        let (leading, other) = if here > there { (own, incoming) } else { (incoming, own) };
+        let (leading, other) = if self.leads(&own.spec)? { (own, incoming) } else { (incoming, own) };
         may_replace(leading, other).then_some(leading)
     }
 }
