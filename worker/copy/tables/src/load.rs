@@ -94,7 +94,6 @@ impl Loader {
             session.begin_writing()?;
             if let Some((rows, bad_rows)) = receipt.claim(&mut *session)? {
                 tally.add(rows, bad_rows);
-                tally.warn("an earlier attempt has loaded these rows, so they were not loaded again");
                 return Ok(None);
             }
         }

@@ -58,7 +58,7 @@ fn jobs_with_one_receipt_load_once_and_refuse_other_work() {
 
         let mut upgraded = load("new", work);
         upgraded.task.receipt_check.former_keys.push("step".to_owned());
-        assert!(upgraded.run().ok().result["warnings"].to_string().contains("not loaded again"));
+        assert!(upgraded.run().ok().warning().contains("earlier"));
         assert_eq!(database.sql("SELECT count(*) FROM t"), "2");
 
         database.sql("DELETE FROM t");
