@@ -122,7 +122,11 @@ impl Ledger {
         let Some(mut job) = self.take_job(id) else { return };
         job.endings.extend(job.ending());
         job.endings.sort();
-        let ready = if self.failed_parent(&job).is_some() { JobState::Blocked } else { self.unblocked_state(&job) };
+
+        // The merge may have opened a parent again, too.
+        let is_open = |parent: &Dependency| self.state_of_work(parent.job).is_some_and(|state| !state.is_terminal());
+        let must_wait = job.spec.options().depends_on.iter().any(is_open) || self.failed_parent(&job).is_some();
+        let ready = if must_wait { JobState::Blocked } else { self.unblocked_state(&job) };
         self.begin_anew(job, ready);
     }
 

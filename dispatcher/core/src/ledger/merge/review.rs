@@ -145,6 +145,10 @@ impl Ledger {
     }
 
     pub(super) fn await_next_chunk(&mut self) {
+        // A chunk that is sent again must not stop the review, because no last chunk may follow it.
+        if matches!(self.review.phase, Some(Phase::Reviewing { .. })) && !self.is_merge_pending() {
+            return;
+        }
         self.set_phase(Some(Phase::Receiving { hold_until: self.now().plus(HOLD_MS) }));
     }
 

@@ -180,6 +180,19 @@ fn a_review_continues_in_later_entries_and_after_a_restart() {
 }
 
 #[test]
+fn a_chunk_that_comes_again_does_not_stop_the_review() {
+    let [good, mut winner] = split_pair(array(None));
+    fails_all(&mut winner);
+    winner.ledger.limit_transitions(3);
+
+    let mut records = winner.chunks_of(&good, 1);
+    records.push(records[0].clone());
+    records.extend(vec![Record::Tick; 10]);
+    winner.apply_each(records);
+    assert_eq!(winner.count_of(StateName::Failed), 0);
+}
+
+#[test]
 fn a_group_that_is_cancelled_at_any_point_of_a_merge_stops() {
     for cancelled_after in 0.. {
         let [mut other, mut winner] = split_pair(array(None));
