@@ -7,7 +7,7 @@
 //!
 //! Each route says what such a token may do with it ([`QueueAccess`]). For routes about many jobs, the handler has to
 //! leave out those of other queues. A test sends a request to every route and finds those that show or change them.
-//! What a handler commits passes the checks of [`commits`].
+//! The records of each handler pass the checks of [`commits`].
 
 mod commits;
 mod sql;
