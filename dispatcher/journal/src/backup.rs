@@ -11,7 +11,7 @@
 
 mod restore;
 
-pub use relais_core::ledger::RestoredNode;
+pub use relais_core::ledger::{RestoredNode, WorkInDoubt};
 pub use restore::restore;
 
 use crate::FORMAT;

@@ -8,7 +8,7 @@ use relais_host::config::NodeName;
 use relais_host::data_dir::{NewDataDir, Owner};
 use relais_host::encryption::{Decryptor, decrypt_file};
 use relais_host::entropy::random_u128;
-use relais_journal::backup::{BackupReader, Manifest, restore};
+use relais_journal::backup::{BackupReader, Manifest, WorkInDoubt, restore};
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::ClusterId;
 use relais_transport::identity::Identity;
@@ -68,7 +68,8 @@ impl Restore {
         let mut backup = open(&self.file, &passphrase).map_err(refused)?;
         let journal = new.folders().journal().join("current");
         let now = Clock::from_env().unix();
-        let node = restore(&journal, &mut backup, cluster, name.as_str(), now, self.paused).map_err(refused)?;
+        let (node, in_doubt) =
+            restore(&journal, &mut backup, cluster, name.as_str(), now, self.paused).map_err(refused)?;
         Identity::restore(&new.folders().identity(), &manifest.authority, (cluster, node.id), now).map_err(local)?;
         let finished = new.finish(|file| {
             (file.cluster, file.node, file.name) = (Some(cluster), Some(node.id), name.to_string());
@@ -77,6 +78,9 @@ impl Restore {
         });
         finished.map_err(local)?;
         self.print(&manifest, &name)?;
+        for warning in warnings(&in_doubt) {
+            Printer::new(self.output).error_bytes(format!("warning: {warning}\n").as_bytes())?;
+        }
         Ok(0)
     }
 
@@ -105,6 +109,32 @@ impl Restore {
             }
         }
     }
+}
+
+/// The node has not started yet, so a person can still prevent each repetition.
+fn warnings(work: &WorkInDoubt) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if work.repeated_jobs > 0 {
+        warnings.push(format!(
+            "the open jobs of the backup ({}) will run, even if the old cluster has finished them since; with --paused, you \
+             can cancel them first",
+            work.repeated_jobs
+        ));
+    }
+    if !work.failed_jobs.is_empty() {
+        warnings.push(format!(
+            "the open jobs with `on_lost: fail` ({}) will not run, because the old cluster may have run them; find them with \
+             `relais jobs --state failed`, and retry those that it has not run",
+            work.failed_jobs.len()
+        ));
+    }
+    for workflow in &work.watching_workflows {
+        warnings.push(format!(
+            "the workflow `{workflow}` will start a run for each file that has arrived since the backup, and load its rows \
+             again; before you start the node, move the files that are done out of the watched folder"
+        ));
+    }
+    warnings
 }
 
 fn open(file: &Path, passphrase: &[u8]) -> io::Result<BackupReader<Decryptor<File>>> {

@@ -42,6 +42,8 @@ pub struct Driver {
     /// The runs to look at, in the order of their events, and the same as a set.
     line: VecDeque<JobId>,
     due: HashSet<JobId>,
+    /// The runs of backfills that wait, each with the earlier run that a merge has opened again.
+    held: BTreeMap<JobId, JobId>,
     /// The run that is being decided.
     current: Option<JobId>,
     waits: Waits,
@@ -111,11 +113,21 @@ impl Driver {
                         _ => drop(self.runs.remove(&run)),
                     }
                     self.add_due(run);
+                    if step.is_none() {
+                        self.wake_runs_behind(run);
+                    }
                     self.waits.follow(run, step);
                     self.may_start_followers = true;
                 }
                 _ => {}
             }
+        }
+    }
+
+    fn wake_runs_behind(&mut self, run: JobId) {
+        let behind: Vec<_> = self.held.extract_if(.., |_, earlier| *earlier == run).collect();
+        for (later, _) in behind {
+            self.add_due(later);
         }
     }
 
@@ -186,6 +198,10 @@ impl Driver {
         let job = known.as_ref().map(|run| run.job.clone()).or_else(|| source.ledger().job(id));
         let Some(job) = job.filter(|job| job.state.name() == StateName::Running) else { return };
         if source.ledger().waits_for_merge(id) {
+            return;
+        }
+        if let Some(earlier) = source.ledger().reopened_run_before(&job) {
+            self.held.insert(id, earlier);
             return;
         }
 

@@ -10,7 +10,7 @@ use crate::log::state::VoteState;
 use crate::store::folder;
 use crate::types::{LogId, Membership, Vote};
 use openraft::CommittedLeaderId;
-use relais_core::ledger::{Ledger, RestoredNode};
+use relais_core::ledger::{Ledger, RestoredNode, WorkInDoubt};
 use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Index, RaftId};
 use relais_protocol::time::UnixMs;
@@ -35,7 +35,7 @@ pub fn restore(
     name: &str,
     now: UnixMs,
     paused: bool,
-) -> io::Result<RestoredNode> {
+) -> io::Result<(RestoredNode, WorkInDoubt)> {
     let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now, paused));
     restored.map_err(|error| match error {
         StoreError::Io(error) => error,
@@ -51,7 +51,7 @@ fn create_checkpoint(
     name: &str,
     now: UnixMs,
     paused: bool,
-) -> Result<(RestoredNode, VoteState), StoreError> {
+) -> Result<((RestoredNode, WorkInDoubt), VoteState), StoreError> {
     let store = import_rows(new, backup)?;
     let summary = &backup.manifest().ledger;
     let damaged = |reason: &dyn std::fmt::Display| {
@@ -60,6 +60,7 @@ fn create_checkpoint(
     };
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;
+    let in_doubt = ledger.work_in_doubt(now);
     let node = ledger.restore(Index(index), cluster, name, now);
     if paused {
         ledger.restore_paused();
@@ -81,7 +82,7 @@ fn create_checkpoint(
     database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
     database::publish_first(new, &database, &meta)?;
     let vote = Some(Vote::new(summary.term, raft.0));
-    Ok((node, VoteState { raft_id: raft.0, vote, history: Some(generation), fork: None }))
+    Ok(((node, in_doubt), VoteState { raft_id: raft.0, vote, history: Some(generation), fork: None }))
 }
 
 fn import_rows(new: &Path, backup: &mut BackupReader<impl Read>) -> Result<Arc<CheckpointStore>, StoreError> {

@@ -90,7 +90,7 @@ async fn a_new_journal_continues_with_the_ledger_of_a_backup() {
     let mut reader = BackupReader::open(backup.as_slice()).unwrap();
     assert_eq!(reader.manifest().authority["ca.pem"], "x");
     let journal = dir.path().join("new");
-    let node = restore(&journal, &mut reader, NEW, "n2", UnixMs(0), false).unwrap();
+    let (node, _) = restore(&journal, &mut reader, NEW, "n2", UnixMs(0), false).unwrap();
     let id = RaftId::new(node.id, 1);
     let new = Running::start(&journal, id).await;
     let (cluster, jobs, next) = {

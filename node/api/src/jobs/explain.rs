@@ -132,6 +132,11 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
 }
 
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
+    if job.state.name() == StateName::Running
+        && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
+    {
+        return format!("it waits for run {earlier} of its backfill, which the merge of a split has opened again");
+    }
     if let Some(explanation) = explanation_of_marks(api, job).or_else(|| explanation_of_role(job, names)) {
         return explanation;
     }

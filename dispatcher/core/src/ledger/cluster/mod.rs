@@ -14,7 +14,7 @@ mod upgrade;
 
 pub use clock::{ClockCorrection, ClockError, TOLERANCE_MS};
 pub(in crate::ledger) use clock::{ClockRow, start_at};
-pub use restore::RestoredNode;
+pub use restore::{RestoredNode, WorkInDoubt};
 
 use crate::ledger::LoadError;
 use crate::rows::{Rows, tables};

@@ -8,10 +8,14 @@ use super::upgrade::allow_rules;
 use crate::ledger::Ledger;
 use relais_protocol::feature::RULES;
 use relais_protocol::history::TakeoverCause;
-use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index, NodeId};
+use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index, JobId, NodeId};
+use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::merge::Merge;
 use relais_protocol::node::NodeState;
 use relais_protocol::record::{Batch, Record};
+use relais_protocol::role::JobRole;
+use relais_protocol::spec::OnLost;
+use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
 /// A restored cluster begins at an epoch that follows from the time since then: 2026-01-01.
@@ -28,7 +32,46 @@ pub struct RestoredNode {
     pub incarnation: Incarnation,
 }
 
+/// The work that the old cluster may have done after the backup.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct WorkInDoubt {
+    /// The number of open jobs that run in the restored cluster.
+    pub repeated_jobs: u64,
+    /// The open jobs that may run only once. The restore fails them.
+    pub failed_jobs: Vec<JobId>,
+    /// The workflows that start a run for each file that has arrived since the backup.
+    pub watching_workflows: Vec<String>,
+}
+
+fn may_have_run_by(job: &Job, time: UnixMs) -> bool {
+    let is_work = matches!(job.role(), JobRole::Plain(_) | JobRole::Step(_));
+    let is_due = match job.state {
+        JobState::Scheduled { at } | JobState::Retrying { at } => at <= time,
+        _ => !job.state.is_terminal(),
+    };
+    is_work && is_due && job.cancel.is_none()
+}
+
 impl Ledger {
+    /// Returns the work in doubt if this ledger is restored at the wall-clock time `time`.
+    #[must_use]
+    pub fn work_in_doubt(&self, time: UnixMs) -> WorkInDoubt {
+        let mut work = WorkInDoubt::default();
+        self.each_job(|job| {
+            if !may_have_run_by(job, time) {
+                return;
+            }
+            match job.spec.options().retry.on_lost {
+                OnLost::Retry => work.repeated_jobs += 1,
+                OnLost::Fail => work.failed_jobs.push(job.id),
+            }
+        });
+
+        let watches = self.schedules().filter_map(|(row, _)| row.schedule.definition().watch());
+        work.watching_workflows = watches.map(|watch| watch.workflow.clone()).collect();
+        work
+    }
+
     /// Makes this ledger the first state of `cluster`, as if an entry at `index` had done so. The first node takes the
     /// place of the old node with the same name, if there is one. `time` is the wall-clock time.
     pub fn restore(&mut self, index: Index, cluster: ClusterId, name: &str, time: UnixMs) -> RestoredNode {
@@ -43,6 +86,7 @@ impl Ledger {
         let left = |(node, incarnation)| Record::NodeStateChanged { node, incarnation, node_state: NodeState::Left };
         let records = std::iter::once(end_of_split).chain(nodes.iter().copied().map(left)).collect();
         self.apply_batch(index, Batch { rules: RULES, generation, epoch, stamp: now, records });
+        self.fail_jobs_that_run_once(time);
 
         self.cluster.head.cluster = Some(cluster);
         self.cluster.head.dispatcher = None;
@@ -51,6 +95,28 @@ impl Ledger {
         self.write_head();
         self.events.clear();
         node
+    }
+
+    fn fail_jobs_that_run_once(&mut self, time: UnixMs) {
+        for id in self.work_in_doubt(time).failed_jobs {
+            let Some(mut job) = self.take_job(id) else { continue };
+            // An external worker can still report the end of its attempt.
+            if matches!(job.state, JobState::Running { .. }) {
+                self.jobs.put_back(job);
+                continue;
+            }
+
+            let message = "the old cluster may have run it after the backup, and `on_lost` is `fail`; if not, retry it";
+            job.error = Some(JobError { kind: ErrorKind::Lost, message: message.to_owned() });
+            self.change_state(job, JobState::Failed);
+        }
+
+        // The end of an entry tells the groups and the dependent jobs.
+        let DispatcherTerm { generation, epoch } = self.cluster.head.dispatcher_term;
+        self.apply_batch(
+            self.applied,
+            Batch { rules: RULES, generation, epoch, stamp: self.now(), records: Vec::new() },
+        );
     }
 
     /// Pauses a cluster that is being restored, before any job can start. Earlier versions would ignore that, so there is no way

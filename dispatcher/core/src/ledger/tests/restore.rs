@@ -53,6 +53,23 @@ fn a_restored_cluster_runs_the_jobs_of_the_lost_nodes_again() {
 }
 
 #[test]
+fn a_restore_fails_the_waiting_jobs_that_may_run_only_once() {
+    let mut old = Fixture::pair();
+    let retry = RetryPolicy { on_lost: OnLost::Fail, ..RetryPolicy::default() };
+    let after = |ms| JobOptions { start: StartTime::After(ms), retry: retry.clone(), ..JobOptions::default() };
+    old.apply(submit(1, after(1_000)));
+    old.apply(submit(2, after(9_000)));
+    old.apply(submit(3, JobOptions { retry: RetryPolicy::default(), ..after(1_000) }));
+
+    let time = old.ledger.now().plus(5_000);
+    let in_doubt = old.ledger.work_in_doubt(time);
+    assert_eq!((in_doubt.repeated_jobs, in_doubt.failed_jobs), (1, vec![JobId(1)]));
+
+    let (new, _) = old.restored_at("n1", time);
+    assert_eq!([1, 2, 3].map(|id| new.state(id)), [StateName::Failed, StateName::Scheduled, StateName::Scheduled]);
+}
+
+#[test]
 fn fencing_tokens_grow_from_one_restore_of_a_backup_to_the_next() {
     const FIRST: u64 = 1_800_000_000_000;
     let mut old = Fixture::pair();

@@ -11,6 +11,22 @@ fn predecessor(run: &Job) -> Option<JobId> {
 }
 
 impl Ledger {
+    /// Returns an earlier run of a backfill whose failure a merge has taken back. A run that has begun after that failure starts
+    /// no step, and does not end, until the earlier run has ended.
+    #[must_use]
+    pub fn reopened_run_before(&self, job: &Job) -> Option<JobId> {
+        let is_backfill = job.role().workflow_run().is_some_and(WorkflowRun::is_backfill);
+        let was_split = !self.lineage().is_empty();
+        if !is_backfill || !was_split || job.cancel.is_some() {
+            return None;
+        }
+
+        let before = |run: &Job| self.job(predecessor(run)?);
+        let has_ended_before = |run: &Job| run.endings.iter().any(|ending| ending.rerun == run.rerun);
+        let mut line = std::iter::successors(before(job), before);
+        line.find(|run| !run.state.is_terminal() && has_ended_before(run)).map(|run| run.id)
+    }
+
     /// Returns the run for which a run of a backfill must still wait, because those in between were cancelled before their turn.
     pub(in crate::ledger) fn open_run_before(&self, job: &Job) -> Option<JobId> {
         let is_backfill = job.role().workflow_run().is_some_and(WorkflowRun::is_backfill);

@@ -233,6 +233,13 @@ impl Ledger {
             return Outcome::Refused(Refusal::RunChanged);
         }
 
+        let is_behind = self.jobs.in_memory(run).and_then(|job| self.reopened_run_before(job)).is_some();
+        if is_behind && self.entry_has(Feature::MergeKeepsWork) && change != RunChange::Abort {
+            // The dispatcher's node takes its record as committed, so it must read the run again.
+            self.events.push(Event::Run { run, step: None });
+            return Outcome::Refused(Refusal::RunChanged);
+        }
+
         match self.admit_children(run, change) {
             RunChange::Job(submit) if !self.is_decided(submit.id) => {
                 let outcome = self.submit(position, submit.clone());

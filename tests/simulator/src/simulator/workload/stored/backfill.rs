@@ -10,7 +10,6 @@ use relais_core::planted::is_planted;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_workflow::ValidWorkflow;
 
@@ -61,12 +60,7 @@ impl Backfill {
         let (earlier, _) = self.runs[position.checked_sub(self.parallel)?];
 
         let has_begun = !job.attempts.is_empty();
-        // A merge can take back the end of the earlier run. A run that has begun after that end goes on, but none begins.
-        let begins_now = job.state.name() == StateName::Running;
-        let is_its_turn = ledger.job(earlier).is_some_and(|run| {
-            let was_reopened = run.endings.iter().any(|ending| ending.rerun == run.rerun);
-            run.state.is_terminal() || was_reopened && !begins_now
-        });
+        let is_its_turn = ledger.job(earlier).is_some_and(|run| run.state.is_terminal());
         (has_begun && !is_its_turn).then(|| Violation {
             property: "backfills-keep-their-order",
             seen: format!("{} has begun, and {earlier} has not ended", job.id),
