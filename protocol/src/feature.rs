@@ -107,6 +107,14 @@ pub enum Feature {
     ChecksAtCommit,
     /// The receipt of a commit in a database belongs to the step of a run.
     StepReceipts,
+    /// Nodes can be ephemeral, and the nodes that are lost together share one message.
+    EphemeralNodes,
+    /// An instance leaves the load balancer before it stops, and waits for the other instances to be ready.
+    StopSequence,
+    /// A job for every node has an outcome and an alert for each matching node.
+    NodeOutcomes,
+    /// An attempt records its CPU time and its peak memory.
+    Usage,
 }
 
 impl Feature {
@@ -159,7 +167,11 @@ impl Feature {
             | Self::GrownLeases
             | Self::MergeKeepsWork
             | Self::ChecksAtCommit
-            | Self::StepReceipts => 8,
+            | Self::StepReceipts
+            | Self::EphemeralNodes
+            | Self::StopSequence
+            | Self::NodeOutcomes
+            | Self::Usage => 8,
         }
     }
 
