@@ -105,6 +105,10 @@ pub(crate) struct Start {
     /// such as those behind NAT
     #[arg(long)]
     worker_only: bool,
+    /// Like --worker-only, for a machine that is rented for a while. The node leaves the cluster and deletes its data when
+    /// it stops. If it is lost, it is removed without an alert
+    #[arg(long)]
+    ephemeral: bool,
     /// Join the cluster of the node at this address (its --listen or --advertise address). A node that has joined dials
     /// it again whenever it finds no dispatcher
     #[arg(long, value_name = "HOST:PORT")]
@@ -187,6 +191,7 @@ impl Start {
             labels: Default::default(),
             witness: switch("--witness", self.witness),
             worker_only: switch("--worker-only", self.worker_only),
+            ephemeral: switch("--ephemeral", self.ephemeral),
             join: given("--join", self.join),
             token: given("--token", self.token),
             min_free: given("--min-free", self.min_free),

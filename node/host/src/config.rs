@@ -91,6 +91,8 @@ pub struct StartConfig {
     pub witness: bool,
     /// The node only runs jobs: it never votes, and gets neither the journal nor the cluster's keys.
     pub worker_only: bool,
+    /// The node leaves the cluster when it stops, and is removed when it is lost. This implies `worker_only`.
+    pub ephemeral: bool,
     /// The cluster to join if the data directory has no state yet. Later, the node dials this address whenever it finds no
     /// dispatcher.
     pub join: Option<JoinTarget>,

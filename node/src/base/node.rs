@@ -82,6 +82,8 @@ pub(crate) struct Node {
     pub network: Network,
     /// Whether this node has joined as worker-only.
     pub is_worker_only: bool,
+    /// Whether this node has joined as ephemeral.
+    pub is_ephemeral: bool,
     /// The facts that this node reports about itself: slots, labels, addresses.
     pub facts: RwLock<NodeFacts>,
     /// Certificates and keys.
@@ -123,6 +125,8 @@ pub(crate) struct NodeParts {
     pub addresses: AddressBook,
     /// Whether this node has joined as worker-only.
     pub is_worker_only: bool,
+    /// Whether this node has joined as ephemeral.
+    pub is_ephemeral: bool,
     /// The facts that this node reports about itself.
     pub facts: NodeFacts,
     /// Certificates and keys.
@@ -194,6 +198,7 @@ impl Node {
             addresses: RwLock::new(parts.addresses),
             network: Network::default(),
             is_worker_only: parts.is_worker_only,
+            is_ephemeral: parts.is_ephemeral,
             facts: RwLock::new(parts.facts),
             identity: RwLock::new(parts.identity),
             sign_of_life: SignOfLife::read(parts.folders.sign_of_life()),

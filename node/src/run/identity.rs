@@ -73,6 +73,7 @@ pub(super) async fn load_or_create(
 /// Checks that the flags agree with what the node has joined as.
 fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
     let (has_joined_as, flag) = match dir.node().worker_only {
+        _ if config.ephemeral && !dir.node().ephemeral => ("a permanent node", "--ephemeral"),
         false if config.worker_only => {
             ("a node that can vote, so it may have the journal and the keys", "--worker-only")
         }
@@ -105,13 +106,14 @@ async fn join(
     let token = JoinToken::parse(token.reveal(), clock.unix()).map_err(StartFailed::of)?;
     let addrs = join_addresses(config, &target.addr)?;
     let (key, is_new_key) = key_for_joining(dir)?;
-    let request = JoinRequest {
+    let mut request = JoinRequest {
         secret: token.secret().to_vec(),
         name: config.name.to_string(),
         signing_request: key.signing_request().map_err(StartFailed::of)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         fields: config.worker_only.then_some(field::WorkerOnly(())).into_iter().collect(),
     };
+    request.fields.extend(config.ephemeral.then_some(field::Ephemeral(())));
     let admitted = join_request::ask(addrs, token.ca_sha256, &request, clock).await;
     let Admitted { addr, server, node, certificate, ca, peers } = admitted.map_err(|failed| {
         if is_new_key && !failed.may_be_stored {
@@ -187,6 +189,7 @@ fn save(
         node.peers = peers;
         node.join = config.join.as_ref().map(|join| join.addr.to_string());
         node.worker_only = config.worker_only;
+        node.ephemeral = config.ephemeral;
     })
     .map_err(StartFailed::of)?;
     identity.save(&dir.folders().identity()).map_err(StartFailed::of)?;

@@ -151,6 +151,7 @@ pub(super) async fn start(
     let addresses = own_address::address_book(&config, id, dir.node());
     own_address::update_facts(&mut facts, &config, addresses.own().addr);
     let is_worker_only = dir.node().worker_only;
+    let is_ephemeral = dir.node().ephemeral;
     let dir = Arc::new(Mutex::new(dir));
     let state_file = StateWriter::open(dir.clone(), folders.clone(), dispatcher_term)
         .map_err(|e| StartFailed(format!("cannot start the thread that writes the node's state: {e}")))?;
@@ -162,6 +163,7 @@ pub(super) async fn start(
         runtime: runtime.clone(),
         addresses,
         is_worker_only,
+        is_ephemeral,
         facts,
         identity,
         folders: folders.clone(),

@@ -265,4 +265,6 @@ fields! {
     pub Receipts(step::Receipts) as receipts, since StepReceipts, of [NextRound], hidden in [JobSpec];
     /// Of an item: no two items of its list are equal, so its value identifies its receipt.
     pub DistinctItems(()) as distinct_items, since StepReceipts, of [JobSpec];
+    /// Of a worker-only node: it is ephemeral. Of a join request: it asks for that. Of a join token: it admits only such nodes.
+    pub Ephemeral(()) as ephemeral, since EphemeralNodes, of [NodeRow JoinRequest Token];
 }

@@ -27,7 +27,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          latest share debounce continued_by receipts distinct_items",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
-    ("NodeRow", "deadline worker_only failure_streaks"),
+    ("NodeRow", "deadline worker_only failure_streaks ephemeral"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots"),
     ("QueueRow", "set_at"),
     ("Requires", "resources image task container confined failed_on excluded_nodes"),
@@ -40,7 +40,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "StartOrder",
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined",
     ),
-    ("Token", "queues worker_only grants person"),
+    ("Token", "queues worker_only grants person ephemeral"),
     ("Webhook", "url_secret sealed secret_name"),
 ];
 

@@ -64,7 +64,12 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     let name_given = all.name.is_some();
     let name = parsed("name", all.name, |text| text.parse::<NodeName>().map_err(|e| e.to_string()))?;
     let witness = switch("witness", all.witness)?;
-    let worker_only = switch("worker_only", all.worker_only)?;
+    let ephemeral = switch("ephemeral", all.ephemeral)?;
+    if witness && ephemeral {
+        let why = "a witness only votes, and an ephemeral node never does; give --witness or --ephemeral, not both";
+        return Err(ConfigError::Conflict(why.to_owned()));
+    }
+    let worker_only = switch("worker_only", all.worker_only)? || ephemeral;
     if witness && worker_only {
         let why = "a witness only votes, and a worker-only node never does; give --witness or --worker-only, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
@@ -123,6 +128,7 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         labels: labels(all.labels)?,
         witness,
         worker_only,
+        ephemeral,
         join: join(all.join, all.token, was_used)?,
         min_free: parsed("min_free", all.min_free, size::parse_bytes)?.unwrap_or(MIN_FREE_DEFAULT),
         stop_timeout_ms: parsed("stop_timeout", all.stop_timeout, duration)?.unwrap_or(STOP_TIMEOUT_DEFAULT_MS),

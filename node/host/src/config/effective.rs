@@ -52,6 +52,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         ("health_command", &all.health_command, or_derived(given(&all.health_command), "none")),
         ("witness", &all.witness, config.witness.to_string()),
         ("worker_only", &all.worker_only, config.worker_only.to_string()),
+        ("ephemeral", &all.ephemeral, config.ephemeral.to_string()),
         ("join", &all.join, or_derived(given(&all.join), "none: starts a cluster")),
         ("token", &all.token, derived(if all.token.is_some() { "a secret" } else { "none" })),
         ("min_free", &all.min_free, given(&all.min_free).unwrap_or_else(|| format!("{}MiB", config.min_free >> 20))),

@@ -41,6 +41,7 @@ pub(super) fn layer(variables: impl IntoIterator<Item = (String, String)>) -> Re
             "RELAIS_LABELS" => insert_labels(&mut layer, &text)?,
             "RELAIS_WITNESS" => layer.witness = given("RELAIS_WITNESS"),
             "RELAIS_WORKER_ONLY" => layer.worker_only = given("RELAIS_WORKER_ONLY"),
+            "RELAIS_EPHEMERAL" => layer.ephemeral = given("RELAIS_EPHEMERAL"),
             "RELAIS_JOIN" => layer.join = given("RELAIS_JOIN"),
             "RELAIS_JOIN_TOKEN" => layer.token = given("RELAIS_JOIN_TOKEN"),
             "RELAIS_MIN_FREE" => layer.min_free = given("RELAIS_MIN_FREE"),

@@ -50,6 +50,7 @@ pub struct Layer {
     pub labels: BTreeMap<String, RawSetting>,
     pub witness: Option<RawSetting>,
     pub worker_only: Option<RawSetting>,
+    pub ephemeral: Option<RawSetting>,
     pub join: Option<RawSetting>,
     pub token: Option<RawSetting>,
     pub min_free: Option<RawSetting>,
@@ -98,6 +99,7 @@ impl Layer {
         self.labels.extend(upper.labels);
         replace(&mut self.witness, upper.witness);
         replace(&mut self.worker_only, upper.worker_only);
+        replace(&mut self.ephemeral, upper.ephemeral);
         replace(&mut self.join, upper.join);
         replace(&mut self.token, upper.token);
         replace(&mut self.min_free, upper.min_free);

@@ -194,3 +194,12 @@ fn effective_settings_have_their_origin() {
     assert!(rows.iter().all(|row| !row.value.contains("rl1.secret")), "{rows:?}");
     assert_eq!(row("token").origin, "RELAIS_JOIN_TOKEN");
 }
+
+#[test]
+fn an_ephemeral_node_is_worker_only() {
+    let config = load(None, &[("RELAIS_EPHEMERAL", "true")], Layer::default()).unwrap();
+    assert!(config.ephemeral && config.worker_only);
+
+    let both = load(None, &[("RELAIS_EPHEMERAL", "true"), ("RELAIS_WITNESS", "true")], Layer::default()).unwrap_err();
+    assert!(both.to_string().contains("--witness or --ephemeral"), "{both}");
+}

@@ -42,6 +42,9 @@ pub struct NodeFile {
     /// Whether the node has joined as worker-only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker_only: bool,
+    /// Whether the node has joined as ephemeral.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ephemeral: bool,
     /// The highest dispatcher term that this node has seen. Lower ones are refused.
     #[serde(rename = "reign")]
     pub dispatcher_term: DispatcherTerm,
@@ -59,6 +62,7 @@ impl Default for NodeFile {
             peers: Vec::new(),
             join: None,
             worker_only: false,
+            ephemeral: false,
             dispatcher_term: DispatcherTerm::default(),
         }
     }
