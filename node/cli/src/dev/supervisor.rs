@@ -26,7 +26,7 @@ const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// After this many immediate failures in a row, a node is not restarted.
 const MAX_IMMEDIATE_FAILURES: u32 = 5;
 /// These settings are given to each node as flags. The nodes must not inherit them from the environment.
-const REMOVED_VARIABLES: [&str; 10] = [
+const REMOVED_VARIABLES: [&str; 11] = [
     "RELAIS_NAME",
     "RELAIS_DATA_DIR",
     "RELAIS_HTTP",
