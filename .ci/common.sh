@@ -62,6 +62,8 @@ install_real_parts() {
     install nft nftables
     install cron cron
     install haproxy --no-install-recommends haproxy
+    install squid --no-install-recommends squid
+    install nginx --no-install-recommends nginx-light
     install podman --no-install-recommends podman
     install runc runc
     install catatonit catatonit

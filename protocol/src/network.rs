@@ -5,6 +5,9 @@ use crate::ids::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
+/// The path on a node's HTTP port at which a worker without UDP opens its WebSocket.
+pub const GATEWAY_PATH: &str = "/v1/gateway";
+
 /// Where a node can be dialled. `node.json` stores this for each other node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddress {

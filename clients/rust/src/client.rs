@@ -7,7 +7,10 @@
 //! ```
 //!
 //! A request that a node may have carried out is repeated only if that is safe: reads, idempotent changes, and submits,
-//! which carry an `Idempotency-Key`. The client connects to the nodes directly, never through a proxy.
+//! which carry an `Idempotency-Key`.
+//!
+//! HTTPS goes through the proxy in `HTTPS_PROXY`. Many machines have that variable only for the internet, so the client connects
+//! directly if the proxy does not reach the node. Plain HTTP never goes through a proxy, which could read the token.
 
 use crate::error::Error;
 use crate::request::{Request, Response, RetryPolicy};
@@ -33,7 +36,10 @@ pub struct BearerToken(HeaderValue);
 
 /// A client of the nodes of one cluster.
 pub struct Client {
-    http: reqwest::Client,
+    direct: reqwest::Client,
+    proxied: Option<reqwest::Client>,
+    /// Whether a node has responded directly after the proxy had failed.
+    avoids_proxy: AtomicBool,
     addresses: Vec<Address>,
     /// The index of the address that responded last. The next request goes there first.
     current: AtomicUsize,
@@ -115,18 +121,24 @@ impl Client {
         }
         // This fails if a provider is already installed, which is fine.
         drop(rustls::crypto::ring::default_provider().install_default());
-        let mut http = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("relais/", env!("CARGO_PKG_VERSION")))
-            .default_headers(trace_headers());
-        if addresses.iter().any(Address::is_encrypted) {
-            http = trust.apply(http);
-        }
-        let http = http.build().map_err(|error| Error::Setup(error.to_string()))?;
+        let build = |http: reqwest::ClientBuilder| {
+            let mut http = http
+                .connect_timeout(CONNECT_TIMEOUT)
+                .redirect(reqwest::redirect::Policy::none())
+                .user_agent(concat!("relais/", env!("CARGO_PKG_VERSION")))
+                .default_headers(trace_headers());
+            if addresses.iter().any(Address::is_encrypted) {
+                http = trust.apply(http);
+            }
+            http.build().map_err(|error| Error::Setup(error.to_string()))
+        };
+
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let has_proxy = (is_set("HTTPS_PROXY") || is_set("https_proxy")) && addresses.iter().any(may_use_proxy);
         Ok(Self {
-            http,
+            direct: build(reqwest::Client::builder().no_proxy())?,
+            proxied: if has_proxy { Some(build(reqwest::Client::builder())?) } else { None },
+            avoids_proxy: AtomicBool::new(false),
             addresses,
             current: AtomicUsize::new(0),
             token,
@@ -286,7 +298,7 @@ impl Client {
         index: usize,
         last_event: Option<&str>,
     ) -> Result<Attempt<T>, Disconnected> {
-        let response = self.http_request(request, index, last_event).send().await?;
+        let response = self.send_to(request, index, last_event).await?;
         let (code, headers) = (response.status(), response.headers());
         let status = code.as_u16();
         if !code.is_success() && !request.accept_any_status {
@@ -308,8 +320,25 @@ impl Client {
         Ok(Attempt::Answered(T::read(response).await?))
     }
 
-    fn http_request(&self, request: &Request, index: usize, last_event: Option<&str>) -> reqwest::RequestBuilder {
-        let mut http = self.http.request(request.method.clone(), self.addresses[index].url(&request.path));
+    async fn send_to(&self, request: &Request, index: usize, last_event: Option<&str>) -> Result<reqwest::Response, Disconnected> {
+        let send = |client| self.http_request(client, request, index, last_event).send();
+        let tries_proxy = may_use_proxy(&self.addresses[index]) && !self.avoids_proxy.load(Ordering::Relaxed);
+        let (true, Some(proxied)) = (tries_proxy, &self.proxied) else { return Ok(send(&self.direct).await?) };
+
+        let of_proxy = match send(proxied).await {
+            Err(error) if error.is_connect() => Disconnected::from(error).cause,
+            sent => return Ok(sent?),
+        };
+        let response = send(&self.direct).await.map_err(|error| {
+            let Disconnected { unsent, cause } = error.into();
+            Disconnected { unsent, cause: format!("with HTTPS_PROXY: {of_proxy}; without it: {cause}") }
+        })?;
+        self.avoids_proxy.store(true, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    fn http_request(&self, client: &reqwest::Client, request: &Request, index: usize, last_event: Option<&str>) -> reqwest::RequestBuilder {
+        let mut http = client.request(request.method.clone(), self.addresses[index].url(&request.path));
         if let Some(token) = &self.token {
             http = http.header(AUTHORIZATION, token.0.clone());
         }
@@ -337,6 +366,10 @@ impl From<reqwest::Error> for Disconnected {
         };
         Self { unsent: error.is_connect(), cause }
     }
+}
+
+fn may_use_proxy(address: &Address) -> bool {
+    address.is_encrypted() && !address.is_loopback()
 }
 
 /// Returns the maximum age of a response's data, if that is old.

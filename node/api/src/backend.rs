@@ -293,6 +293,8 @@ pub trait Backend: Send + Sync + 'static {
     fn spawn_vital(&self, _part: &'static str, task: BoxFuture<'static, ()>) {
         tokio::spawn(task);
     }
+    /// Takes the bytes of the WebSocket of a worker without UDP. A node without a transport closes it.
+    fn serve_as_gateway(&self, _stream: tokio::io::DuplexStream) {}
     /// The current wall-clock time.
     fn now(&self) -> UnixMs;
     /// Creates a job id.

@@ -6,6 +6,7 @@
 mod certificate;
 mod connection;
 mod forwarded;
+mod gateway;
 mod listener;
 
 pub use certificate::CertificateFiles;
@@ -25,6 +26,7 @@ use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse, web};
 use connection::{IsEncrypted, RequestTracker};
+use relais_protocol::network::GATEWAY_PATH;
 use relais_spec::job::check_key;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -38,6 +40,10 @@ const PREFER: HeaderName = HeaderName::from_static("prefer");
 async fn serve_request(http: HttpRequest, payload: web::Payload, api: web::Data<Api>) -> HttpResponse {
     let api = api.into_inner();
     let guard = http.conn_data::<RequestTracker>().map(RequestTracker::start_handler);
+    if http.path() == GATEWAY_PATH {
+        return gateway::upgrade(&api, &http, payload, guard);
+    }
+
     let started = Instant::now();
     let found = routes::find(http.method().as_str(), http.path());
     let route = found.as_ref().ok().map(|(route, _)| *route);

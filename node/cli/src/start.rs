@@ -110,8 +110,9 @@ pub(crate) struct Start {
     #[arg(long)]
     ephemeral: bool,
     /// Join the cluster of the node at this address (its --listen or --advertise address). A node that has joined dials
-    /// it again whenever it finds no dispatcher
-    #[arg(long, value_name = "HOST:PORT")]
+    /// it again whenever it finds no dispatcher. A worker-only node without UDP can give the `https://` URL of a node or
+    /// of a load balancer, and then obeys HTTPS_PROXY
+    #[arg(long, value_name = "HOST:PORT|URL")]
     join: Option<String>,
     /// The join token, from `relais token create`
     #[arg(long, value_name = "TOKEN")]

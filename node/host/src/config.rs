@@ -17,7 +17,7 @@ mod http_tls;
 mod layer;
 mod names;
 
-pub use address::{HostPort, InvalidAddress};
+pub use address::{HostPort, InvalidAddress, JoinAddress};
 pub use check::ConfigError;
 pub use file::FileError;
 pub use http_tls::HttpTls;
@@ -114,8 +114,8 @@ pub struct StartConfig {
 /// The cluster that a new node joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinTarget {
-    /// The QUIC address of any node of the cluster.
-    pub addr: HostPort,
+    /// The address of any node of the cluster.
+    pub addr: JoinAddress,
     /// The join token from a node of the cluster. A node that has joined needs none.
     pub token: Option<JoinToken>,
 }

@@ -247,6 +247,11 @@ impl Node {
         self.journal.get().map(|journal| journal.status().borrow().id).unwrap_or_default()
     }
 
+    /// The URL of the cluster, if this node reaches it over HTTPS.
+    pub(crate) fn gateway_url(&self) -> Option<&str> {
+        self.transport()?.gateway_url()
+    }
+
     /// The address of another node: the one at which this node has dialled it, or else the one that it advertises.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         let dialled = self.transport().and_then(|net| net.dialled_address(node));

@@ -15,7 +15,7 @@ use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::message::Control;
 use relais_protocol::network::NodeAddress;
 use relais_protocol::time::Mono;
-use relais_transport::{Net, Peer};
+use relais_transport::{ANY_GATEWAY, Net, Peer, address_behind_gateway};
 use resolver::Resolver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -125,6 +125,10 @@ impl Addresses {
     /// Returns the addresses at which any node of the cluster may be: that of `--join`, and those of the members that are
     /// not connected.
     fn seeds(&self, net: &Net, book: &AddressBook, members: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
+        if net.gateway_url().is_some() {
+            return vec![ANY_GATEWAY];
+        }
+
         let of_join = book.join().into_iter().flat_map(|host| self.resolve(net, host, URGENT_NAME_AGE_MS));
         let missing = book.of_members(members).into_iter().filter(|address| !net.is_connected(address.node));
         let of_missing = missing.flat_map(|address| self.to_dial(net, address, URGENT_NAME_AGE_MS));
@@ -133,6 +137,10 @@ impl Addresses {
 
     /// Returns what the node's name stands for, and its last IP address. Either may be out of date.
     fn to_dial(&self, net: &Net, address: &NodeAddress, name_age_ms: u64) -> Vec<SocketAddr> {
+        if net.gateway_url().is_some() {
+            return vec![address_behind_gateway(address.node)];
+        }
+
         let mut addrs = address.host.as_ref().map_or_else(Vec::new, |host| self.resolve(net, host, name_age_ms));
 
         // Many machines resolve their own name to a loopback address, which means nothing elsewhere.

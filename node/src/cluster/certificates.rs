@@ -26,6 +26,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer, NodeCertificates};
 use relais_protocol::time::{Mono, UnixMs};
 use relais_transport::JOIN_ANSWER_BYTES_MAX;
+use relais_transport::JoinServer;
 use relais_transport::identity::{HttpCert, Identity, IdentityError, NodeCert, Validity};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -207,13 +208,9 @@ impl Certificates {
         if self.is_accepted() {
             return Err(refused);
         }
-        let addresses: Vec<_> = self.node.addresses.read().others().cloned().collect();
-        let join = self.node.addresses.read().join().map(str::to_owned);
-        let hosts = join.into_iter().chain(addresses.iter().filter_map(|address| address.host.clone())).collect();
-        let resolved = resolve_all(hosts).await;
-        for addr in resolved.into_iter().chain(addresses.iter().map(|address| address.addr)) {
+        for addr in self.join_servers().await {
             for ca in identity.trusted() {
-                match relais_transport::join(addr, ca.sha256(), request.clone().into(), &self.node.clock).await {
+                match relais_transport::join(addr.clone(), ca.sha256(), request.clone().into(), &self.node.clock).await {
                     Ok(answer) => match certificate_of(&answer.answer) {
                         Ok(certificate) => return Ok(certificate),
                         Err(reason) => refused = reason,
@@ -223,6 +220,18 @@ impl Certificates {
             }
         }
         Err(refused)
+    }
+
+    async fn join_servers(&self) -> Vec<JoinServer> {
+        if let Some(url) = self.node.gateway_url() {
+            return vec![JoinServer::Https(url.to_owned())];
+        }
+
+        let addresses: Vec<_> = self.node.addresses.read().others().cloned().collect();
+        let join = self.node.addresses.read().join().map(str::to_owned);
+        let hosts = join.into_iter().chain(addresses.iter().filter_map(|address| address.host.clone())).collect();
+        let resolved = resolve_all(hosts).await;
+        resolved.into_iter().chain(addresses.iter().map(|address| address.addr)).map(JoinServer::Udp).collect()
     }
 
     /// Returns the connected voters.

@@ -2,7 +2,7 @@
 //! reach it. Nothing here sends a packet: connecting a UDP socket only selects a route.
 
 use crate::run::StartFailed;
-use relais_host::config::{HostPort, StartConfig};
+use relais_host::config::{HostPort, JoinAddress, StartConfig};
 use relais_protocol::network::NodeAddress;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -131,7 +131,10 @@ fn derived(config: &StartConfig, peers: &[SocketAddr]) -> SocketAddr {
     if !listen.ip().is_unspecified() {
         return listen;
     }
-    let mut targets = config.join.as_ref().and_then(|join| join.addr.resolve().ok()).unwrap_or_default();
+    let mut targets = match config.join.as_ref().map(|join| &join.addr) {
+        Some(JoinAddress::Udp(address)) => address.resolve().unwrap_or_default(),
+        Some(JoinAddress::Https(_)) | None => Vec::new(),
+    };
     targets.extend(peers);
     // A node on this machine does not show which address the other machines use.
     targets.sort_by_key(|target| target.ip().is_loopback());

@@ -80,6 +80,12 @@ impl Backend for ApiBackend {
         vital::spawn(&self.0.node.runtime, part, task);
     }
 
+    fn serve_as_gateway(&self, stream: tokio::io::DuplexStream) {
+        if let Some(net) = self.0.node.transport() {
+            net.serve_as_gateway(stream);
+        }
+    }
+
     fn response_metadata(&self) -> ResponseMetadata {
         let view = self.0.node.election.view();
         let staleness_ms = if view.is_dispatcher { 0 } else { self.0.node.clock.mono().since(view.fresh_at) };

@@ -471,6 +471,11 @@ fn report_delay(services: &Services) -> Option<Duration> {
 }
 
 fn probe(services: &Arc<Services>, node: NodeId) {
+    // A firewall's refusal would look like the death of the dispatcher.
+    if services.node.gateway_url().is_some() {
+        return;
+    }
+
     let Some(addr) = services.node.address_of(node) else { return };
     let limit = PROBE_LIMIT + Duration::from_millis(2 * services.node.network.round_trip().ms());
     let services = services.clone();

@@ -7,13 +7,14 @@ use crate::run::StartFailed;
 use crate::run::addresses::{check_advertise, check_peers, join_addresses};
 use crate::run::join_request::{self, Admitted};
 use relais_host::clock::Clock;
-use relais_host::config::{JoinTarget, StartConfig};
-use relais_host::data_dir::{DataDir, write_atomically};
+use relais_host::config::{JoinAddress, JoinTarget, StartConfig};
+use relais_host::data_dir::{DataDir, NodeFile, write_atomically};
 use relais_host::entropy;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{ClusterId, Incarnation, NodeId};
 use relais_protocol::network::NodeAddress;
 use relais_transport::identity::{ClusterCa, Identity, JoinToken, NodeCert, NodeKey};
+use relais_transport::{JoinServer, address_behind_gateway};
 
 /// The file of a key that has no certificate yet.
 const NEW_KEY: &str = "new-key.pem";
@@ -33,6 +34,13 @@ pub(super) async fn load_or_create(
     clock: &Clock,
 ) -> Result<LoadedIdentity, StartFailed> {
     let folder = dir.folders().identity();
+    let is_over_https = matches!(config.join, Some(JoinTarget { addr: JoinAddress::Https(_), .. }));
+    if is_over_https && !config.worker_only && !dir.node().worker_only {
+        let reason = "only a worker-only node can join over HTTPS, because voters need UDP; add --worker-only, or give \
+                      --join the UDP address of a node, like HOST:7800";
+        return Err(StartFailed(reason.to_owned()));
+    }
+
     if Identity::exists(&folder) {
         let identity = Identity::load(&folder).map_err(StartFailed::of)?;
         let known = dir.node().name.clone();
@@ -44,7 +52,7 @@ pub(super) async fn load_or_create(
         }
         check_role(config, dir)?;
         if let Some(join) = &config.join {
-            dir.update(|node| node.join = Some(join.addr.to_string())).map_err(StartFailed::of)?;
+            dir.update(|node| remember_join(node, &join.addr)).map_err(StartFailed::of)?;
         }
         return Ok(LoadedIdentity { identity, is_new_cluster: false });
     }
@@ -86,6 +94,13 @@ fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
     )))
 }
 
+fn remember_join(node: &mut NodeFile, address: &JoinAddress) {
+    (node.join, node.gateway_url) = match address {
+        JoinAddress::Udp(address) => (Some(address.to_string()), None),
+        JoinAddress::Https(url) => (None, Some(url.clone())),
+    };
+}
+
 fn create_cluster(config: &StartConfig, dir: &mut DataDir, clock: &Clock) -> Result<Identity, StartFailed> {
     let (cluster, node) = (ClusterId(entropy::random_u128()), NodeId(1));
     let ca = ClusterCa::create(cluster, clock.unix()).map_err(StartFailed::of)?;
@@ -104,7 +119,10 @@ async fn join(
 ) -> Result<Identity, StartFailed> {
     let token = target.token.as_ref().ok_or_else(|| StartFailed::of(JoinTarget::NEEDS_TOKEN))?;
     let token = JoinToken::parse(token.reveal(), clock.unix()).map_err(StartFailed::of)?;
-    let addrs = join_addresses(config, &target.addr)?;
+    let addrs = match &target.addr {
+        JoinAddress::Udp(address) => join_addresses(config, address).map(|(others, last)| (others, last.into()))?,
+        JoinAddress::Https(url) => (Vec::new(), JoinServer::Https(url.clone())),
+    };
     let (key, is_new_key) = key_for_joining(dir)?;
     let mut request = JoinRequest {
         secret: token.secret().to_vec(),
@@ -133,11 +151,14 @@ async fn join(
 
     let mut known = addresses_of(peers);
     if !known.iter().any(|peer| peer.node == server) {
+        let addr = if let JoinServer::Udp(addr) = addr { addr } else { address_behind_gateway(server) };
         known.push(NodeAddress::without_host(server, server.to_string(), addr, Incarnation(0)));
     }
     known.retain(|peer| peer.node != node);
     // Nothing is saved if this fails. The next start joins as the same node, because it uses the same key.
-    check_peers(config.listen, addr, &known)?;
+    if let JoinServer::Udp(addr) = addr {
+        check_peers(config.listen, addr, &known)?;
+    }
     print_line(&format!("joined the cluster as node {node} `{}`; its nodes:", config.name));
     for peer in &known {
         print_line(&format!("  {:<4} {:<20} {}", peer.node, peer.name, peer.text()));
@@ -187,7 +208,9 @@ fn save(
         node.node = Some(identity.node);
         node.name = config.name.to_string();
         node.peers = peers;
-        node.join = config.join.as_ref().map(|join| join.addr.to_string());
+        if let Some(join) = &config.join {
+            remember_join(node, &join.addr);
+        }
         node.worker_only = config.worker_only;
         node.ephemeral = config.ephemeral;
     })

@@ -6,7 +6,7 @@ use relais_host::clock::Clock;
 use relais_host::entropy;
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
-use relais_transport::{JOIN_ANSWER_BYTES_MAX, JoinAnswer, JoinError};
+use relais_transport::{JOIN_ANSWER_BYTES_MAX, JoinAnswer, JoinError, JoinServer};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const PAUSE_MORE_MS: u64 = 1_500;
 /// What an admitted node has learned. [`JoinReply::Admitted`] describes the last four fields.
 pub(super) struct Admitted {
     /// The address at which a node answered, and that node.
-    pub(super) addr: SocketAddr,
+    pub(super) addr: JoinServer,
     pub(super) server: NodeId,
     pub(super) node: NodeId,
     pub(super) certificate: String,
@@ -47,7 +47,7 @@ enum Failure {
 
 /// Asks until the cluster has decided, for a minute at most. A wrong address fails at the first request.
 pub(super) async fn ask(
-    addrs: (Vec<SocketAddr>, SocketAddr),
+    addrs: (Vec<SocketAddr>, JoinServer),
     ca_sha256: [u8; 32],
     request: &JoinRequest,
     clock: &Clock,
@@ -80,28 +80,29 @@ pub(super) async fn ask(
 
 /// Sends the request to one address after another, until a node answers. Returns its address and the answer.
 async fn send(
-    (others, last): &(Vec<SocketAddr>, SocketAddr),
+    (others, last): &(Vec<SocketAddr>, JoinServer),
     ca_sha256: [u8; 32],
     request: &Bytes,
     clock: &Clock,
-) -> Result<(SocketAddr, JoinAnswer), JoinError> {
+) -> Result<(JoinServer, JoinAnswer), JoinError> {
     for addr in others {
         match relais_transport::join(*addr, ca_sha256, request.clone(), clock).await {
             Err(error @ JoinError::Unreachable { .. }) => {
                 tracing::warn!("{error}; trying the next address of this name")
             }
-            answered => return answered.map(|answer| (*addr, answer)),
+            answered => return answered.map(|answer| (JoinServer::Udp(*addr), answer)),
         }
     }
-    relais_transport::join(*last, ca_sha256, request.clone(), clock).await.map(|answer| (*last, answer))
+    relais_transport::join(last.clone(), ca_sha256, request.clone(), clock).await.map(|answer| (last.clone(), answer))
 }
 
-fn admitted(sent: Result<(SocketAddr, JoinAnswer), JoinError>) -> Result<Admitted, Failure> {
+fn admitted(sent: Result<(JoinServer, JoinAnswer), JoinError>) -> Result<Admitted, Failure> {
     let (addr, JoinAnswer { answer, server, .. }) = sent.map_err(|error| match error {
         JoinError::Interrupted { .. } | JoinError::TimedOut(_) | JoinError::Busy(_) => {
             Failure::Undecided(error.to_string())
         }
-        JoinError::Unreachable { .. } => Failure::Unreachable(error.to_string()),
+        JoinError::Gateway(_, ref cause) if cause.is_passing() => Failure::Undecided(error.to_string()),
+        JoinError::Unreachable { .. } | JoinError::Gateway(..) => Failure::Unreachable(error.to_string()),
         _ => Failure::Refused(error.to_string()),
     })?;
     match codec::decode(codec::FORMAT, &answer, JOIN_ANSWER_BYTES_MAX) {

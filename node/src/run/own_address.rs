@@ -20,7 +20,7 @@ pub(super) fn address_book(config: &StartConfig, id: NodeId, stored: &NodeFile) 
     let peers: Vec<SocketAddr> = stored.peers.iter().map(|peer| peer.addr).collect();
     let addr = addresses::advertised(config, &peers);
     let host = config.advertise.as_ref().filter(|given| given.is_name()).map(ToString::to_string);
-    if host.is_none() {
+    if host.is_none() && stored.gateway_url.is_none() {
         addresses::warn_of_loopback(addr, &peers);
     }
 

@@ -152,6 +152,7 @@ pub(super) async fn start(
     own_address::update_facts(&mut facts, &config, addresses.own().addr);
     let is_worker_only = dir.node().worker_only;
     let is_ephemeral = dir.node().ephemeral;
+    let gateway_url = dir.node().gateway_url.clone();
     let dir = Arc::new(Mutex::new(dir));
     let state_file = StateWriter::open(dir.clone(), folders.clone(), dispatcher_term)
         .map_err(|e| StartFailed(format!("cannot start the thread that writes the node's state: {e}")))?;
@@ -177,7 +178,7 @@ pub(super) async fn start(
         // The other nodes would refuse an expired certificate.
         services.certificates.renew().await;
     }
-    let net = start_transport(&config, &services)?;
+    let net = start_transport(&config, &services, gateway_url)?;
     let journal = start_journal(&services, store, runtime).await?;
     if is_new_cluster {
         journal.bootstrap().await.map_err(|error| StartFailed(format!("cannot initialize the journal: {error}")))?;
@@ -313,12 +314,13 @@ fn sync_mode() -> SyncMode {
     SyncMode { delay, planted }
 }
 
-fn start_transport(config: &StartConfig, services: &Arc<Services>) -> Result<Net, StartFailed> {
+fn start_transport(config: &StartConfig, services: &Arc<Services>, gateway_url: Option<String>) -> Result<Net, StartFailed> {
     let node = &services.node;
     let advertise = node.addresses.read().own().addr;
     let net = Net::start(
         NetConfig {
             listen: config.listen,
+            gateway_url,
             advertise: vec![advertise],
             http: Some(node.facts.read().http.clone()),
             identity: node.identity.read().clone(),
@@ -492,13 +494,11 @@ fn origin_of(url: &str) -> Option<String> {
 
 /// Prints the node's addresses and, for a new cluster, the command with which other machines join.
 fn print_addresses(config: &StartConfig, node: &Node, join_line: Option<&str>) {
-    print_line(&format!(
-        "node {} `{}`: http://{}  QUIC {}",
-        node.id,
-        node.name,
-        config.http,
-        node.addresses.read().own().text()
-    ));
+    let quic = match node.gateway_url() {
+        Some(url) => format!("through {url}"),
+        None => node.addresses.read().own().text(),
+    };
+    print_line(&format!("node {} `{}`: http://{}  QUIC {quic}", node.id, node.name, config.http));
     if let Some(line) = join_line {
         match config.listen.ip().is_loopback() && config.advertise.is_none() {
             true => print_line(&format!(

@@ -30,7 +30,7 @@ pub(super) struct Credentials {
     pub(super) tunnel: ClientConfig,
     pub(super) seed: ClientConfig,
     pub(super) check: ClientConfig,
-    identity: Identity,
+    pub(super) identity: Identity,
 }
 
 impl Credentials {

@@ -1,7 +1,9 @@
 //! Keeps this node connected to its peers. One task for each peer dials whenever there is no connection.
 //!
 //! The node with the lower id dials. The other one starts to dial after a second without a connection, or at once if it has
-//! just joined, since nobody knows its address then. Connection attempts overlap, so a lost first packet costs no more than the pause between attempts. The first attempt that
+//! just joined, or uses a gateway, since nobody can dial it then.
+//!
+//! Connection attempts overlap, so a lost first packet costs no more than the pause between attempts. The first attempt that
 //! completes the TLS handshake is used; only then does the node send its hello.
 
 use crate::connections::activate;
@@ -97,7 +99,7 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
         };
         // The connection stays in use until another one replaces it.
         is_far &= replaces;
-        let waits = !std::mem::take(&mut at_once) && !replaces && shared.node > peer;
+        let waits = !std::mem::take(&mut at_once) && !replaces && !dialler.uses_gateway && shared.node > peer;
         if waits && tokio::time::timeout(HIGHER_ID_DELAY, shared.wait_until(peer, true)).await.is_ok() {
             continue;
         }
@@ -146,7 +148,8 @@ async fn first_connected(
         let Peer { addrs, near, .. } = settings.borrow_and_update().clone();
         for addr in addrs {
             let credentials = dialler.credentials.borrow();
-            let tls = if near { credentials.near.clone() } else { credentials.far.clone() };
+            // The short time-out would end a connection while its WebSocket is being replaced.
+            let tls = if near && !dialler.uses_gateway { credentials.near.clone() } else { credentials.far.clone() };
             attempts.push(connect(dialler, peer, addr, tls).map(move |result| (addr, result)));
         }
 

@@ -23,6 +23,7 @@ pub(super) struct Dialler {
     pub(super) credentials: watch::Receiver<Credentials>,
     pub(super) cluster: ClusterId,
     pub(super) has_just_joined: bool,
+    pub(super) uses_gateway: bool,
 }
 
 /// Dials `addr`, and makes the TLS handshake.

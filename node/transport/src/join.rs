@@ -6,6 +6,7 @@
 //! the request.
 
 use crate::counters::count;
+use crate::gateway::{self, GatewayError, GatewaySocket, address_behind_gateway};
 use crate::handshake::HANDSHAKE_TIMEOUT;
 use crate::identity::{node_of_certificate, sha256};
 use crate::inbound::JoinOutcome;
@@ -15,10 +16,11 @@ use crate::shared::Shared;
 use crate::tls::{self, TlsError};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quinn::{Connection, ConnectionError, Endpoint, VarInt};
+use quinn::{Connection, ConnectionError, Endpoint, EndpointConfig, TokioRuntime, VarInt};
 use relais_host::clock::Clock;
 use relais_protocol::ids::{ClusterId, NodeId};
 use std::collections::VecDeque;
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +44,30 @@ const PER_WINDOW_MAX: usize = 60;
 const PER_ADDRESS_MAX: usize = 20;
 const WINDOW: Duration = Duration::from_secs(10);
 
+/// The server to which a join request goes.
+#[derive(Clone, Debug)]
+pub enum JoinServer {
+    /// A node's UDP address.
+    Udp(SocketAddr),
+    /// A URL that leads to a [gateway].
+    Https(String),
+}
+
+impl From<SocketAddr> for JoinServer {
+    fn from(addr: SocketAddr) -> Self {
+        Self::Udp(addr)
+    }
+}
+
+impl fmt::Display for JoinServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Udp(addr) => addr.fmt(f),
+            Self::Https(url) => url.fmt(f),
+        }
+    }
+}
+
 /// The reasons why joining failed. The secret is sent only in the cases `Interrupted`, `TimedOut` and `Busy`.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
@@ -50,36 +76,39 @@ pub enum JoinError {
         "the server at {0} does not belong to the cluster of this token; check the address and the token \
          (the token was not sent)"
     )]
-    WrongCa(SocketAddr),
+    WrongCa(JoinServer),
     /// The server knows the CA of the token, but has a certificate of another one.
     #[error(
         "the join token is out of date: the cluster has replaced its certificate authority since; create a new token with \
          `relais token create`. If that is refused, too, the server at {0} is not of this cluster (the token was not sent)"
     )]
-    OldCa(SocketAddr),
+    OldCa(JoinServer),
     /// The server's certificate has expired or is not valid yet.
     #[error(
         "the certificate of the server at {0} is not valid at this time; set the clocks of both machines, then try again \
          (the token was not sent)"
     )]
-    NotValidNow(SocketAddr),
+    NotValidNow(JoinServer),
     /// The server does not support this version of the join protocol.
     #[error(
         "the server at {0} does not support this version's join protocol; install the version of relais that the cluster \
          runs (the token was not sent)"
     )]
-    OtherVersion(SocketAddr),
+    OtherVersion(JoinServer),
     /// No node answered.
     #[error(
         "no relais node answers at {addr} ({reason}); check the address, that the node runs, and that no firewall blocks \
-         UDP to its port"
+         UDP to its port. Without UDP, join through a node's HTTP port: --worker-only --join https://HOST:7700"
     )]
     Unreachable {
         /// The address.
-        addr: SocketAddr,
+        addr: JoinServer,
         /// The cause.
         reason: String,
     },
+    /// No WebSocket was opened.
+    #[error("can't reach the cluster at {0}: {1}")]
+    Gateway(JoinServer, GatewayError),
     /// The request is longer than the protocol allows.
     #[error(
         "the join request of {0} bytes is longer than the limit of {JOIN_REQUEST_BYTES_MAX}; this is a bug in relais"
@@ -89,16 +118,16 @@ pub enum JoinError {
     #[error("the server at {addr} closed the connection ({reason}); try again, or join at another node")]
     Interrupted {
         /// The address.
-        addr: SocketAddr,
+        addr: JoinServer,
         /// The cause.
         reason: String,
     },
     /// The server has too many join requests.
     #[error("the server at {0} has too many join requests; try again in a minute")]
-    Busy(SocketAddr),
+    Busy(JoinServer),
     /// No answer arrived in time after the request was sent.
     #[error("the server at {0} did not answer in time; try again, or join at another node")]
-    TimedOut(SocketAddr),
+    TimedOut(JoinServer),
     /// This machine could not open a UDP socket.
     #[error(
         "cannot open a UDP socket: {0}; check the limit on open files (`ulimit -n`) and the network of this machine"
@@ -122,13 +151,13 @@ pub struct JoinAnswer {
     pub server: NodeId,
 }
 
-/// Sends a join request to `addr`. The request is sent only after the server has proved that it belongs to the CA with
+/// Sends a join request. The request is sent only after the server has proved that it belongs to the CA with
 /// this hash.
 ///
 /// # Errors
 /// See [`JoinError`].
 pub async fn join(
-    addr: SocketAddr,
+    server: impl Into<JoinServer>,
     ca_sha256: [u8; 32],
     request: Bytes,
     clock: &Clock,
@@ -136,19 +165,52 @@ pub async fn join(
     if request.len() > JOIN_REQUEST_BYTES_MAX {
         return Err(JoinError::TooBig(request.len()));
     }
-    let any = if addr.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let endpoint = Endpoint::client(any)?;
+
+    let server = server.into();
+    let url = match &server {
+        JoinServer::Https(url) => url,
+        &JoinServer::Udp(addr) => {
+            let any = if addr.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+            return ask(Endpoint::client(any)?, addr, server, ca_sha256, request, clock).await;
+        }
+    };
+
+    let opened = gateway::open(url, vec![ca_sha256], None).await;
+    let opened = opened.map_err(|error| JoinError::Gateway(server.clone(), error))?;
+    let remote = address_behind_gateway(opened.gateway);
+    let (socket, mut queues) = GatewaySocket::with_queues();
+    let endpoint = Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime))?;
+
+    tokio::select! {
+        answer = ask(endpoint, remote, server.clone(), ca_sha256, request, clock) => answer,
+        Err(error) = queues.carry(opened, ANSWER_TIMEOUT) => {
+            Err(JoinError::Interrupted { addr: server, reason: error.to_string() })
+        }
+    }
+}
+
+/// Sends the request to `remote`. Errors name `addr`, which is the address that the user knows.
+async fn ask(
+    endpoint: Endpoint,
+    remote: SocketAddr,
+    addr: JoinServer,
+    ca_sha256: [u8; 32],
+    request: Bytes,
+    clock: &Clock,
+) -> Result<JoinAnswer, JoinError> {
     let config = quic::join_client(tls::join_client(ca_sha256, clock)?);
-    let unreachable = |reason: String| JoinError::Unreachable { addr, reason };
-    let connecting = endpoint.connect_with(config, addr, "join.relais").map_err(|e| unreachable(e.to_string()))?;
+    let unreachable = |reason: String| JoinError::Unreachable { addr: addr.clone(), reason };
+    let connecting = endpoint.connect_with(config, remote, "join.relais").map_err(|e| unreachable(e.to_string()))?;
     let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return Err(error_of(addr, &error)),
         Err(_) => return Err(unreachable("timed out".to_owned())),
     };
+
+    let wrong_ca = || JoinError::WrongCa(addr.clone());
     let chain = tls::chain_of(&connection).unwrap_or_default();
-    let ca = chain.iter().find(|certificate| sha256(certificate) == ca_sha256).ok_or(JoinError::WrongCa(addr))?;
-    let (cluster, server) = chain.first().and_then(|leaf| node_of_certificate(leaf)).ok_or(JoinError::WrongCa(addr))?;
+    let ca = chain.iter().find(|certificate| sha256(certificate) == ca_sha256).ok_or_else(wrong_ca)?;
+    let (cluster, server) = chain.first().and_then(|leaf| node_of_certificate(leaf)).ok_or_else(wrong_ca)?;
     let answer = match tokio::time::timeout(ANSWER_TIMEOUT, send_request(&connection, request)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(_)) if is_busy(&connection) => return Err(JoinError::Busy(addr)),
@@ -179,7 +241,7 @@ async fn send_request(connection: &Connection, request: Bytes) -> Result<Bytes, 
 const NO_COMMON_PROTOCOL: u64 = 0x100 + 120;
 const CERTIFICATE_REVOKED: u64 = 0x100 + 44;
 
-fn error_of(addr: SocketAddr, error: &ConnectionError) -> JoinError {
+fn error_of(addr: JoinServer, error: &ConnectionError) -> JoinError {
     let code = match error {
         ConnectionError::TransportError(error) => u64::from(error.code),
         ConnectionError::ConnectionClosed(close) => u64::from(close.error_code),

@@ -21,12 +21,14 @@
 pub mod identity;
 
 mod accept;
+mod config;
 mod connections;
 mod counters;
 mod credentials;
 mod dial;
 mod dial_check;
 mod dialler;
+mod gateway;
 mod handshake;
 mod inbound;
 mod join;
@@ -41,9 +43,11 @@ mod shared;
 mod tls;
 mod tunnel;
 
+pub use config::{NetConfig, NetError};
 pub use counters::NetCounters;
+pub use gateway::{ANY_GATEWAY, GatewayError, address_behind_gateway};
 pub use inbound::{DisconnectReason, Inbound, JoinOutcome, LinkStats, Peer, PeerInfo, Tunnel, VersionRange};
-pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, join};
+pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, JoinServer, join};
 pub use probe::{ClosedPortProbe, Probe};
 pub use refusal::Refusal;
 pub use rpc::frame::frames_in;
@@ -52,17 +56,18 @@ pub use tls::TlsError;
 
 use crate::identity::Identity;
 use bytes::Bytes;
+use config::hello_of;
 use counters::count;
 use credentials::Credentials;
 use dialler::Dialler;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use handshake::Hello;
+use gateway::{GatewaySocket, PacketQueues, Relay};
 use quic::CLOSE_GOODBYE;
 use quic::partition::{Partition, PartitionSocket};
-use quinn::{Endpoint, TokioRuntime, VarInt};
+use quinn::{AsyncUdpSocket, Endpoint, Runtime as _, TokioRuntime, VarInt};
 use refusal::RefusalLog;
 use relais_host::clock::Clock;
-use relais_protocol::ids::{Incarnation, NodeId};
+use relais_protocol::ids::NodeId;
 use shared::Shared;
 use std::collections::BTreeSet;
 use std::io;
@@ -70,7 +75,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::io::DuplexStream;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -79,56 +85,6 @@ pub const DATAGRAM_BYTES_MAX: usize = 1_150;
 
 /// How long a node that shuts down waits until its peers have been notified.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The settings of the transport.
-#[derive(Clone, Debug)]
-pub struct NetConfig {
-    /// The UDP address to listen at. With port 0 the system chooses a free port.
-    pub listen: SocketAddr,
-    /// The addresses to advertise to peers. If empty, the address that the node listens at.
-    pub advertise: Vec<SocketAddr>,
-    /// The URL of this node's HTTP API to advertise to peers.
-    pub http: Option<String>,
-    /// This node's certificates and key. They contain its node id and its cluster id.
-    pub identity: Identity,
-    /// This node's name.
-    pub name: String,
-    /// The incarnation of this node's process.
-    pub incarnation: Incarnation,
-    /// Whether no other node knows the address of this one yet.
-    pub has_just_joined: bool,
-    /// The version of this software.
-    pub software: String,
-    /// The supported protocol versions.
-    pub versions: VersionRange,
-    /// The clock for certificate checks and logs.
-    pub clock: Clock,
-    /// The runtime for the futures of [`Inbound`].
-    pub main_runtime: Handle,
-}
-
-/// The reasons why the transport can't start.
-#[derive(Debug, thiserror::Error)]
-pub enum NetError {
-    /// The UDP port is in use, or the address does not belong to this machine.
-    #[error(
-        "can't listen at UDP {addr}: {source}; stop the process that uses the port, or choose another address with --listen"
-    )]
-    Listen {
-        /// The address.
-        addr: SocketAddr,
-        /// The error of the operating system.
-        source: io::Error,
-    },
-    /// The identity can't be used for TLS.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The thread or its runtime could not be started.
-    #[error(
-        "can't start the network thread: {0}; check the limits on processes and open files (`ulimit -u`, `ulimit -n`)"
-    )]
-    Thread(io::Error),
-}
 
 /// A handle to the transport. It is cheap to clone. The transport shuts down after [`Net::close`], or when the last
 /// handle is dropped.
@@ -140,6 +96,8 @@ pub struct Net {
 struct Inner {
     shared: Arc<Shared>,
     local_addr: SocketAddr,
+    gateway_url: Option<String>,
+    relay: Arc<Relay>,
     partition: Partition,
     peers: watch::Sender<Vec<Peer>>,
     seeds: watch::Sender<Vec<SocketAddr>>,
@@ -175,15 +133,16 @@ impl Net {
     /// See [`NetError`].
     pub fn start(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Self, NetError> {
         let listen_error = |source| NetError::Listen { addr: config.listen, source };
-        let socket = UdpSocket::bind(config.listen).map_err(listen_error)?;
-        let local_addr = socket.local_addr().map_err(listen_error)?;
         let credentials = Credentials::new(&config.identity, &config.clock)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(NetError::Thread)?;
+
+        let (socket, queues) = open_socket(&config, &runtime).map_err(listen_error)?;
+        let local_addr = socket.local_addr().map_err(listen_error)?;
         let partition = Partition::default();
         let endpoint = {
             let _within = runtime.enter();
             let settings = quic::endpoint(&config.identity.key);
-            let socket = PartitionSocket::wrap(socket, partition.clone()).map_err(listen_error)?;
+            let socket = PartitionSocket::wrap(socket, partition.clone());
             let server = Some(credentials.server.clone());
             Endpoint::new_with_abstract_socket(settings, server, socket, Arc::new(TokioRuntime))
                 .map_err(listen_error)?
@@ -199,28 +158,39 @@ impl Net {
         );
         let shared = Arc::new(shared);
         let (credentials, current) = watch::channel(credentials);
+        let relay = Relay::new(shared.clone(), local_addr, current.clone(), clock.clone());
+        let gateway_url = config.gateway_url;
         let dialler = Dialler {
             shared: shared.clone(),
             endpoint,
             credentials: current,
             cluster,
             has_just_joined: config.has_just_joined,
+            uses_gateway: gateway_url.is_some(),
         };
+
         let (tunnels, tunnel_requests) = mpsc::unbounded_channel();
         let tunnelling = runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
         let (seeds, seed_updates) = watch::channel(Vec::new());
         let seeding = runtime.spawn(seeds::dial_seeds(dialler.clone(), seed_updates));
+        let mut tasks = vec![tunnelling, seeding];
+        if let Some((queues, url)) = queues.zip(gateway_url.clone()) {
+            // Only its watcher is aborted at the end, because the goodbye must still get through.
+            let carrying = runtime.spawn(queues.keep_open(url, dialler.clone(), seeds.subscribe()));
+            tasks.push(runtime.spawn(carrying.map(|ended| ended.expect("the WebSocket's task has panicked"))));
+        }
+
         let (peers, peer_updates) = watch::channel(Vec::new());
         let (closing, close) = watch::channel(Shutdown::None);
         let (running, ended) = watch::channel(());
         std::thread::Builder::new()
             .name("relais-net".to_owned())
             .spawn(move || {
-                run(runtime, vec![tunnelling, seeding], dialler, peer_updates, close);
+                run(runtime, tasks, dialler, peer_updates, close);
                 drop(running);
             })
             .map_err(NetError::Thread)?;
-        let inner = Inner { shared, local_addr, partition, peers, seeds, credentials, tunnels, clock, closing, ended };
+        let inner = Inner { shared, local_addr, gateway_url, relay, partition, peers, seeds, credentials, tunnels, clock, closing, ended };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -228,6 +198,19 @@ impl Net {
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.inner.local_addr
+    }
+
+    /// Returns the URL of the cluster, if this node uses a gateway.
+    #[must_use]
+    pub fn gateway_url(&self) -> Option<&str> {
+        self.inner.gateway_url.as_deref()
+    }
+
+    /// Becomes the gateway of a worker. `stream` has the bytes of its WebSocket, after the HTTP upgrade.
+    pub fn serve_as_gateway(&self, stream: DuplexStream) {
+        if self.gateway_url().is_none() {
+            self.inner.shared.net_runtime.spawn(self.inner.relay.clone().serve(stream));
+        }
     }
 
     /// Sets the nodes to stay connected to, with the addresses to dial. Nodes that are removed from the list are
@@ -448,20 +431,14 @@ impl Net {
     }
 }
 
-fn hello_of(config: &NetConfig, local_addr: SocketAddr) -> Hello {
-    let advertise = if config.advertise.is_empty() { vec![local_addr] } else { config.advertise.clone() };
-    Hello {
-        cluster: config.identity.cluster.to_string(),
-        node: config.identity.node,
-        name: config.name.clone(),
-        incarnation: config.incarnation,
-        software: config.software.clone(),
-        versions: config.versions,
-        advertise,
-        http: config.http.clone(),
-        run: relais_host::entropy::random_u64(),
-        dial: 0,
+fn open_socket(config: &NetConfig, runtime: &Runtime) -> io::Result<(Arc<dyn AsyncUdpSocket>, Option<PacketQueues>)> {
+    if config.gateway_url.is_some() {
+        let (socket, queues) = GatewaySocket::with_queues();
+        return Ok((socket, Some(queues)));
     }
+
+    let _within = runtime.enter();
+    Ok((TokioRuntime.wrap_udp_socket(UdpSocket::bind(config.listen)?)?, None))
 }
 
 /// The main function of the transport's thread. It ends early if one of its `tasks` panics.

@@ -5,6 +5,7 @@
 
 use crate::dial::use_or_close;
 use crate::dialler::{Dialler, connect};
+use crate::gateway::{ANY_GATEWAY, address_behind_gateway};
 use crate::quic::CLOSE_DUPLICATE;
 use crate::tls;
 use futures::future::join_all;
@@ -26,6 +27,12 @@ pub(super) async fn dial_seeds(dialler: Dialler, mut seeds: watch::Receiver<Vec<
 
 async fn dial_seed(dialler: &Dialler, addr: SocketAddr) {
     let shared = &dialler.shared;
+    let addr = match *shared.gateway.read() {
+        Some(gateway) => address_behind_gateway(gateway),
+        None if addr == ANY_GATEWAY => return,
+        None => addr,
+    };
+
     let is_seed = |remote: SocketAddr| (remote.ip().to_canonical(), remote.port()) == (addr.ip(), addr.port());
     if shared.links.read().values().any(|link| is_seed(link.detail.remote)) {
         return;

@@ -24,6 +24,8 @@ pub(super) struct Shared {
     pub(super) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
     /// The address at which this node has last dialled the present process of each peer with success.
     pub(super) dialled_at: RwLock<BTreeMap<NodeId, SocketAddr>>,
+    /// The node at which the last WebSocket of this worker has ended.
+    pub(super) gateway: RwLock<Option<NodeId>>,
     /// Nodes that were removed from the cluster.
     pub(super) removed: RwLock<BTreeSet<NodeId>>,
     /// The rules that a peer must know.
@@ -53,6 +55,7 @@ impl Shared {
             inbound,
             links: RwLock::default(),
             dialled_at: RwLock::default(),
+            gateway: RwLock::default(),
             removed: RwLock::default(),
             required_rules: AtomicU16::new(0),
             changes: watch::Sender::new(()),

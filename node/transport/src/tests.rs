@@ -6,4 +6,4 @@ mod joining;
 mod peers;
 mod refusals;
 mod renewal;
-mod test_cluster;
+pub(crate) mod test_cluster;

@@ -111,7 +111,7 @@ pub(super) fn name_of(cluster: ClusterId, node: NodeId) -> String {
     server_name(cluster, node)
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

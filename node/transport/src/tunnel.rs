@@ -28,7 +28,11 @@ pub(super) async fn dial_tunnels(dialler: Dialler, mut requests: mpsc::Unbounded
 async fn dial(dialler: &Dialler, node: NodeId, addr: SocketAddr) -> io::Result<Tunnel> {
     let config = dialler.credentials.borrow().tunnel.clone();
     // The path of an open connection passes a firewall that lets only the other node dial.
-    let addr = dialler.shared.link(node).map_or(addr, |link| link.connection.remote_address());
+    let addr = match dialler.shared.link(node) {
+        Some(link) => link.connection.remote_address(),
+        None if dialler.uses_gateway => return Err(io::ErrorKind::NotConnected.into()),
+        None => addr,
+    };
     let connecting = dialler.endpoint.connect_with(config, addr, &tls::name_of(dialler.cluster, node));
     let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting.map_err(io::Error::other)?).await??;
     quic::raise_limits(&connection);

@@ -12,6 +12,24 @@ pub struct HostPort {
     port: u16,
 }
 
+/// The value of `--join`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JoinAddress {
+    /// The QUIC address of a node.
+    Udp(HostPort),
+    /// A URL that leads to the HTTP port of a node, without a slash at its end.
+    Https(String),
+}
+
+impl fmt::Display for JoinAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Udp(address) => address.fmt(f),
+            Self::Https(url) => url.fmt(f),
+        }
+    }
+}
+
 /// The reason why a text is not a valid address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddress {

@@ -4,7 +4,7 @@ use super::address::{self, HostPort};
 use super::file::FileError;
 use super::layer::{Layer, Origin, RawSetting};
 use super::names::{LABELS_MAX, NodeName, check_label};
-use super::{JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
+use super::{JoinAddress, JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
 use crate::data_dir::Folders;
 use relais_protocol::mount::Mount;
 use relais_protocol::size;
@@ -236,6 +236,21 @@ fn advertised(text: &str) -> Result<HostPort, String> {
     Ok(address)
 }
 
+fn join_address(text: &str) -> Result<JoinAddress, String> {
+    if !text.contains("://") {
+        return advertised(text).map(JoinAddress::Udp);
+    }
+
+    let url = reqwest::Url::parse(text).map_err(|error| format!("is not a valid URL ({error}); write https://HOST"))?;
+    if url.scheme() != "https" {
+        return Err("must begin with https://; the HTTP port of a node also serves HTTPS".to_owned());
+    }
+    if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
+        return Err("can't have a query, a fragment or a user name; write https://HOST".to_owned());
+    }
+    Ok(JoinAddress::Https(url.as_str().trim_end_matches('/').to_owned()))
+}
+
 fn advertised_url(text: &str) -> Result<String, String> {
     let valid = reqwest::Url::parse(text)
         .is_ok_and(|url| ["http", "https"].contains(&url.scheme()) && url.has_host() && url.query().is_none());
@@ -275,12 +290,12 @@ fn join(
     match (address, token) {
         (None, None) => Ok(None),
         (Some(address), None) if was_used => {
-            Ok(parsed("join", Some(address), advertised)?.map(|addr| JoinTarget { addr, token: None }))
+            Ok(parsed("join", Some(address), join_address)?.map(|addr| JoinTarget { addr, token: None }))
         }
         (Some(_), None) => conflict(JoinTarget::NEEDS_TOKEN),
         (None, Some(_)) => conflict("a join token needs --join ADDR: the QUIC address of a node of the cluster"),
         (Some(address), Some(token)) => {
-            let addr = parsed("join", Some(address), advertised)?;
+            let addr = parsed("join", Some(address), join_address)?;
             let secret = JoinToken::parse(&token.text)
                 .map_err(|reason| ConfigError::invalid("token", "…", token.origin, reason))?;
             Ok(addr.map(|addr| JoinTarget { addr, token: Some(secret) }))

@@ -39,6 +39,9 @@ pub struct NodeFile {
     /// The `HOST:PORT` of the last `--join`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<String>,
+    /// The URL of the last `--join`, if that was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway_url: Option<String>,
     /// Whether the node has joined as worker-only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker_only: bool,
@@ -61,6 +64,7 @@ impl Default for NodeFile {
             journal: 1,
             peers: Vec::new(),
             join: None,
+            gateway_url: None,
             worker_only: false,
             ephemeral: false,
             dispatcher_term: DispatcherTerm::default(),

@@ -2,9 +2,9 @@
 //! dropped. Neither side gets an error, as with a real partition.
 
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
+use quinn::{AsyncUdpSocket, UdpPoller};
 use std::io::{self, IoSliceMut};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,12 +33,8 @@ pub(crate) struct PartitionSocket {
 }
 
 impl PartitionSocket {
-    /// Wraps `socket`. Call it within a tokio runtime.
-    ///
-    /// # Errors
-    /// If the socket can't be used asynchronously.
-    pub(crate) fn wrap(socket: UdpSocket, partition: Partition) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self { inner: TokioRuntime.wrap_udp_socket(socket)?, partition }))
+    pub(crate) fn wrap(inner: Arc<dyn AsyncUdpSocket>, partition: Partition) -> Arc<Self> {
+        Arc::new(Self { inner, partition })
     }
 }
 

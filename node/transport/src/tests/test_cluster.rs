@@ -13,16 +13,16 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::runtime::Handle;
 
-pub(super) const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 /// Everything that a node has received.
 #[derive(Default)]
-pub(super) struct Seen {
-    pub(super) datagrams: Mutex<Vec<(NodeId, Bytes)>>,
-    pub(super) changes: Mutex<Vec<(NodeId, bool, PeerInfo)>>,
-    pub(super) joins: Mutex<Vec<Bytes>>,
-    pub(super) calls: Mutex<usize>,
-    pub(super) refused_by: Mutex<Vec<(NodeId, Refusal)>>,
+pub(crate) struct Seen {
+    pub(crate) datagrams: Mutex<Vec<(NodeId, Bytes)>>,
+    pub(crate) changes: Mutex<Vec<(NodeId, bool, PeerInfo)>>,
+    pub(crate) joins: Mutex<Vec<Bytes>>,
+    pub(crate) calls: Mutex<usize>,
+    pub(crate) refused_by: Mutex<Vec<(NodeId, Refusal)>>,
 }
 
 /// Panics without a message. Printing a backtrace can block the network thread until its connections time out.
@@ -94,33 +94,33 @@ impl Inbound for Seen {
 
 impl Seen {
     /// Returns the reasons why connections to `node` ended, in order.
-    pub(super) fn losses(&self, node: NodeId) -> Vec<DisconnectReason> {
+    pub(crate) fn losses(&self, node: NodeId) -> Vec<DisconnectReason> {
         let changes = self.changes.lock();
         changes.iter().filter(|(of, ..)| *of == node).filter_map(|(.., detail)| detail.loss.clone()).collect()
     }
 }
 
 /// A cluster: its id, CA and clock.
-pub(super) struct Cluster {
-    pub(super) id: ClusterId,
-    pub(super) ca: ClusterCa,
-    pub(super) clock: Clock,
+pub(crate) struct Cluster {
+    pub(crate) id: ClusterId,
+    pub(crate) ca: ClusterCa,
+    pub(crate) clock: Clock,
 }
 
-pub(super) struct Node {
-    pub(super) id: NodeId,
-    pub(super) net: Net,
-    pub(super) seen: Arc<Seen>,
+pub(crate) struct Node {
+    pub(crate) id: NodeId,
+    pub(crate) net: Net,
+    pub(crate) seen: Arc<Seen>,
 }
 
 impl Cluster {
-    pub(super) fn new(id: u128) -> Self {
+    pub(crate) fn new(id: u128) -> Self {
         let clock = Clock::new();
         Self { id: ClusterId(id), ca: ClusterCa::create(ClusterId(id), clock.unix()).unwrap(), clock }
     }
 
     /// Creates an identity for `node` that is valid for `days`, starting `skew_ms` from now.
-    pub(super) fn identity_at(&self, node: u32, skew_ms: i64, days: u32) -> Identity {
+    pub(crate) fn identity_at(&self, node: u32, skew_ms: i64, days: u32) -> Identity {
         let key = NodeKey::generate().unwrap();
         let now = Clock::skewed(skew_ms, None).unix();
         let certificate = self.ca.admit_own(self.id, NodeId(node), &key, now, days).unwrap();
@@ -128,13 +128,14 @@ impl Cluster {
         Identity::new(ca, certificate, key).unwrap()
     }
 
-    pub(super) fn identity(&self, node: u32) -> Identity {
+    pub(crate) fn identity(&self, node: u32) -> Identity {
         self.identity_at(node, 0, 30)
     }
 
-    pub(super) fn config(&self, identity: Identity) -> NetConfig {
+    pub(crate) fn config(&self, identity: Identity) -> NetConfig {
         NetConfig {
             listen: "127.0.0.1:0".parse().unwrap(),
+            gateway_url: None,
             advertise: Vec::new(),
             http: Some("http://127.0.0.1:7700".to_owned()),
             name: format!("n{}", identity.node),
@@ -148,12 +149,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn node(&self, id: u32) -> Node {
+    pub(crate) fn node(&self, id: u32) -> Node {
         Node::start(self.config(self.identity(id)))
     }
 
     /// Starts the nodes 1 to `n` and connects each of them to all others.
-    pub(super) async fn connected(&self, n: u32) -> Vec<Node> {
+    pub(crate) async fn connected(&self, n: u32) -> Vec<Node> {
         let nodes: Vec<Node> = (1..=n).map(|id| self.node(id)).collect();
         introduce(&nodes);
         for node in &nodes {
@@ -165,27 +166,27 @@ impl Cluster {
 }
 
 impl Node {
-    pub(super) fn start(config: NetConfig) -> Self {
+    pub(crate) fn start(config: NetConfig) -> Self {
         let seen = Arc::new(Seen::default());
         let id = config.identity.node;
         Self { id, net: Net::start(config, seen.clone()).unwrap(), seen }
     }
 
-    pub(super) fn peer(&self) -> Peer {
+    pub(crate) fn peer(&self) -> Peer {
         Peer { node: self.id, addrs: vec![self.net.local_addr()], near: true, urgent: false, is_checked: false }
     }
 
-    pub(super) async fn echo(&self, to: &Self, purpose: Purpose, text: &'static str) -> Result<Bytes, CallError> {
+    pub(crate) async fn echo(&self, to: &Self, purpose: Purpose, text: &'static str) -> Result<Bytes, CallError> {
         self.net.call(to.id, purpose, Bytes::from_static(text.as_bytes()), LIMIT).await
     }
 
-    pub(super) fn refused(&self, refusal: Refusal) -> u64 {
+    pub(crate) fn refused(&self, refusal: Refusal) -> u64 {
         self.net.counters().refused.get(&refusal).copied().unwrap_or(0)
     }
 }
 
 /// Gives each node the list of all nodes.
-pub(super) fn introduce(nodes: &[Node]) {
+pub(crate) fn introduce(nodes: &[Node]) {
     let peers: Vec<Peer> = nodes.iter().map(Node::peer).collect();
     for node in nodes {
         node.net.set_peers(peers.clone());
@@ -193,7 +194,7 @@ pub(super) fn introduce(nodes: &[Node]) {
 }
 
 /// Waits until `condition` holds.
-pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let waited = tokio::time::timeout(LIMIT, async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -205,7 +206,7 @@ pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
 /// Starts a relay to `target` that delays packets by `delay` and drops every `lost`th packet in each direction. It
 /// never drops two in a row: at random, all packets of a second would sometimes be lost. Returns the address to dial
 /// instead.
-pub(super) async fn relay(target: SocketAddr, delay: Duration, lost: u64) -> SocketAddr {
+pub(crate) async fn relay(target: SocketAddr, delay: Duration, lost: u64) -> SocketAddr {
     let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let addr = front.local_addr().unwrap();
     tokio::spawn(async move {

@@ -1,0 +1,79 @@
+//! The settings with which the transport starts, and the reasons why it may not.
+
+use crate::handshake::Hello;
+use crate::identity::Identity;
+use crate::inbound::VersionRange;
+use crate::tls::TlsError;
+use relais_host::clock::Clock;
+use relais_protocol::ids::Incarnation;
+use std::io;
+use std::net::SocketAddr;
+use tokio::runtime::Handle;
+
+/// The settings of the transport.
+#[derive(Clone, Debug)]
+pub struct NetConfig {
+    /// The UDP address to listen at. With port 0 the system chooses a free port.
+    pub listen: SocketAddr,
+    /// The URL of the cluster, for a worker that uses a [gateway](crate::gateway). Such a worker does not listen.
+    pub gateway_url: Option<String>,
+    /// The addresses to advertise to peers. If empty, the address that the node listens at.
+    pub advertise: Vec<SocketAddr>,
+    /// The URL of this node's HTTP API to advertise to peers.
+    pub http: Option<String>,
+    /// This node's certificates and key. They contain its node id and its cluster id.
+    pub identity: Identity,
+    /// This node's name.
+    pub name: String,
+    /// The incarnation of this node's process.
+    pub incarnation: Incarnation,
+    /// Whether no other node knows the address of this one yet.
+    pub has_just_joined: bool,
+    /// The version of this software.
+    pub software: String,
+    /// The supported protocol versions.
+    pub versions: VersionRange,
+    /// The clock for certificate checks and logs.
+    pub clock: Clock,
+    /// The runtime for the futures of [`Inbound`].
+    pub main_runtime: Handle,
+}
+
+/// The reasons why the transport can't start.
+#[derive(Debug, thiserror::Error)]
+pub enum NetError {
+    /// The UDP port is in use, or the address does not belong to this machine.
+    #[error(
+        "can't listen at UDP {addr}: {source}; stop the process that uses the port, or choose another address with --listen"
+    )]
+    Listen {
+        /// The address.
+        addr: SocketAddr,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// The identity can't be used for TLS.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The thread or its runtime could not be started.
+    #[error(
+        "can't start the network thread: {0}; check the limits on processes and open files (`ulimit -u`, `ulimit -n`)"
+    )]
+    Thread(io::Error),
+}
+
+pub(super) fn hello_of(config: &NetConfig, local_addr: SocketAddr) -> Hello {
+    let advertise = if config.advertise.is_empty() { vec![local_addr] } else { config.advertise.clone() };
+    Hello {
+        cluster: config.identity.cluster.to_string(),
+        node: config.identity.node,
+        name: config.name.clone(),
+        incarnation: config.incarnation,
+        software: config.software.clone(),
+        versions: config.versions,
+        advertise,
+        http: config.http.clone(),
+        run: relais_host::entropy::random_u64(),
+        dial: 0,
+    }
+}

@@ -1,0 +1,139 @@
+//! The gateway's end of a WebSocket. Each WebSocket gets a UDP socket of its own, so the other nodes can tell the workers apart.
+//!
+//! A *guest* has shown no certificate. It reaches only this node, and only for as long as a join takes.
+
+use super::carrier::{self, Packet};
+use super::greeting::{self, Challenge, Proof};
+use crate::credentials::Credentials;
+use crate::handshake::HANDSHAKE_TIMEOUT;
+use crate::join::ANSWER_TIMEOUT;
+use crate::shared::Shared;
+use bytes::Bytes;
+use futures::stream;
+use parking_lot::Mutex;
+use relais_host::clock::Clock;
+use relais_protocol::ids::NodeId;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::DuplexStream;
+use tokio::net::UdpSocket;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tokio_websockets::{ServerBuilder, WebSocketStream};
+
+pub(super) const GUESTS_MAX: usize = 128;
+/// A join needs about 20 packets, and some more for each second that it waits.
+pub(super) const GUEST_PACKETS_MAX: u32 = 256;
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// QUIC never probes for more than Ethernet carries.
+const PACKET_BYTES_MAX: usize = 1_500;
+
+/// Serves the WebSockets of workers.
+pub(crate) struct Relay {
+    shared: Arc<Shared>,
+    /// The address of this node's QUIC socket.
+    listen: SocketAddr,
+    credentials: watch::Receiver<Credentials>,
+    clock: Clock,
+    guests: Semaphore,
+}
+
+impl Relay {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        listen: SocketAddr,
+        credentials: watch::Receiver<Credentials>,
+        clock: Clock,
+    ) -> Arc<Self> {
+        Arc::new(Self { shared, listen, credentials, clock, guests: Semaphore::new(GUESTS_MAX) })
+    }
+
+    pub(crate) async fn serve(self: Arc<Self>, stream: DuplexStream) {
+        let websocket = ServerBuilder::new().limits(carrier::limits()).serve(stream);
+        if let Err(error) = self.greet_and_relay(websocket).await {
+            tracing::debug!(%error, "the WebSocket of a worker has ended");
+        }
+    }
+
+    async fn greet_and_relay(&self, mut websocket: WebSocketStream<DuplexStream>) -> io::Result<()> {
+        let challenge = Challenge::new(self.shared.node);
+        greeting::send(&mut websocket, &challenge).await?;
+        let proof: Option<Proof> = timeout(HANDSHAKE_TIMEOUT, greeting::receive(&mut websocket)).await??;
+
+        let now = self.clock.unix();
+        let signer = proof.and_then(|proof| challenge.signer(&proof, &self.credentials.borrow().identity, now));
+        match signer {
+            Some(worker) if !self.is_removed(worker) => self.relay(websocket, Some(worker)).await,
+            // As a guest, a node can still renew its certificate, or learn that it was removed.
+            _ => {
+                let _place = self.guests.try_acquire().map_err(|_| io::Error::other("there are too many guests"))?;
+                timeout(HANDSHAKE_TIMEOUT + ANSWER_TIMEOUT, self.relay(websocket, None)).await?
+            }
+        }
+    }
+
+    async fn relay(&self, websocket: WebSocketStream<DuplexStream>, worker: Option<NodeId>) -> io::Result<()> {
+        let socket = UdpSocket::bind((self.listen.ip(), 0)).await?;
+        // Until the runtime has seen that once, it would refuse to send.
+        socket.writable().await?;
+        let contacted = Mutex::new(BTreeMap::new());
+
+        let mut guest_packets = 0;
+        let pass_on = |packet: Packet| {
+            let is_guest = worker.is_none_or(|worker| self.is_removed(worker));
+            guest_packets += u32::from(is_guest);
+            if guest_packets > GUEST_PACKETS_MAX {
+                return Err(io::Error::other("a guest has sent too many packets"));
+            }
+
+            let is_allowed = !is_guest || packet.node == self.shared.node;
+            if is_allowed && let Some(addr) = self.address_of(packet.node) {
+                contacted.lock().insert(addr, packet.node);
+                // QUIC repeats a packet that is lost here.
+                let _ = socket.try_send_to(&packet.bytes, addr);
+            }
+            Ok(())
+        };
+
+        let answers = stream::unfold((), |()| async { Some((next_answer(&socket, &contacted).await.ok()?, ())) });
+        carrier::carry(websocket, answers, pass_on, SILENCE_MAX).await
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.shared.removed.read().contains(&node)
+    }
+
+    /// Returns only addresses at which a node has shown its certificate, never those that it merely advertises.
+    fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        let mut addr = if node == self.shared.node {
+            self.listen
+        } else {
+            let link = self.shared.link(node)?;
+            // Behind a forwarded port, the source of a node's packets is not where others can dial it.
+            let dialled = self.shared.dialled_at.read().get(&node).copied();
+            dialled.unwrap_or(link.detail.remote)
+        };
+
+        match addr.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => addr.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => addr.set_ip(Ipv4Addr::LOCALHOST.to_ipv6_mapped().into()),
+            IpAddr::V4(ip) if self.listen.is_ipv6() => addr.set_ip(ip.to_ipv6_mapped().into()),
+            _ => {}
+        }
+        Some(addr)
+    }
+}
+
+/// Like a NAT, it lets in only the packets of nodes to which the worker has sent one.
+async fn next_answer(socket: &UdpSocket, contacted: &Mutex<BTreeMap<SocketAddr, NodeId>>) -> io::Result<Packet> {
+    let mut buffer = [0; PACKET_BYTES_MAX];
+    loop {
+        let (length, from) = socket.recv_from(&mut buffer).await?;
+        if let Some(&node) = contacted.lock().get(&from) {
+            return Ok(Packet { node, bytes: Bytes::copy_from_slice(&buffer[..length]) });
+        }
+    }
+}
