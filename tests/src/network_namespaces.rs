@@ -90,12 +90,13 @@ impl Namespaces {
 
     /// Returns the words that start a command in a namespace. Unlike `ip netns exec`, they copy no mounts. A copy would keep
     /// another test from unmounting its [disk](crate::loop_disk).
-    pub(crate) fn enter(&self, number: usize) -> [String; 2] {
+    #[must_use]
+    pub fn enter(&self, number: usize) -> [String; 2] {
         ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.space(number))]
     }
 
     /// Runs a command in a namespace, and returns its error output if it failed.
-    pub(crate) fn run(&self, number: usize, command: &str, input: &str) -> Result<(), String> {
+    pub fn run(&self, number: usize, command: &str, input: &str) -> Result<(), String> {
         done(&format!("{} {command}", self.enter(number).join(" ")), input)
     }
 

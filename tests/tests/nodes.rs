@@ -38,6 +38,7 @@ mod surroundings;
 mod survival;
 mod upgrade;
 mod voters;
+mod without_udp;
 mod witness;
 mod worker_only;
 mod workers;

@@ -11,7 +11,7 @@
 //! So the early wave has ended work that must stay as it is, and the late wave has open work that must go on. The rows go
 //! through each phase together, with one deadline. A row that fails prints its evidence and drops out, and the others go on.
 
-mod database;
+pub(super) mod database;
 mod disturbances;
 mod expect;
 mod provider;

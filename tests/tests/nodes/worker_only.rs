@@ -39,7 +39,7 @@ fn await_online(cluster: &Cluster, number: usize) -> Value {
 }
 
 /// Runs a job with a file and a secret on one node, and reads its output at another.
-fn assert_runs_whole_job(cluster: &Cluster, worker: usize, reader: usize) {
+pub(super) fn assert_runs_whole_job(cluster: &Cluster, worker: usize, reader: usize) {
     cluster.retry_until_accepted("PUT", "/v1/secrets/word", &json!({"value": "sesame"}));
     let id = cluster.nodes[reader].submit(&json!({
         "kind": "exec",
@@ -60,7 +60,7 @@ fn assert_runs_whole_job(cluster: &Cluster, worker: usize, reader: usize) {
 }
 
 /// Copies a file from a folder that only one node may use to a folder that only another one may use.
-fn assert_copies_between(cluster: &Cluster, source: usize, target: usize) {
+pub(super) fn assert_copies_between(cluster: &Cluster, source: usize, target: usize) {
     let run = |args: &[&str]| {
         let output = cluster.nodes[0].relais(args);
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));

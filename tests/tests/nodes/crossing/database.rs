@@ -39,7 +39,9 @@ begin
     return 'passed';
 end $$";
 
-pub(super) struct Database {
+pub(crate) struct Database {
+    /// The words that start a command on its machine.
+    under: Vec<String>,
     server: Child,
     port: u16,
     folder: TempDir,
@@ -47,11 +49,15 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn start() -> Self {
+        Self::start_under(Vec::new())
+    }
+
+    pub(crate) fn start_under(under: Vec<String>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let port = free_address().port();
-        let mut command = Command::new("sh");
-        command.args(["-ec", START]).env("PORT", port.to_string()).current_dir(folder.path());
-        let database = Self { server: command.spawn().expect("a shell"), port, folder };
+        let mut command = Command::new("env");
+        command.args(&under).args(["sh", "-ec", START]).env("PORT", port.to_string()).current_dir(folder.path());
+        let database = Self { under, server: command.spawn().expect("a shell"), port, folder };
 
         let answer = look_for(START_LIMIT, || database.query("select 1").ok());
         assert!(answer.is_some(), "PostgreSQL does not start: {:?}", fs::read_to_string(database.path("log")));
@@ -63,13 +69,14 @@ impl Database {
         self.folder.path().join(name)
     }
 
-    pub(super) fn connection(&self) -> Value {
+    pub(crate) fn connection(&self) -> Value {
         json!({"type": "postgres", "host": HOST, "port": self.port, "user": "tests", "database": "postgres", "tls": "off"})
     }
 
     /// Returns a line for each row.
     pub(super) fn query(&self, sql: &str) -> Outcome<Vec<String>> {
-        let mut command = Command::new("psql");
+        let mut command = Command::new("env");
+        command.args(&self.under).arg("psql");
         command.args(["-XqAt", "-h", ADDRESS, "-p", &self.port.to_string(), "-Utests", "-dpostgres", "-c", sql]);
         let output = command.output().expect("psql is installed");
         if !output.status.success() {
