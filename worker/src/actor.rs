@@ -58,7 +58,7 @@ pub trait WorkerContext: Send + Sync + 'static {
 enum InboxItem {
     Orders(Orders, oneshot::Sender<OrdersAnswer>),
     Input(Input),
-    Terminate,
+    Terminate { spares_instances: bool },
 }
 
 #[derive(Default)]
@@ -72,6 +72,8 @@ struct Inbox {
 pub struct WorkerStatus {
     /// The number of running attempts.
     pub running: usize,
+    /// Whether any of them is not the instance of a service.
+    pub runs_jobs: bool,
     /// The number of results that the dispatcher has not confirmed yet.
     pub unsettled: usize,
     /// Whether the worker asks for no more attempts.
@@ -125,7 +127,12 @@ impl WorkerHandle {
 
     /// Tells all running attempts that the node stops. Processes get SIGTERM, and SIGKILL after their grace period.
     pub fn terminate(&self) {
-        self.put(InboxItem::Terminate);
+        self.put(InboxItem::Terminate { spares_instances: false });
+    }
+
+    /// The same, but the instances of services go on.
+    pub fn terminate_jobs(&self) {
+        self.put(InboxItem::Terminate { spares_instances: true });
     }
 
     /// Returns the worker's status as of the last time that it processed its inbox.
@@ -271,6 +278,7 @@ impl WorkerActor {
         self.drain_inbox(ctx);
         *self.handle.state.lock() = WorkerStatus {
             running: self.parts.core.running(),
+            runs_jobs: self.parts.core.runs_jobs(),
             unsettled: self.parts.core.unsettled().len(),
             is_finishing: self.parts.core.is_finishing(),
             counts: self.parts.core.counts(),
@@ -299,9 +307,12 @@ impl WorkerActor {
             match item {
                 InboxItem::Orders(orders, tx) => self.handle_orders(orders, tx, ctx),
                 InboxItem::Input(input) => self.step(input, ctx),
-                InboxItem::Terminate => {
-                    for stop in self.running.values().filter(|stop| stop.borrow().is_none()) {
-                        stop.send_replace(Some(StopReason::Shutdown));
+                InboxItem::Terminate { spares_instances } => {
+                    for ((job, _), stop) in &self.running {
+                        let is_spared = spares_instances && self.parts.core.is_instance(*job);
+                        if !is_spared && stop.borrow().is_none() {
+                            stop.send_replace(Some(StopReason::Shutdown));
+                        }
                     }
                 }
             }

@@ -398,8 +398,8 @@ pub trait Backend: Send + Sync + 'static {
     fn deliveries(&self, _jobs: Vec<JobId>) -> BoxFuture<'static, Vec<Option<DeliveryProgress>>> {
         async { Vec::new() }.boxed()
     }
-    /// Returns whether a healthy instance of a service runs on this node.
-    fn has_healthy_instance(&self, _service: &str) -> bool {
+    /// Returns whether a healthy instance of a service runs on this node. A probed instance pauses before it stops.
+    fn probe_service(&self, _service: &str) -> bool {
         false
     }
     /// Returns whether this node is ready to serve requests.

@@ -64,7 +64,7 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
 
 /// `GET /v1/services/{name}/here`. It needs no ledger and no dispatcher.
 pub(crate) fn here(api: &Api, request: &Request) -> HandlerResult {
-    match api.backend.has_healthy_instance(&request.object) {
+    match api.backend.probe_service(&request.object) {
         true => Ok(Response::text(StatusCode::OK, "ok\n")),
         false => {
             Err(Problem::new(ProblemKind::NotReady, "this node has no healthy instance of a service with that name"))

@@ -28,6 +28,11 @@ impl Departure {
     }
 }
 
+/// After the last job of a node that must stop, its instances have this time to get their turn.
+const TURN_LIMIT: Duration = Duration::from_secs(60);
+/// That wait outlasts a failover of this length.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time to give up the vote in a pair.
 const REMOVE_LIMIT: Duration = Duration::from_secs(6);
 /// Time for one attempt.
@@ -64,15 +69,36 @@ impl Departure {
             if state.running == 0 && state.unsettled == 0 {
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Tells the running jobs to stop, and waits until they have. Each has its grace period.
+    /// Tells the running jobs to stop, and then the instances, and waits until they have. Each has its grace period.
     pub(crate) async fn terminate_jobs(&self) {
+        while self.node.worker.state().runs_jobs {
+            self.node.worker.terminate_jobs();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
+        if tokio::time::timeout(TURN_LIMIT, self.wait_for_instances()).await.is_err() {
+            tracing::warn!("the instances of services have not left this node in time; all of them are stopped now");
+        }
         while self.node.worker.state().running > 0 {
             self.node.worker.terminate();
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits while a dispatcher can stop the instances in turn. Only the dispatcher knows whether the other instances are ready.
+    async fn wait_for_instances(&self) {
+        let mut give_up_at = Instant::now();
+        while self.node.worker.state().running > 0 {
+            if self.node.election.view().dispatcher.is_some() {
+                give_up_at = Instant::now() + self.node.network.limit(FAILOVER_LIMIT);
+            } else if Instant::now() >= give_up_at {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

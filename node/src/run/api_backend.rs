@@ -280,8 +280,11 @@ impl Backend for ApiBackend {
         self.on_runtime(self.0.progress.clone().of_deliveries(jobs))
     }
 
-    fn has_healthy_instance(&self, service: &str) -> bool {
-        self.0.node.healthy_instances.borrow().values().any(|instance| instance.service == service)
+    fn probe_service(&self, service: &str) -> bool {
+        let healthy = self.0.node.healthy_instances.borrow();
+        let own: Vec<_> = healthy.values().filter(|instance| instance.service == service).collect();
+        own.iter().for_each(|instance| instance.note_probe());
+        !own.is_empty()
     }
 
     fn readiness(&self) -> Readiness {

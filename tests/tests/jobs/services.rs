@@ -6,6 +6,7 @@ mod deploys;
 mod failures;
 mod haproxy;
 mod health;
+mod patch_night;
 mod stopping_node;
 
 use crate::jobs::workflows::{get, send};

@@ -1,6 +1,8 @@
 //! What only one attempt on a node may have at a time. The ledger sees to that, but after a split each side may have given it
 //! away.
 
+use super::Worker;
+use relais_protocol::ids::JobId;
 use relais_protocol::message::StartOrder;
 use relais_protocol::role::JobRole;
 use std::collections::BTreeSet;
@@ -19,4 +21,18 @@ pub(super) fn claims_of(order: &StartOrder) -> BTreeSet<Claim> {
     units
         .chain(JobRole::of_order(&order.fields).instance().map(|own| Claim::Instance(own.service.clone(), own.number)))
         .collect()
+}
+
+impl Worker {
+    /// Returns whether a job runs here as the instance of a service.
+    pub(crate) fn is_instance(&self, job: JobId) -> bool {
+        self.running
+            .get(&job)
+            .is_some_and(|running| running.claims.iter().any(|claim| matches!(claim, Claim::Instance(..))))
+    }
+
+    /// Returns whether anything but instances runs here.
+    pub(crate) fn runs_jobs(&self) -> bool {
+        self.running.keys().any(|job| !self.is_instance(*job))
+    }
 }

@@ -378,9 +378,9 @@ impl Exec {
     ) -> (Result<Exit, SpawnError>, Option<Cause>) {
         let mut cause: Option<Cause> = None;
         let mut stopping: Option<StopReason> = None;
-        let mut terminated = false;
+        let mut next_signal: Option<Signal> = None;
         let mut timeout = pin!(timeout(task.timeout_ms));
-        let mut grace = pin!(tokio::time::sleep(Duration::MAX));
+        let mut signal_timer = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
         let mut unhealthy = health
             .map_or_else(Fuse::terminated, |health| once_started(report, health.until_unhealthy()).boxed().fuse());
@@ -395,14 +395,23 @@ impl Exec {
                 }
                 ms = &mut timeout, if cause.is_none() => Cause::Timeout(ms),
                 why = &mut unhealthy => Cause::Unhealthy(why),
-                () = &mut grace, if terminated => {
-                    process.signal(Signal::SIGKILL);
-                    terminated = false;
+                () = &mut signal_timer, if next_signal.is_some() => {
+                    if next_signal.take() == Some(Signal::SIGTERM) {
+                        signal_timer.set(self.terminate(process, task));
+                        next_signal = Some(Signal::SIGKILL);
+                    } else {
+                        process.signal(Signal::SIGKILL);
+                    }
                     continue;
                 }
                 never = &mut progress => match never {},
             };
-            // An instance that is told to end is not healthy any more.
+            let pause = self
+                .healthy
+                .borrow()
+                .get(&(task.job, task.fence))
+                .map_or(Duration::ZERO, HealthyInstance::pause_before_stop);
+            // An instance that is told to end is not healthy any more. This takes it out of the load balancer.
             unhealthy = Fuse::terminated();
             // The first reason counts, unless the lease expired: then the result must not count.
             let is_fenced = newly == Cause::StopRequest(StopReason::Fenced);
@@ -411,15 +420,22 @@ impl Exec {
             }
             if is_fenced {
                 process.signal(Signal::SIGKILL);
-            } else if !terminated {
-                process.signal(Signal::SIGTERM);
-                // A suspended process handles SIGTERM only after it continues.
-                process.signal(Signal::SIGCONT);
-                grace
-                    .set(tokio::time::sleep(task.fields.grace().map_or(self.grace.0, |ms| Duration::from_millis(*ms))));
-                terminated = true;
+            } else if !pause.is_zero() {
+                signal_timer.set(tokio::time::sleep(pause));
+                next_signal = Some(Signal::SIGTERM);
+            } else if next_signal.is_none() {
+                signal_timer.set(self.terminate(process, task));
+                next_signal = Some(Signal::SIGKILL);
             }
         }
+    }
+
+    /// Sends SIGTERM, and returns the timer of the grace period.
+    fn terminate(&self, process: &Process, task: &Task) -> tokio::time::Sleep {
+        process.signal(Signal::SIGTERM);
+        // A suspended process handles SIGTERM only after it continues.
+        process.signal(Signal::SIGCONT);
+        tokio::time::sleep(task.fields.grace().map_or(self.grace.0, |ms| Duration::from_millis(*ms)))
     }
 }
 

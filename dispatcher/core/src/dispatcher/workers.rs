@@ -302,7 +302,8 @@ impl DispatcherCore {
             if self.dispatcher_term.is_some_and(|dispatcher_term| fence.epoch() < dispatcher_term.epoch) {
                 self.recorder.adopt(now, *job, *fence);
             }
-            if ledger.is_cancel_requested(*job) || row.fields.deadline().is_some_and(|at| *at <= now.unix) {
+            let is_overdue = row.fields.deadline().is_some_and(|at| *at <= now.unix);
+            if ledger.is_cancel_requested(*job) || (is_overdue && !ledger.outlasts_deadline(*job, *fence, row)) {
                 orders.push(Order::Stop { job: *job, fence: *fence, report: true });
             }
         }

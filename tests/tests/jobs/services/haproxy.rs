@@ -18,22 +18,50 @@ pub(super) struct Instance {
     pub(super) pid: Pid,
 }
 
+fn backend_of_manual() -> &'static str {
+    let mut blocks =
+        include_str!("../../../../docs/services.md").split("```").filter_map(|part| part.strip_prefix("text\n"));
+    blocks.find(|block| block.starts_with("backend web")).expect("the manual sets up HAProxy")
+}
+
 impl HaProxy {
     pub(super) fn start(cluster: &Cluster, port: u16) -> Self {
+        Self::with_timeouts(cluster, port, ["200ms", "5s", "500ms"])
+    }
+
+    /// For tests in which no request may fail, however busy the machine is.
+    pub(super) fn patient(cluster: &Cluster, port: u16) -> Self {
+        Self::with_timeouts(cluster, port, ["1m"; 3])
+    }
+
+    fn with_timeouts(cluster: &Cluster, port: u16, [connect, server, check]: [&str; 3]) -> Self {
         let address = free_address();
         let mut text = format!(
-            "defaults\n mode http\n timeout connect 200ms\n timeout client 5s\n timeout server 5s\n timeout check 500ms\n \
-             retries 0\nlisten web\n bind {address}\n option httpchk GET /v1/services/web/here\n \
-             default-server check addr 127.0.0.1 inter 100ms rise 1 fall 1\n"
+            "defaults\n mode http\n timeout connect {connect}\n timeout client 1m\n timeout server {server}\n \
+             timeout check {check}\n retries 0\nfrontend front\n bind {address}\n default_backend web\n{}",
+            backend_of_manual()
         );
+        // All nodes share one machine, so the API of each has another port.
         for (node, number) in cluster.nodes.iter().zip(1..) {
-            text += &format!(" server {} 127.0.1.{number}:{port} port {}\n", node.name, node.http.port());
+            let own = format!("127.0.1.{number}:{port} addr 127.0.0.1 port {}", node.http.port());
+            text = text.replace(&format!("10.0.0.{number}:8080"), &own);
         }
+        assert!(text.lines().all(|line| !line.contains(" server n") || line.contains("127.0.1.")), "{text}");
+
         let file = write(cluster, "haproxy.cfg", text);
         Self(
             Command::new("haproxy").args(["-q", "-db", "-n", "200", "-f", &file]).spawn().expect("haproxy runs"),
             address,
         )
+    }
+
+    /// Sends one request, and returns the text of its answer.
+    pub(super) fn request(&self) -> Result<String, String> {
+        match Http::new(self.1, Duration::from_secs(60)).send("GET", "/", &[], b"") {
+            Ok(answer) if answer.status == 200 => Ok(answer.text()),
+            Ok(answer) => Err(format!("status {}", answer.status)),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     pub(super) fn ask(&self) -> Option<Instance> {

@@ -1,11 +1,14 @@
 //! Checks the health of a service's instance while it runs, and lists the healthy ones of this node.
 
+mod balancer;
 mod notify;
 mod port;
 
 use crate::executor::Task;
 use crate::spawner::{ProcessSpec, RunAs, Spawner};
+use balancer::Probes;
 use notify::NotifySocket;
+use parking_lot::Mutex;
 use port::PortWatch;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::role::JobRole;
@@ -37,6 +40,19 @@ pub struct HealthyInstance {
     pub service: String,
     /// Whether it has stayed healthy for the `healthy_for` of its order.
     pub is_proven: bool,
+    probes: Mutex<Probes>,
+}
+
+impl HealthyInstance {
+    /// Notes that a load balancer was told of this instance.
+    pub fn note_probe(&self) {
+        self.probes.lock().note(Instant::now());
+    }
+
+    /// Returns how long it can still get requests after it has left the list.
+    pub(super) fn pause_before_stop(&self) -> Duration {
+        self.probes.lock().pause(Instant::now())
+    }
 }
 
 /// The entry of an attempt in that list. Dropping it removes the entry.
@@ -232,7 +248,8 @@ impl<'a> HealthWatch<'a> {
     }
 
     fn list(&self) -> Listed<'a> {
-        let entry = HealthyInstance { service: self.instance.service.clone(), is_proven: false };
+        let entry =
+            HealthyInstance { service: self.instance.service.clone(), is_proven: false, probes: Mutex::default() };
         self.healthy.send_modify(|all| drop(all.insert(self.attempt, entry)));
         Listed(self.healthy, self.attempt)
     }

@@ -59,6 +59,7 @@ impl Ledger {
             self.next_retry_wait_end(),
             self.next_probe_due(),
             self.next_review_due(),
+            self.next_turn_due(),
         ];
         times.into_iter().flatten().min()
     }

@@ -10,7 +10,7 @@
 //! the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
 //! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
 //! instances that must go, and [`status`] describes them. [`health`] notes what their nodes have seen, and [`deploys`] judges
-//! each new version. [`queue_limits`] applies what an admin has set for their queue.
+//! each new version. [`queue_limits`] applies what an admin has set for their queue. [`leaving`] empties a node.
 
 mod deploys;
 mod health;
@@ -259,8 +259,14 @@ impl Ledger {
             }
         }
 
+        if self.entry_has(Feature::StopSequence) {
+            self.review_instances_to_leave();
+        } else {
+            is_any_changed |= self.has_instance_on_leaving_node();
+        }
+
         // The change of one service can free a port, or move the services that run with it.
-        if is_any_changed || self.has_instance_on_leaving_node() {
+        if is_any_changed {
             self.services.review_all();
         }
         self.services.due.extend(self.services.short_of_room.values().cloned());

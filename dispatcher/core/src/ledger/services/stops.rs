@@ -41,7 +41,8 @@ impl Ledger {
 
         let change = (instance.of.version != service.version).then_some("its service was changed or restarted");
         let Some(node) = open.node.and_then(|node| self.nodes.row(node)) else { return change };
-        if node.node_state == NodeState::Leaving {
+        let has_sequence = self.entry_has(Feature::StopSequence);
+        if node.node_state == NodeState::Leaving && !has_sequence {
             return (!self.outlasts_jobs(open, node)).then_some("its node is stopping");
         }
         if node.stops_services() {
@@ -55,15 +56,20 @@ impl Ledger {
             return Some("its node lacks the isolation or the user that its queue needs");
         }
 
-        // A move waits for the one before it, but not for instances that keep failing or find no node.
+        if has_sequence && self.stops_last(open, node) {
+            return None;
+        }
+
+        // By earlier rules, a move waits for the one before it, but not for instances that keep failing or find no node.
         let is_moving = |other: &Open| {
             let is_starting = other.node.is_some() && !other.is_healthy;
             other.is_stopping || (is_starting && other.instance.past.failures == 0)
         };
-        if let Some(reason) = self.why_move(open, service, node)
-            && !self.waits_for_sibling(open, is_moving)
-        {
-            return Some(reason);
+        if let Some(reason) = self.why_move(open, service, node) {
+            let waits = if has_sequence { self.waits_for_turn(open) } else { self.waits_for_sibling(open, is_moving) };
+            if !waits {
+                return Some(reason);
+            }
         }
 
         // While the cluster is paused, nothing would start in its place.
@@ -85,7 +91,7 @@ impl Ledger {
     }
 
     /// Returns the other open jobs of the same service.
-    fn siblings(&self, open: &Open) -> impl Iterator<Item = &Open> {
+    pub(super) fn siblings(&self, open: &Open) -> impl Iterator<Item = &Open> {
         self.services.of(&open.instance.service).filter(|other| other.job != open.job)
     }
 
@@ -98,12 +104,15 @@ impl Ledger {
     }
 
     /// Only a healthy instance waits for its turn, since the service loses nothing when another one stops.
-    fn waits_for_sibling(&self, open: &Open, is_ahead: impl Fn(&Open) -> bool) -> bool {
+    pub(super) fn waits_for_sibling(&self, open: &Open, is_ahead: impl Fn(&Open) -> bool) -> bool {
         open.is_healthy && self.siblings(open).any(is_ahead)
     }
 
     /// Says why an instance should leave a node that still works.
     fn why_move(&self, open: &Open, service: &Service, node: &NodeRow) -> Option<&'static str> {
+        if node.node_state == NodeState::Leaving {
+            return Some("its node is stopping");
+        }
         if node.draining {
             return Some("its node is drained");
         }

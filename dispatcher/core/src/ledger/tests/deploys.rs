@@ -73,7 +73,7 @@ impl Fixture {
         self.apply_and_stop(web(version, count, |_| {}));
     }
 
-    fn report_unproven(&mut self, record: fn(JobId, Fence) -> Record) {
+    pub(super) fn report_unproven(&mut self, record: fn(JobId, Fence) -> Record) {
         let job = self.web_jobs().into_iter().find(|job| !job.is_proven()).unwrap().id;
         self.apply_and_stop(record(job, self.fence(job.0)));
     }
@@ -82,7 +82,7 @@ impl Fixture {
         self.report_unproven(|job, fence| finish(job.0, fence, AttemptOutcome::Failed));
     }
 
-    fn prove_all(&mut self) {
+    pub(super) fn prove_all(&mut self) {
         while !self.web_jobs().iter().all(Job::is_proven) {
             self.report_unproven(Record::InstanceProven);
         }

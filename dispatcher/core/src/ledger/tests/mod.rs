@@ -53,6 +53,7 @@ mod search;
 mod shares;
 mod sick_nodes;
 mod state_rows;
+mod stop_sequence;
 mod unique_keys;
 mod upgrade;
 mod webhooks;
