@@ -112,7 +112,19 @@ impl SingleLedger {
             let outcome = AttemptOutcome::Succeeded;
             let (exit_code, signal, error, result, progress) = (None, None, None, None, None);
             let output_tail = Vec::new();
-            let finish = Finish { job, fence, node, outcome, exit_code, signal, error, result, progress, output_tail };
+            let finish = Finish {
+                job,
+                fence,
+                node,
+                outcome,
+                exit_code,
+                signal,
+                error,
+                result,
+                progress,
+                output_tail,
+                fields: Default::default(),
+            };
             Record::Finish(Box::new(finish))
         };
         self.running.drain(from..).map(finish).collect()

@@ -25,7 +25,7 @@ const PACKED: u8 = 0x80;
 /// The bits of the version byte that have the layout, with its lowest bit first.
 const LAYOUT_BITS: u8 = 0x70;
 /// The newest layout that this version reads.
-const LAYOUT_MAX: u8 = 5;
+const LAYOUT_MAX: u8 = 6;
 /// The number of bytes after the version byte that hold the uncompressed length.
 const PACKED_LENGTH: usize = 4;
 /// Shorter values are not compressed.

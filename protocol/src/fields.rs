@@ -282,8 +282,8 @@ mod tests {
         assert_eq!(decode(FORMAT, &stored, 99), Ok(grown));
         let filled = Grown::<2> { fields: Fields::of(sealed()), row: row(Fields::default()) };
         assert_eq!(decode(FORMAT, &encode(FORMAT, &filled), 99), Ok(filled));
-        let later = Grown::<6> { fields: Fields::of(sealed()), row: row(Fields::default()) };
-        assert!(matches!(decode::<Grown<6>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
+        let later = Grown::<7> { fields: Fields::of(sealed()), row: row(Fields::default()) };
+        assert!(matches!(decode::<Grown<7>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
     }
 
     #[test]

@@ -66,6 +66,7 @@ pub mod token;
 pub mod trace;
 pub mod units;
 mod url_password;
+pub mod usage;
 pub mod watch;
 pub mod webhook;
 pub mod workflow;

@@ -493,6 +493,9 @@ pub struct Finish {
     pub progress: Option<String>,
     /// The last 4 KiB of its output.
     pub output_tail: Vec<u8>,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<of::Finish>,
 }
 
 impl Finish {

@@ -132,6 +132,7 @@ impl RunsInMemory {
             result,
             progress: None,
             output_tail: Vec::new(),
+            fields: Default::default(),
         }))
     }
 

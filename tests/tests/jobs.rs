@@ -37,6 +37,7 @@ mod services;
 mod story;
 mod timestamps;
 mod trace;
+mod usage;
 pub(crate) mod webhook_receiver;
 mod webhooks;
 pub(crate) mod workflows;

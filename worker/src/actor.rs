@@ -5,9 +5,10 @@
 
 mod persisted_term;
 mod progress;
+mod results;
 
 use crate::core::{Effect, Input, Worker, WorkerCounts};
-use crate::executor::{AttemptResult, Executors, Outcome, StopReason, Task, origin};
+use crate::executor::{Executors, StopReason, Task, origin};
 use crate::output::Output;
 use crate::spawner::Spawner;
 use actix::prelude::*;
@@ -16,12 +17,12 @@ use parking_lot::{Mutex, RwLock};
 use persisted_term::PersistedTerm;
 use progress::Progress;
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, JobError};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
+use results::finish;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,6 +54,8 @@ pub trait WorkerContext: Send + Sync + 'static {
     fn left(&self);
     /// Returns whether this node is the whole cluster. Then no other node can take over its jobs.
     fn is_alone(&self) -> bool;
+    /// Returns whether all nodes can read a result with the usage of its attempt.
+    fn knows_usage(&self) -> bool;
 }
 
 enum InboxItem {
@@ -432,8 +435,12 @@ impl WorkerActor {
             progress: Some(self.handle.progress.begin((order.job, order.fence))),
         };
         let (executors, handle, me) = (self.parts.executors.clone(), self.handle.clone(), self.parts.me);
+        let context = Arc::clone(&self.parts.context);
         self.parts.runtime.spawn(async move {
-            let ended = executors.run(task, stopped).await;
+            let mut ended = executors.run(task, stopped).await;
+            if ended.usage.is_some() && !context.knows_usage() {
+                ended.usage = None;
+            }
             handle.progress.end((order.job, order.fence));
             if ended.stopped == Some(StopReason::Shutdown) {
                 handle.input(Input::Finish);
@@ -457,30 +464,6 @@ impl WorkerActor {
             self.saved_count = unsettled;
         }
     }
-}
-
-fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResult) -> Finish {
-    let outcome = match ended.outcome {
-        Outcome::Succeeded => AttemptOutcome::Succeeded,
-        Outcome::Failed => AttemptOutcome::Failed,
-        Outcome::TimedOut => AttemptOutcome::TimedOut,
-        Outcome::Cancelled => AttemptOutcome::Cancelled,
-        Outcome::NodeFault => AttemptOutcome::Lost,
-    };
-    let error = ended.error.map(|(kind, message)| JobError { kind, message });
-    Finish {
-        job,
-        fence,
-        node,
-        outcome,
-        exit_code: ended.exit_code,
-        signal: ended.signal,
-        error,
-        result: ended.result,
-        progress: ended.progress.map(progress::bounded),
-        output_tail: ended.output.tail,
-    }
-    .bounded()
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::kind::JobKind;
 use relais_protocol::time::{UnixMs, duration_text};
+use relais_protocol::usage::Usage;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -128,6 +129,8 @@ pub struct AttemptResult {
     pub result: Option<String>,
     /// The latest progress text.
     pub progress: Option<String>,
+    /// What its processes have used, if it had any.
+    pub usage: Option<Usage>,
     /// A summary of the output.
     pub output: OutputSummary,
     /// When the attempt started.
@@ -145,11 +148,12 @@ pub(crate) struct AttemptStatus {
     stopped: Option<StopReason>,
     result: Option<String>,
     progress: Option<String>,
+    usage: Option<Usage>,
 }
 
 impl AttemptStatus {
     fn new(outcome: Outcome, error: Option<(ErrorKind, String)>) -> Self {
-        Self { outcome, exit_code: None, signal: None, error, stopped: None, result: None, progress: None }
+        Self { outcome, exit_code: None, signal: None, error, stopped: None, result: None, progress: None, usage: None }
     }
 
     fn succeeded() -> Self {
@@ -195,6 +199,7 @@ impl AttemptStatus {
             stopped: self.stopped,
             result: self.result,
             progress: self.progress,
+            usage: self.usage,
             output,
             started_at,
             finished_at,

@@ -36,6 +36,7 @@ mod processes;
 mod starts;
 mod supervisor;
 pub(crate) mod threads;
+mod usage;
 
 pub use client::{Process, ProcessSpec, SpawnError, Spawner};
 pub use clock::boot_ms;

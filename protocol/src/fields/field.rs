@@ -18,7 +18,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{deploy, failure_streak, grant, limits, link, pace, run, service, step, units, watch};
+use crate::{deploy, failure_streak, grant, limits, link, pace, run, service, step, units, usage, watch};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -267,4 +267,6 @@ fields! {
     pub DistinctItems(()) as distinct_items, since StepReceipts, of [JobSpec];
     /// Of a worker-only node: it is ephemeral. Of a join request: it asks for that. Of a join token: it admits only such nodes.
     pub Ephemeral(()) as ephemeral, since EphemeralNodes, of [NodeRow JoinRequest Token];
+    /// Of an attempt that has ended: what its processes have used.
+    pub Usage(usage::Usage) as usage, since Usage, of [Attempt Finish];
 }

@@ -23,6 +23,8 @@ holders! {
     DocumentChange, since layout 3;
     /// A stored document.
     DocumentRow, since layout 1;
+    /// The end of an attempt, in its report and its record.
+    Finish, since layout 6;
     /// A time of a schedule, in its record and in the log.
     Firing, since layout 4;
     /// The log of a schedule.

@@ -10,11 +10,12 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at failed_on grown_lease"),
+    ("Attempt", "units output_at failed_on grown_lease usage"),
     ("AttemptInput", "limits waits_for confined"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project"),
     ("DueSchedule", "time"),
+    ("Finish", "usage"),
     ("Firing", "time ended"),
     ("FiringLog", "health waiting"),
     ("JobCheckpoint", "sealed_text"),

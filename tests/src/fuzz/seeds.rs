@@ -102,6 +102,7 @@ fn finish() -> Finish {
         result: Some("1".to_owned()),
         progress: Some("9 of 10".to_owned()),
         output_tail: b"done".to_vec(),
+        fields: Default::default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The control group of one attempt: its limits, what it used, and its end.
 
 use super::{GroupSpec, create, enable};
+use relais_protocol::usage::Usage;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write};
@@ -122,8 +123,18 @@ impl AttemptGroup {
         if value(&events, "oom").is_some_and(|count| count > 0) {
             return Some(MemoryShortage::OfJob { limit });
         }
-        let used = fs::read_to_string(self.folder.join("memory.peak")).ok().and_then(|text| text.trim().parse().ok());
-        Some(MemoryShortage::OfNode { used, limit })
+        Some(MemoryShortage::OfNode { used: self.peak_memory(), limit })
+    }
+
+    /// Returns what all processes of the group have used. Kernels before 5.19 don't know the peak.
+    #[must_use]
+    pub fn usage(&self) -> Option<Usage> {
+        let peak_memory_bytes = self.peak_memory()?;
+        Some(Usage { cpu_ms: value(&self.folder.join("cpu.stat"), "usage_usec")? / 1_000, peak_memory_bytes })
+    }
+
+    fn peak_memory(&self) -> Option<u64> {
+        fs::read_to_string(self.folder.join("memory.peak")).ok()?.trim().parse().ok()
     }
 
     /// Removes the group. Returns `false` if it still has processes.
@@ -221,6 +232,9 @@ mod tests {
         assert_eq!(shortage("oom 1\noom_kill 3\n"), Some(MemoryShortage::OfJob { limit }));
         fs::write(folder.join("memory.peak"), "4096\n").unwrap();
         assert_eq!(shortage("oom 0\noom_kill 1\n"), Some(MemoryShortage::OfNode { used: Some(4_096), limit }));
+
+        fs::write(folder.join("cpu.stat"), "usage_usec 2500000\nuser_usec 2000000\n").unwrap();
+        assert_eq!(group.usage(), Some(Usage { cpu_ms: 2_500, peak_memory_bytes: 4_096 }));
     }
 
     /// Nobody can create a file in a control group. Root can in this folder, so the test also looks for the file.

@@ -118,5 +118,6 @@ pub(super) fn lease_expired_result(node: NodeId, (job, fence): (JobId, Fence)) -
         result: None,
         progress: None,
         output_tail: Vec::new(),
+        fields: Default::default(),
     }
 }

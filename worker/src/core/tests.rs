@@ -44,6 +44,7 @@ fn finish(job: u128, epoch: u64) -> Input {
         result: None,
         progress: None,
         output_tail: vec![],
+        fields: Default::default(),
     }))
 }
 

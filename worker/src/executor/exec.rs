@@ -308,6 +308,7 @@ impl Exec {
         let is_clean =
             exit.as_ref().is_ok_and(|exit| exit.code == Some(0) && !exit.signalled && exit.left_running.count == 0);
         let spare = self.spare.clone().filter(|_| background == Background::Kill && is_clean);
+        let usage = exit.as_ref().ok().and_then(|exit| exit.usage);
         let mut status = if self.ended_with_node(&exit).await {
             let exit = exit.unwrap_or_default();
             AttemptStatus { exit_code: exit.code, signal: exit.signal, ..AttemptStatus::stopped(StopReason::Shutdown) }
@@ -327,7 +328,7 @@ impl Exec {
             add_diagnosis(command, failure, &mut status).await;
         }
         clean_up(files, spare, task, stop, &mut status).await;
-        status
+        AttemptStatus { usage, ..status }
     }
 
     fn health_watch<'a>(

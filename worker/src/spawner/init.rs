@@ -14,8 +14,10 @@
 
 use super::grace::GracePeriod;
 use super::processes::{self, Children, EndedChild};
+use super::usage;
 use crate::control_groups::{OomScore, Shortages};
 use nix::sys::stat::{Mode, umask};
+use relais_protocol::usage::Usage;
 use rustix::process::{Signal, WaitStatus};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
@@ -59,7 +61,7 @@ pub(crate) struct Request {
 pub(crate) enum Report {
     NotStarted(String),
     Started,
-    Ended { code: Option<i32>, signal: Option<i32>, shortages: Shortages },
+    Ended { code: Option<i32>, signal: Option<i32>, shortages: Shortages, usage: Option<Usage> },
 }
 
 impl Report {
@@ -124,7 +126,8 @@ fn run() -> io::Result<u8> {
     let stop_signal = request.stop_signal.and_then(Signal::from_named_raw).unwrap_or(Signal::TERM);
     let status = wait_for_end(leader, stop_signal, &mut signals)?;
     let code = status.exit_status();
-    Report::Ended { code, signal: status.terminating_signal(), shortages: Shortages::of_this_container() }.write()?;
+    let shortages = Shortages::of_this_container();
+    Report::Ended { code, signal: status.terminating_signal(), shortages, usage: usage::of_children() }.write()?;
     Ok(code.map_or(NO_RESULT, |code| code as u8))
 }
 

@@ -5,6 +5,7 @@
 
 use super::processes::AttemptTag;
 use crate::control_groups::{GroupSpec, MemoryShortage};
+use relais_protocol::usage::Usage;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -140,6 +141,8 @@ pub struct Exit {
     pub may_have_lacked_memory: bool,
     /// Whether it has reached its limit on processes.
     pub lacked_processes: bool,
+    /// What it and its descendants have used.
+    pub usage: Option<Usage>,
 }
 
 /// Processes that a command has left running.

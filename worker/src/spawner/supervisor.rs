@@ -7,6 +7,7 @@
 mod hanging;
 mod leases;
 mod running;
+mod setup;
 mod stopping;
 
 use super::clean_ups::{CleanUps, hold_lifeline};
@@ -84,7 +85,7 @@ struct Supervisor {
 /// If standard input is not a socket, or a system call fails that every Linux since 3.4 supports.
 pub(super) fn serve() -> io::Result<()> {
     let spawner_signalled = Arc::default();
-    let mut wakeups = prepare(&spawner_signalled)?;
+    let mut wakeups = setup::prepare(&spawner_signalled)?;
     let mut supervisor = Supervisor {
         socket: NodeSocket::from_stdin()?,
         events: Vec::new(),
@@ -116,39 +117,6 @@ pub(super) fn serve() -> io::Result<()> {
         control_groups::remove_all(jobs);
     }
     served
-}
-
-/// Makes this process a subreaper that ignores signals to end. Returns a socket that becomes readable when a child
-/// ends.
-fn prepare(spawner_signalled: &Arc<AtomicBool>) -> io::Result<UnixStream> {
-    use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-    close_inherited()?;
-    nix::sys::prctl::set_child_subreaper(true)?;
-    umask(Mode::from_bits_truncate(0o077));
-    let (wakeups, waker) = UnixStream::pair()?;
-    wakeups.set_nonblocking(true)?;
-    waker.set_nonblocking(true)?;
-    // Handlers, since child processes inherit ignored signals, and would then ignore a SIGTERM themselves.
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGCHLD] {
-        signal_hook::low_level::pipe::register(signal, waker.try_clone()?)?;
-    }
-    for signal in [SIGHUP, SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(spawner_signalled))?;
-    }
-    // Child processes also inherit the signals that the starter of the node has blocked.
-    nix::sys::signal::SigSet::empty().thread_set_mask()?;
-    Ok(wakeups)
-}
-
-/// Closes the descriptors that this process has inherited. Otherwise jobs could keep a pipe of an unrelated program
-/// open.
-fn close_inherited() -> io::Result<()> {
-    let names: Vec<_> = std::fs::read_dir("/proc/self/fd")?.flatten().map(|entry| entry.file_name()).collect();
-    for descriptor in names.iter().filter_map(|name| name.to_str()?.parse::<i32>().ok()).filter(|fd| *fd > 2) {
-        // The descriptor of the folder listing itself is closed already.
-        nix::unistd::close(descriptor).ok();
-    }
-    Ok(())
 }
 
 /// Reads all bytes from the wake-up socket.
@@ -317,6 +285,7 @@ impl Supervisor {
             // The group must be killed before the leader is waited for. After that its process id could be reused.
             if let Some(pid) = pid {
                 self.end_group(pid);
+                self.count_usage(pid);
             }
             let Some((taken, status)) = processes::reap(pid) else {
                 // The thread of a failed start has waited for this child first.
@@ -414,6 +383,7 @@ impl Supervisor {
             memory_shortage: group.and_then(AttemptGroup::memory_shortage),
             may_have_lacked_memory: was_killed && group.is_none() && self.memory_kills.current() > running.memory_kills,
             lacked_processes: group.is_some_and(AttemptGroup::lacked_processes),
+            usage: group.and_then(AttemptGroup::usage).or(running.usage),
         };
         if is_released {
             self.register_orphans();

@@ -148,6 +148,7 @@ fn finish(job: u128, fence: Fence) -> Finish {
         result: None,
         progress: None,
         output_tail: vec![],
+        fields: Default::default(),
     }
 }
 

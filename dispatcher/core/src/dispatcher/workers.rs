@@ -9,7 +9,8 @@ use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
 use grown_leases::Growth;
 use relais_protocol::codec;
-use relais_protocol::feature::rules_of;
+use relais_protocol::feature::{Feature, rules_of};
+use relais_protocol::fields::field;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
@@ -211,7 +212,7 @@ impl DispatcherCore {
         let stop = self.reconcile(now, ledger, &report, effects);
         let new = report.finished.into_iter().filter(|f| self.workers.finishing.insert((f.job, f.fence)));
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
-        let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
+        let ends = new.map(|finish| Record::Finish(Box::new(storable(finish, ledger))));
         let records: Vec<Record> = ends.chain(node_state).collect();
         let answer =
             ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop }.with_leases(grown);
@@ -403,6 +404,14 @@ impl DispatcherCore {
     }
 }
 
+/// A worker can be wrong about the rules of the cluster. Its result must not be refused because of the usage in it.
+fn storable(mut finish: Finish, ledger: &Ledger) -> Finish {
+    if finish.fields.usage().is_some() && !Feature::Usage.is_in(ledger.rules()) {
+        finish.fields.remove::<field::Usage>();
+    }
+    finish.bounded()
+}
+
 /// Returns whether a cancelled attempt can't start, because its worker runs another job with the same instance or the same unit,
 /// such as a GPU. A merge brings such attempts. No worker would report their end.
 fn is_displaced(ledger: &Ledger, attempt: (JobId, Fence), running: &BTreeSet<(JobId, Fence)>) -> bool {
@@ -435,5 +444,6 @@ fn cancelled_before_start(job: JobId, fence: Fence, node: NodeId) -> Record {
         result: None,
         progress: None,
         output_tail: Vec::new(),
+        fields: Default::default(),
     }))
 }

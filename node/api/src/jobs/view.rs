@@ -226,6 +226,10 @@ struct AttemptView<'a> {
     signal: Option<i32>,
     error: Option<ErrorView<'a>>,
     progress: Option<&'a str>,
+    /// The user and system time of its processes. Only an attempt whose process has ended on a node has it.
+    cpu_ms: Option<u64>,
+    /// The peak memory of its control group, or else that of its largest process.
+    peak_memory_bytes: Option<u64>,
     /// The first 200 bytes of the checkpoint with which the attempt began.
     resumed_from: Option<String>,
     output_tail: Option<Cow<'a, str>>,
@@ -265,6 +269,8 @@ fn attempt<'a>(attempt: &'a Attempt, names: &NodeNames) -> AttemptView<'a> {
         signal: end.and_then(|end| end.signal),
         error: end.and_then(|end| end.error.as_ref()).map(error),
         progress: end.and_then(|end| end.progress.as_deref()),
+        cpu_ms: attempt.fields.usage().map(|usage| usage.cpu_ms),
+        peak_memory_bytes: attempt.fields.usage().map(|usage| usage.peak_memory_bytes),
         resumed_from: None,
         output_tail: end.map(|end| String::from_utf8_lossy(&end.output_tail)),
     }

@@ -37,6 +37,7 @@ pub(super) fn advance(server: &TestServer, result: Option<&Value>) {
             result: result.map(Value::to_string),
             progress: None,
             output_tail: Vec::new(),
+            fields: Default::default(),
         }))
     };
     loop {

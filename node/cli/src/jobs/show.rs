@@ -4,10 +4,11 @@ use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::group;
 use crate::jobs::job_ref::JobRef;
-use crate::output::humanize::{elapsed, relative_time};
+use crate::output::humanize::{elapsed, format_ms, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Request, Response, types};
+use relais_protocol::size::rough_bytes_text;
 use relais_protocol::time::UnixMs;
 use serde_json::Value;
 
@@ -117,7 +118,19 @@ fn webhook(webhook: &types::Webhook, now: Option<UnixMs>) -> String {
 }
 
 fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Result<(), Failure> {
-    let columns = ["ATTEMPT", "NODE", "EPOCH", "OUTCOME", "EXIT", "STARTED", "DURATION", "ERROR", "RESUMED FROM"];
+    let columns = [
+        "ATTEMPT",
+        "NODE",
+        "EPOCH",
+        "OUTCOME",
+        "EXIT",
+        "STARTED",
+        "DURATION",
+        "CPU",
+        "MEMORY",
+        "ERROR",
+        "RESUMED FROM",
+    ];
     let shown = columns.len() - usize::from(job.attempts.iter().all(|attempt| attempt.resumed_from.is_none()));
     let mut table = Table::new(printer, &columns[..shown]);
     for attempt in &job.attempts {
@@ -129,6 +142,8 @@ fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Re
             exit_status(attempt),
             relative_time(Some(&attempt.started_at), response.date),
             elapsed(Some(&attempt.started_at), attempt.finished_at.as_deref(), response.date),
+            attempt.cpu_ms.map_or_else(|| "-".to_owned(), |ms| format_ms(ms, true)),
+            attempt.peak_memory_bytes.map_or_else(|| "-".to_owned(), rough_bytes_text),
             attempt.error.as_ref().map(ToString::to_string).unwrap_or_default(),
             attempt.resumed_from.as_deref().unwrap_or("-").trim().to_owned(),
         ];

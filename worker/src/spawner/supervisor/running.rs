@@ -1,5 +1,6 @@
 //! What the spawner knows of a job that runs.
 
+use super::Supervisor;
 use crate::spawner::clean_ups::Lifeline;
 use crate::spawner::clock::boot_ms;
 use crate::spawner::grace::GracePeriod;
@@ -7,7 +8,9 @@ use crate::spawner::launcher::Launch;
 use crate::spawner::messages::LeftRunning;
 use crate::spawner::processes::{self, AttemptTag};
 use crate::spawner::starts::Start;
-use rustix::process::{Signal, WaitStatus};
+use crate::spawner::usage;
+use relais_protocol::usage::Usage;
+use rustix::process::{Pid, Signal, WaitStatus};
 
 #[derive(Default)]
 pub(super) struct Running {
@@ -32,6 +35,8 @@ pub(super) struct Running {
     pub(super) leader_status: Option<WaitStatus>,
     /// How many processes of the machine were killed for memory before it started.
     pub(super) memory_kills: u64,
+    /// What its ended processes have used.
+    pub(super) usage: Option<Usage>,
 }
 
 impl Running {
@@ -45,6 +50,28 @@ impl Running {
             self.killed_at_ms.get_or_insert_with(boot_ms);
             self.grace = None;
             self.lifeline = None;
+        }
+    }
+}
+
+impl Supervisor {
+    /// Adds the usage of an ended child to its job. Call it before the child is waited for.
+    pub(super) fn count_usage(&mut self, pid: i32) {
+        let job = match self.tokens.get(&pid) {
+            Some(token) => self.running.get_mut(token),
+            // After SIGTERM, a shell often ends before the program that has done the work.
+            None => {
+                let Ok(group) = rustix::process::getpgid(Pid::from_raw(pid)) else { return };
+                self.running.values_mut().find(|running| running.pid == group.as_raw_nonzero().get())
+            }
+        };
+
+        if let Some(job) = job
+            && let Some(used) = usage::of_ended_child(pid)
+        {
+            let total = job.usage.get_or_insert_default();
+            total.cpu_ms += used.cpu_ms;
+            total.peak_memory_bytes = total.peak_memory_bytes.max(used.peak_memory_bytes);
         }
     }
 }

@@ -126,6 +126,7 @@ impl Ledger {
                 progress: finish.progress.clone(),
                 output_tail: finish.output_tail.clone(),
             });
+            attempt.fields.inherit(&finish.fields);
         }
     }
 

@@ -223,6 +223,7 @@ fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
         error: None,
         result: None,
         output_tail: Vec::new(),
+        fields: Default::default(),
     }
 }
 

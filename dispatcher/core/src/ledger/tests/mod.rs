@@ -97,6 +97,7 @@ fn finish(job: u128, fence: Fence, outcome: AttemptOutcome) -> Record {
         result: None,
         progress: None,
         output_tail: vec![1; 10],
+        fields: Default::default(),
     }))
 }
 

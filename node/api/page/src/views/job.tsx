@@ -8,7 +8,7 @@ import { requestJson, requestText, RequestError, token, url, errorText } from ".
 import { argumentsOf, readJob } from "../api/job";
 import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, type JobStory } from "../api/types";
 import { curl, relais } from "../commands";
-import { count, gist, instant, plural, moment, span } from "../format";
+import { bytes, count, gist, instant, plural, moment, span } from "../format";
 import { pretty } from "../json";
 import { acknowledge, isOpen } from "../live/acknowledged";
 import { listen } from "../live/connection";
@@ -213,7 +213,7 @@ function Attempts({ job, forgotten }: { job: JobRow; forgotten: number }) {
       <Timeline job={job} />
       <DataTable label="Table of attempts">
         <table>
-          <thead><tr><th scope="col">Attempt</th><th scope="col">Where</th><th scope="col">Outcome</th><th scope="col">Exit</th><th scope="col">Started</th><th scope="col" class="num">Took</th></tr></thead>
+          <thead><tr><th scope="col">Attempt</th><th scope="col">Where</th><th scope="col">Outcome</th><th scope="col">Exit</th><th scope="col">Started</th><th scope="col" class="num">Took</th><th scope="col" class="num">CPU time</th><th scope="col" class="num">Peak memory</th></tr></thead>
           <tbody>{job.attempts.map((one) => <AttemptRow key={one.number} one={one} />)}</tbody>
         </table>
       </DataTable>
@@ -231,6 +231,8 @@ function AttemptRow({ one }: { one: Attempt }) {
       <td>{one.signal !== null ? `signal ${one.signal}` : (one.exit_code ?? "–")}</td>
       <td><time dateTime={one.started_at} title={moment(one.started_at)}>{instant(one.started_at)}</time></td>
       <td class="num"><Took from={one.started_at} to={one.finished_at} /></td>
+      <td class="num">{span(one.cpu_ms)}</td>
+      <td class="num">{bytes(one.peak_memory_bytes)}</td>
     </tr>
   );
 }

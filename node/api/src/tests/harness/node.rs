@@ -173,6 +173,7 @@ impl TestNode {
             result: None,
             progress: Some("9 of 10".into()),
             output_tail: if outcome == AttemptOutcome::Lost { Vec::new() } else { b"tail".to_vec() },
+            fields: Default::default(),
         }))]);
     }
 

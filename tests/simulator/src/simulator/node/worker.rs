@@ -365,6 +365,7 @@ fn finish(node: NodeId, (job, fence): (JobId, Fence), outcome: AttemptOutcome, e
         result: result_of(job, fence).filter(|_| outcome == AttemptOutcome::Succeeded),
         progress: result_of(job, fence),
         output_tail: Vec::new(),
+        fields: Default::default(),
     }
 }
 

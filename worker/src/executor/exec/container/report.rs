@@ -52,11 +52,15 @@ impl ReportFile {
             *limit = self.memory_limit;
         }
 
+        // The spawner may have measured only the client of the engine.
+        exit.usage = None;
+
         let was_stopped = exit.signalled || exit.fenced || exit.memory_shortage.is_some();
         match self.read() {
             Some(Report::NotStarted(why)) if !was_stopped => return Err(NeverRan(Some(why))),
             None if !was_stopped => return Err(NeverRan(None)),
-            Some(Report::Ended { code, signal, shortages }) => {
+            Some(Report::Ended { code, signal, shortages, usage }) => {
+                exit.usage = usage;
                 exit.code = code;
                 exit.signal = signal;
                 exit.lacked_processes |= shortages.refused_processes > 0;
