@@ -25,6 +25,7 @@ mod leases;
 mod limits;
 mod main_job;
 mod order;
+mod output_log;
 mod placement;
 mod queued;
 mod queues;

@@ -434,6 +434,10 @@ impl WorkerActor {
             output: capture(&self.parts.output, order.job, order.fence.number()),
             progress: Some(self.handle.progress.begin((order.job, order.fence))),
         };
+        if let Some(log) = self.parts.output.json_log() {
+            task.output.log_to(log, JobRole::of_order(&task.fields));
+        }
+
         let (executors, handle, me) = (self.parts.executors.clone(), self.handle.clone(), self.parts.me);
         let context = Arc::clone(&self.parts.context);
         self.parts.runtime.spawn(async move {

@@ -21,6 +21,7 @@ mod capture;
 mod copies;
 mod copy_queue;
 mod copying;
+mod json_log;
 mod packed;
 mod protected;
 mod quota;
@@ -35,6 +36,7 @@ mod writer;
 pub use capture::{Capture, OutputSummary};
 pub use copies::CopyPart;
 pub use copying::CopiedChunk;
+pub use json_log::JsonLog;
 pub use quota::{Quota, Usage};
 pub use read::{Chunk, Piece};
 pub use search::{FoundLine, LINE_BYTES_MAX, MISSING_NOTE, Matcher, Pattern, Search, SearchTarget, Searched, Source};
@@ -181,6 +183,7 @@ pub struct Output {
     live: LiveAttempts,
     store: Arc<SegmentStore>,
     clock: Option<WallClock>,
+    json_log: Option<JsonLog>,
     /// Searches take turns, so that they use one core at most.
     search_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -203,7 +206,7 @@ impl Output {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let (folder, live): (Arc<Path>, _) = (folder.into(), LiveAttempts::default());
         let store = Arc::new(SegmentStore::new(folder.clone(), Quota::default(), live.clone()));
-        Ok(Self { folder, limits, live, store, clock: None, search_turn: Arc::default() })
+        Ok(Self { folder, limits, live, store, clock: None, json_log: None, search_turn: Arc::default() })
     }
 
     /// Sets the quota. Call this before any output is captured.
@@ -217,6 +220,18 @@ impl Output {
     #[must_use]
     pub fn with_clock(self, clock: impl Fn() -> UnixMs + Send + Sync + 'static) -> Self {
         Self { clock: Some(Arc::new(clock)), ..self }
+    }
+
+    /// Sets the log for a log shipper.
+    #[must_use]
+    pub fn with_json_log(self, json_log: Option<JsonLog>) -> Self {
+        Self { json_log, ..self }
+    }
+
+    /// Returns that log, if the node has one.
+    #[must_use]
+    pub fn json_log(&self) -> Option<&JsonLog> {
+        self.json_log.as_ref()
     }
 
     /// Returns the disk usage and the quota.

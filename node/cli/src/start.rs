@@ -126,6 +126,9 @@ pub(crate) struct Start {
     /// How much output of jobs to keep; beyond that the oldest is deleted [default: a quarter of the disk]
     #[arg(long, value_name = "SIZE")]
     max_output: Option<String>,
+    /// Also write the masked output of jobs to this file as JSON lines; `-` is standard output
+    #[arg(long, value_name = "FILE")]
+    output_log: Option<String>,
     /// Serve HTTP to other machines without API tokens: anyone who can connect can run commands here
     #[arg(long)]
     insecure_http: bool,
@@ -198,6 +201,7 @@ impl Start {
             min_free: given("--min-free", self.min_free),
             stop_timeout: given("--stop-timeout", self.stop_timeout),
             max_output: given("--max-output", self.max_output),
+            output_log: given("--output-log", self.output_log),
             insecure_http: switch("--insecure-http", self.insecure_http),
             log_format: given("--log-format", self.log_format),
             exit_with_stdin: switch("--exit-with-stdin", self.exit_with_stdin),

@@ -10,6 +10,7 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::lease::OutputReport;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
+use relais_protocol::role::JobRole;
 use relais_worker::output::{Capture, MISSING_NOTE, Output, Stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,6 +105,9 @@ impl ExternalOutput {
             },
         };
         let capture = self.store.capture(job, fence.number());
+        if let Some(log) = self.store.json_log() {
+            capture.log_to(log, JobRole::Plain(None));
+        }
         mask.into_iter().for_each(|mask| capture.mask(mask));
         Ok(Some(capture))
     }

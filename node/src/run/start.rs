@@ -40,7 +40,6 @@ use relais_protocol::node::{NODE_LABEL, USERS_LABEL};
 use relais_transport::{Net, NetConfig, VersionRange};
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::executor::{JobUsers, clear_work_folder};
-use relais_worker::output::{Output, Quota};
 use relais_worker::spawner::Spawner;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,11 +127,7 @@ pub(super) async fn start(
     };
     let store = open_store(&mut dir, identity.node).await?;
     let (id, name, incarnation) = (identity.node, dir.node().name.clone(), dir.node().incarnation);
-    let output =
-        Output::open(dir.folders().output()).map_err(|e| StartFailed(format!("cannot open the output folder: {e}")))?;
-    // This is 1.5 times the space that the journal needs, so that old output is deleted before new work is refused.
-    let output_free = config.min_free.saturating_add(config.min_free / 2);
-    let output = output.with_quota(Quota { max_bytes: config.max_output, free_bytes: output_free });
+    let output = super::worker::open_output(&config, dir.folders().output(), name.to_string())?;
     let output_clock = clock.clone();
     let output = output.with_clock(move || output_clock.unix());
     if let Err(error) = clear_work_folder(&dir.folders().work()) {
@@ -314,7 +309,11 @@ fn sync_mode() -> SyncMode {
     SyncMode { delay, planted }
 }
 
-fn start_transport(config: &StartConfig, services: &Arc<Services>, gateway_url: Option<String>) -> Result<Net, StartFailed> {
+fn start_transport(
+    config: &StartConfig,
+    services: &Arc<Services>,
+    gateway_url: Option<String>,
+) -> Result<Net, StartFailed> {
     let node = &services.node;
     let advertise = node.addresses.read().own().addr;
     let net = Net::start(

@@ -159,6 +159,11 @@ async fn stop(node: Running) {
              again"
         );
     }
+    if let Some(log) = services.output.store.json_log()
+        && timeout(CLOSE_LIMIT, log.flush()).await.is_err()
+    {
+        tracing::warn!("the last lines of the output log were not written in time");
+    }
     vital::note_stop();
     if let Some(system) = actix_rt::System::try_current() {
         system.stop();

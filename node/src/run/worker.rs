@@ -6,9 +6,11 @@ use crate::base::supervisor::Shutdown;
 use crate::jobs::copy_executor::CopyExecutor;
 use crate::jobs::files::JobFiles;
 use crate::jobs::message::MessageExecutor;
+use crate::run::StartFailed;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
+use relais_host::config::StartConfig;
 use relais_protocol::units::GPU;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
@@ -16,7 +18,9 @@ use relais_worker::core::{Worker, WorkerConfig};
 use relais_worker::executor::handler::Handlers;
 use relais_worker::executor::kind::Tools;
 use relais_worker::executor::{Containers, Exec, Executors, JobUsers};
+use relais_worker::output::{JsonLog, Output, Quota};
 use relais_worker::spawner::Spawner;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
@@ -42,12 +46,25 @@ pub(super) struct JobSetup {
     pub(super) api: std::net::SocketAddr,
 }
 
+/// Opens the places that get the output of jobs.
+pub(super) fn open_output(config: &StartConfig, folder: PathBuf, node: String) -> Result<Output, StartFailed> {
+    let output = Output::open(folder).map_err(|e| StartFailed(format!("cannot open the output folder: {e}")))?;
+    let json_log = config.output_log.as_ref().map(|path| {
+        JsonLog::open(path.clone(), node)
+            .map_err(|e| StartFailed(format!("cannot open `{}` for --output-log: {e}", path.display())))
+    });
+
+    // This is 1.5 times the space that the journal needs, so that old output is deleted before new work is refused.
+    let free_bytes = config.min_free.saturating_add(config.min_free / 2);
+    Ok(output.with_quota(Quota { max_bytes: config.max_output, free_bytes }).with_json_log(json_log.transpose()?))
+}
+
 pub(super) fn start_worker(
     services: &Arc<Services>,
     spawner: Option<Spawner>,
     custom: Option<CustomHandlers<'_>>,
     setup: JobSetup,
-    (work_dir, dispatcher_term): (std::path::PathBuf, relais_protocol::ids::DispatcherTerm),
+    (work_dir, dispatcher_term): (PathBuf, relais_protocol::ids::DispatcherTerm),
     shutdown: &Shutdown,
 ) {
     let node = &services.node;

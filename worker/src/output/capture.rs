@@ -1,11 +1,13 @@
 //! Captures the output of one attempt.
 
+use super::json_log::{AttemptLog, JsonLog};
 use super::quota::SegmentStore;
 use super::writer::StreamWriter;
 use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View, WallClock};
 use crate::mask::Mask;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
+use relais_protocol::role::JobRole;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -53,6 +55,7 @@ struct State {
     tail: Vec<u8>,
     problem: Option<String>,
     mask: Option<Mask>,
+    log: Option<AttemptLog>,
     clock: Option<WallClock>,
     /// The last bytes of stdout and of stderr, while they may be the beginning of a secret.
     pending: [Vec<u8>; 2],
@@ -71,6 +74,10 @@ impl State {
         if data.is_empty() {
             return;
         }
+        if let Some(log) = &mut self.log {
+            log.write(stream, data);
+        }
+
         let kept = data.len().min(TAIL_BYTES);
         let over = (self.tail.len() + kept).saturating_sub(TAIL_BYTES);
         self.tail.drain(..over);
@@ -111,8 +118,16 @@ impl Capture {
         store.begin(key);
         let segments = |stream| StreamWriter::new(folder.clone(), key.1, stream, limits, store.clone());
         let (stdout, stderr) = (segments(Stream::Stdout), segments(Stream::Stderr));
-        let state =
-            State { stdout, stderr, tail: Vec::new(), problem: None, mask: None, clock, pending: Default::default() };
+        let state = State {
+            stdout,
+            stderr,
+            tail: Vec::new(),
+            problem: None,
+            mask: None,
+            log: None,
+            clock,
+            pending: Default::default(),
+        };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
         let turn = tokio::sync::Mutex::new(());
@@ -122,6 +137,12 @@ impl Capture {
     /// Masks secrets in all later output.
     pub fn mask(&self, mask: Mask) {
         self.state.lock().mask = Some(mask);
+    }
+
+    /// Also writes all later output to `log`, after it is masked.
+    pub fn log_to(&self, log: &JsonLog, role: JobRole<'_>) {
+        let mut state = self.state.lock();
+        state.log = Some(AttemptLog::new(log.clone(), self.key, role, state.clock.clone()));
     }
 
     /// Stores some output.

@@ -133,6 +133,7 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         min_free: parsed("min_free", all.min_free, size::parse_bytes)?.unwrap_or(MIN_FREE_DEFAULT),
         stop_timeout_ms: parsed("stop_timeout", all.stop_timeout, duration)?.unwrap_or(STOP_TIMEOUT_DEFAULT_MS),
         max_output: parsed("max_output", all.max_output, max_output)?,
+        output_log: parsed("output_log", all.output_log, output_log)?,
         insecure_http: switch("insecure_http", all.insecure_http)?,
         log_format: parsed("log_format", all.log_format, log_format)?.unwrap_or_default(),
         exit_with_stdin: switch("exit_with_stdin", all.exit_with_stdin)?,
@@ -216,6 +217,10 @@ fn not_blank(text: &str) -> Result<String, String> {
 
 fn duration(text: &str) -> Result<u64, String> {
     parse_duration_ms(text).map_err(|_| "is not a duration; write it like 30s or 1h30m".to_owned())
+}
+
+fn output_log(text: &str) -> Result<PathBuf, String> {
+    if text.is_empty() { Err("is empty; give the path of a file, or `-`".to_owned()) } else { Ok(text.into()) }
 }
 
 fn max_output(text: &str) -> Result<u64, String> {

@@ -58,6 +58,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         ("min_free", &all.min_free, given(&all.min_free).unwrap_or_else(|| format!("{}MiB", config.min_free >> 20))),
         ("stop_timeout", &all.stop_timeout, duration_text(config.stop_timeout_ms)),
         ("max_output", &all.max_output, or_derived(given(&all.max_output), "a quarter of the disk")),
+        ("output_log", &all.output_log, or_derived(given(&all.output_log), "none")),
         ("insecure_http", &all.insecure_http, config.insecure_http.to_string()),
         ("log_format", &all.log_format, format_name(config.log_format).to_owned()),
     ];

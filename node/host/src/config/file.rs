@@ -66,6 +66,7 @@ struct Keys {
     min_free: Option<Spanned<String>>,
     stop_timeout: Option<Spanned<String>>,
     max_output: Option<Spanned<String>>,
+    output_log: Option<Spanned<String>>,
     insecure_http: Option<Spanned<bool>>,
     log_format: Option<Spanned<String>>,
 }
@@ -160,6 +161,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         min_free: string(keys.min_free),
         stop_timeout: string(keys.stop_timeout),
         max_output: string(keys.max_output),
+        output_log: string(keys.output_log),
         insecure_http: switch(keys.insecure_http),
         log_format: string(keys.log_format),
         exit_with_stdin: None,

@@ -56,6 +56,7 @@ pub struct Layer {
     pub min_free: Option<RawSetting>,
     pub stop_timeout: Option<RawSetting>,
     pub max_output: Option<RawSetting>,
+    pub output_log: Option<RawSetting>,
     pub insecure_http: Option<RawSetting>,
     pub log_format: Option<RawSetting>,
     pub exit_with_stdin: Option<RawSetting>,
@@ -105,6 +106,7 @@ impl Layer {
         replace(&mut self.min_free, upper.min_free);
         replace(&mut self.stop_timeout, upper.stop_timeout);
         replace(&mut self.max_output, upper.max_output);
+        replace(&mut self.output_log, upper.output_log);
         replace(&mut self.insecure_http, upper.insecure_http);
         replace(&mut self.log_format, upper.log_format);
         replace(&mut self.exit_with_stdin, upper.exit_with_stdin);

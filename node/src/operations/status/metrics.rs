@@ -125,6 +125,11 @@ impl Status {
             "Attempts that can run on this node at once.",
             f64::from(self.node.facts.read().slots),
         );
+        page.counter(
+            "relais_output_log_lines_lost_total",
+            "Lines of jobs that could not be written to the output log.",
+            self.output.store.json_log().map_or(0, |log| log.lost_lines()),
+        );
         let output = self.output.store.usage();
         page.gauge("relais_output_bytes", "Stored output of all jobs on this node.", output.bytes as f64);
         page.gauge("relais_output_max_bytes", "Limit of the stored output on this node.", output.max_bytes as f64);
