@@ -3,6 +3,7 @@
 //! [`printer`] says what goes where.
 
 pub(crate) mod follow;
+mod labels;
 mod last_lines;
 mod printer;
 pub(crate) mod steps;
@@ -59,6 +60,9 @@ pub(crate) struct Selection {
     /// Begin each line with the time at which it was written, in UTC
     #[arg(short, long)]
     timestamps: bool,
+    /// Marks each line, where the output of several jobs is mixed.
+    #[arg(skip)]
+    label: Option<String>,
 }
 
 impl Logs {
@@ -146,6 +150,10 @@ async fn explain(client: &Client, id: &str) -> Result<Explanation, Failure> {
 }
 
 impl Selection {
+    pub(crate) fn labelled(self, label: Option<String>) -> Self {
+        Self { label, ..self }
+    }
+
     /// Returns the whole of the same streams.
     pub(crate) fn streams(&self) -> Self {
         Self { stream: self.stream.clone(), timestamps: self.timestamps, ..Self::default() }

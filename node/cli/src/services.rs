@@ -55,7 +55,7 @@ enum Command {
     /// Print the address of each healthy instance, or its node if it has no port; fail if there is none
     #[command(after_help = "Examples:\n  relais services where web\n  curl \"http://$(relais services where web)/\"")]
     Where(Name),
-    /// Show the output of an instance
+    /// Show the output of the instances
     #[command(after_help = "Example:\n  relais services logs web -f")]
     Logs(logs::Logs),
     /// Replace the instances, one after the other

@@ -35,6 +35,7 @@ pub(crate) struct LogFollower {
     /// Whether the user chose an attempt.
     has_attempt: bool,
     pub(super) output: OutputPrinter,
+    label: Option<String>,
     parser: Parser,
     /// The offset up to which each stream of each attempt is printed.
     printed: BTreeMap<(u64, String), u64>,
@@ -90,7 +91,8 @@ impl LogFollower {
             stampers: selection.timestamps.then(BTreeMap::new),
             follows: true,
             has_attempt: selection.attempt.is_some(),
-            output: OutputPrinter::new(printer),
+            output: OutputPrinter::new(printer).labelled(selection.label.as_deref()),
+            label: selection.label.clone(),
             parser: Parser::default(),
             printed: BTreeMap::new(),
             attempt: 0,
@@ -210,7 +212,9 @@ impl LogFollower {
                     self.is_repeating = false;
                     let bytes = self.stamped(&output, bytes);
                     match self.output.printer.format {
-                        Format::Json | Format::Jsonl if self.follows => self.output.printer.line(&event.data)?,
+                        Format::Json | Format::Jsonl if self.follows => {
+                            self.output.printer.line(&self.json_line(event).map_err(invalid)?)?
+                        }
                         _ => self.output.output(&output.stream, &bytes)?,
                     }
                 }
@@ -246,6 +250,13 @@ impl LogFollower {
             // Newer nodes may send other events.
             _ => Ok(None),
         }
+    }
+
+    fn json_line(&self, event: &Event) -> serde_json::Result<String> {
+        let Some(label) = &self.label else { return Ok(event.data.clone()) };
+        let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&event.data)?;
+        members.insert("source".to_owned(), label.as_str().into());
+        serde_json::to_string(&members)
     }
 
     fn stamped(&mut self, event: &LogOutput, bytes: Vec<u8>) -> Vec<u8> {

@@ -4,6 +4,7 @@
 //! process's standard error. Programs get the job's bytes unchanged. On a terminal, each stream begins on a line of its
 //! own, and a [`TerminalFilter`] keeps the job from controlling the terminal.
 
+use super::labels::LabelledLines;
 use super::last_lines::LastLines;
 use super::terminal::TerminalFilter;
 use crate::failure::{Failure, one_line};
@@ -25,13 +26,14 @@ struct Destination {
     is_stderr: bool,
     /// Only for terminals.
     filter: Option<TerminalFilter>,
+    labelled: Option<LabelledLines>,
     /// Whether the last line has no end yet.
     is_in_line: bool,
 }
 
 impl Destination {
     fn new(is_stderr: bool, is_terminal: bool) -> Self {
-        Self { is_stderr, filter: is_terminal.then(TerminalFilter::default), is_in_line: false }
+        Self { is_stderr, filter: is_terminal.then(TerminalFilter::default), labelled: None, is_in_line: false }
     }
 
     fn write(&self, printer: Printer, bytes: &[u8]) -> Result<(), Failure> {
@@ -43,6 +45,17 @@ impl Destination {
     }
 
     fn print(&mut self, printer: Printer, bytes: &[u8]) -> Result<(), Failure> {
+        let lines = self.labelled.as_mut().map(|labelled| labelled.add(bytes));
+        self.print_now(printer, lines.as_deref().unwrap_or(bytes))
+    }
+
+    /// Prints a labelled line that still waits for its end.
+    fn flush(&mut self, printer: Printer) -> Result<(), Failure> {
+        let line = self.labelled.as_mut().map(LabelledLines::end_line);
+        line.map_or(Ok(()), |line| self.print_now(printer, &line))
+    }
+
+    fn print_now(&mut self, printer: Printer, bytes: &[u8]) -> Result<(), Failure> {
         match &mut self.filter {
             Some(filter) => {
                 let text = filter.filter(bytes);
@@ -72,6 +85,12 @@ impl OutputPrinter {
         let (stdout, stderr) =
             (Destination::new(false, printer.terminal), Destination::new(true, printer.error_terminal));
         Self { printer, stdout, stderr, has_printed: false, kept: None }
+    }
+
+    pub(super) fn labelled(mut self, label: Option<&str>) -> Self {
+        self.stdout.labelled = label.map(LabelledLines::new);
+        self.stderr.labelled = label.map(LabelledLines::new);
+        self
     }
 
     /// From now on, output is not printed. Its last lines wait for [`Self::print_kept`].
@@ -114,6 +133,7 @@ impl OutputPrinter {
             return Ok(());
         }
         let destination = if stream == "stderr" { &mut self.stderr } else { &mut self.stdout };
+        destination.flush(self.printer)?;
         destination.end_line(self.printer)?;
         self.message(text)
     }
@@ -129,8 +149,9 @@ impl OutputPrinter {
 impl Drop for OutputPrinter {
     fn drop(&mut self) {
         for destination in [&mut self.stdout, &mut self.stderr] {
+            // If the terminal is gone, there is nobody to tell.
+            let _ = destination.flush(self.printer);
             if destination.filter.is_some() {
-                // If the terminal is gone, there is nobody to tell.
                 let _ = destination.end_line(self.printer);
             }
         }

@@ -1,19 +1,26 @@
-//! `relais services logs`: prints the output of an instance, and follows it from one job to the next.
+//! `relais services logs`: prints the output of all instances, and follows each from one job to the next.
 
-use super::{Name, POLL_INTERVAL};
+use super::Name;
 use crate::args::ClientOptions;
-use crate::failure::Failure;
+use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::jobs::list;
 use crate::logs::{self, Selection};
+use crate::signals::unless_interrupted;
+use futures::stream::{FuturesUnordered, StreamExt};
 use relais_client::types::{Instance, Job, Service};
 use relais_client::{Client, Request};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How often `--follow` looks for new instances.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 #[command(mut_arg("attempt", |option| option.hide(true)))]
 pub(super) struct Logs {
     #[command(flatten)]
     name: Name,
-    /// The number of the instance [default: the first]
+    /// Only the instance with this number [default: all]
     #[arg(long, value_name = "NUMBER")]
     instance: Option<u64>,
     /// Print new output as it comes, also after a restart
@@ -23,84 +30,164 @@ pub(super) struct Logs {
     selection: Selection,
 }
 
+/// The job that has the output of an instance.
+struct Source {
+    job: String,
+    node: Option<String>,
+}
+
 impl Logs {
     pub(super) async fn run(self, client: &Client, options: &ClientOptions) -> Result<u8, Failure> {
-        let mut shown = None;
+        let service: Service = self.name.get(client).await?.json()?;
+        if let Some(number) = self.instance
+            && service.status != "stopped"
+            && service.instances.iter().all(|one| one.number != number)
+        {
+            return Err(Failure::Usage(format!(
+                "there is no instance {number}; see `relais services show {}`",
+                service.name
+            )));
+        }
+
+        if self.follow {
+            return unless_interrupted(self.follow_all(client, options, service)).await.unwrap_or(Ok(EXIT_INTERRUPTED));
+        }
+
+        let sources = self.sources(client, &service, true).await?;
+        if sources.is_empty() {
+            return Err(Failure::Local(format!(
+                "no instance has started yet; see `relais services show {}`",
+                service.name
+            )));
+        }
+
+        let mut code = 0;
+        for (number, source) in &sources {
+            let label = (sources.len() > 1).then(|| source.label(*number));
+            match self.print(&source.job, self.selection.clone().labelled(label), options).await? {
+                0 => {}
+                EXIT_INTERRUPTED => return Ok(EXIT_INTERRUPTED),
+                failed => code = failed,
+            }
+        }
+        Ok(code)
+    }
+
+    async fn follow_all(&self, client: &Client, options: &ClientOptions, mut service: Service) -> Result<u8, Failure> {
+        let mut shown = BTreeSet::new();
+        let mut busy_instances = BTreeSet::new();
+        let mut printing = FuturesUnordered::new();
         loop {
-            let Some(job) = self.job(client, shown.is_none()).await?.filter(|job| shown.as_ref() != Some(job)) else {
-                if !self.follow {
-                    let name = &self.name.service;
-                    return Err(Failure::Local(format!(
-                        "no instance has started yet; see `relais services show {name}`"
-                    )));
+            let is_first = shown.is_empty();
+            let sources = self.sources(client, &service, is_first).await?;
+            let has_labels = self.instance.is_none() && service.instances.len().max(sources.len()) > 1;
+            for (number, source) in sources {
+                if busy_instances.contains(&number) || !shown.insert(source.job.clone()) {
+                    continue;
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            };
-            let selection = if shown.is_none() { self.selection.clone() } else { self.selection.streams() };
-            if shown.is_some() {
-                tell!("relais: the instance goes on as job {job}");
+                if !is_first {
+                    tell!("relais: instance {number} goes on as job {}", source.job);
+                }
+
+                let selection = if is_first { self.selection.clone() } else { self.selection.streams() };
+                let selection = selection.labelled(has_labels.then(|| source.label(number)));
+                busy_instances.insert(number);
+                printing.push(async move { (number, self.print(&source.job, selection, options).await) });
             }
-            let id = shown.insert(job).parse().map_err(Failure::Local)?;
-            let code = logs::Logs::of(id, self.follow, selection, options.clone()).run().await?;
-            if !self.follow || code != 0 {
-                return Ok(code);
+
+            tokio::select! {
+                Some((number, code)) = printing.next() => {
+                    if code? == EXIT_INTERRUPTED {
+                        return Ok(EXIT_INTERRUPTED);
+                    }
+                    busy_instances.remove(&number);
+                }
+                () = tokio::time::sleep(LOOK_INTERVAL) => {}
             }
+            service = self.name.get(client).await?.json()?;
         }
     }
 
-    /// Returns the job of the instance. While that waits, or is silent after a crash, the job before it says more.
-    async fn job(&self, client: &Client, is_first: bool) -> Result<Option<String>, Failure> {
-        let service: Service = self.name.get(client).await?.json()?;
-        let found = service.instances.iter().find(|one| self.instance.is_none_or(|number| number == one.number));
-        match (found, self.instance) {
-            (Some(instance), _) if instance.node.is_some() => {
-                let crash = if is_first { crash_before_silence(client, &service, instance).await? } else { None };
-                if let Some(crash) = &crash {
-                    tell!(
-                        "relais: the current start has printed nothing yet; this is job {crash}, which failed before it"
-                    );
-                }
-                return Ok(crash.or_else(|| Some(instance.job.clone())));
+    async fn print(&self, job: &str, selection: Selection, options: &ClientOptions) -> Result<u8, Failure> {
+        let id = job.parse().map_err(Failure::Local)?;
+        match logs::Logs::of(id, self.follow, selection, options.clone()).run().await {
+            // A lost node must not hide the output of the other instances.
+            Err(failure @ Failure::Refused(_)) => {
+                failure.print();
+                Ok(failure.exit_code())
             }
-            (None, Some(number)) if service.status != "stopped" => {
-                return Err(Failure::Usage(format!(
-                    "there is no instance {number}; see `relais services show {}`",
-                    service.name
-                )));
-            }
-            _ => {}
+            printed => printed,
+        }
+    }
+
+    /// Returns a job for each instance, by its number. While an instance waits, or is silent after a crash, its last job says more.
+    async fn sources(
+        &self,
+        client: &Client,
+        service: &Service,
+        is_first: bool,
+    ) -> Result<BTreeMap<u64, Source>, Failure> {
+        let is_wanted = |number: u64| self.instance.is_none_or(|wanted| wanted == number);
+        // A stopped service has no instances, and the number 0 stands for one that has no suitable node.
+        let has_none = service.instances.iter().all(|one| one.number == 0);
+        let needs_past = |one: &Instance| one.node.is_none() || (is_first && one.error.is_some());
+
+        let mut ended = if has_none || service.instances.iter().any(needs_past) {
+            last_ended(client, service).await?
+        } else {
+            BTreeMap::new()
+        };
+        if has_none {
+            ended.retain(|number, _| is_wanted(*number));
+            return Ok(ended);
         }
 
-        // The number 0 stands for an instance that has no suitable node.
-        let number = found.map(|instance| instance.number).filter(|number| *number > 0);
-        last_ended(client, &service, number.or(self.instance)).await
+        let mut sources = BTreeMap::new();
+        for instance in service.instances.iter().filter(|one| is_wanted(one.number)) {
+            let number = instance.number;
+            let last = ended.remove(&number);
+            if instance.node.is_none() {
+                sources.extend(last.map(|last| (number, last)));
+            } else if let Some(crash) = last
+                && needs_past(instance)
+                && is_silent(client, instance).await
+            {
+                tell!(
+                    "relais: the current start has printed nothing yet; this is job {}, which failed before it",
+                    crash.job
+                );
+                sources.insert(number, crash);
+            } else {
+                sources.insert(number, Source { job: instance.job.clone(), node: instance.node.clone() });
+            }
+        }
+        Ok(sources)
     }
 }
 
-async fn crash_before_silence(
-    client: &Client,
-    service: &Service,
-    instance: &Instance,
-) -> Result<Option<String>, Failure> {
-    if instance.error.is_none() {
-        return Ok(None);
+impl Source {
+    fn label(&self, number: u64) -> String {
+        self.node.as_ref().map_or_else(|| number.to_string(), |node| format!("{number}@{node}"))
     }
+}
 
+async fn is_silent(client: &Client, instance: &Instance) -> bool {
     let last_byte = client.send(&Request::get(format!("/v1/jobs/{}/logs?tail=1", instance.job))).await;
-    let is_silent = match last_byte.map_err(Failure::from) {
+    match last_byte.map_err(Failure::from) {
         Ok(response) => response.body.is_empty(),
         Err(failure) => matches!(failure, Failure::Refused(problem) if problem.status == 404),
-    };
-    if is_silent { last_ended(client, service, Some(instance.number)).await } else { Ok(None) }
+    }
 }
 
-/// Returns the last job of an instance that has run and ended. Without a number, any instance counts.
-async fn last_ended(client: &Client, service: &Service, number: Option<u64>) -> Result<Option<String>, Failure> {
+/// Returns the last job of each instance that has run and ended.
+async fn last_ended(client: &Client, service: &Service) -> Result<BTreeMap<u64, Source>, Failure> {
     let filter = format!("submitted_by=service/{}&state=succeeded,failed,cancelled", service.name);
     let ended: Vec<Job> = list::newest(client, &filter, 1..=100).await?.rows("jobs")?;
 
-    // A node of 0.6.0 does not say which instance a job was.
-    let is_of_instance = |job: &Job| number.is_none() || job.instance.is_none() || job.instance == number;
-    Ok(ended.into_iter().find(|job| job.attempt > 0 && is_of_instance(job)).map(|job| job.id))
+    let mut last = BTreeMap::new();
+    for job in ended.into_iter().filter(|job| job.attempt > 0) {
+        // A node of 0.6.0 does not say which instance a job was.
+        last.entry(job.instance.unwrap_or(1)).or_insert(Source { job: job.id, node: job.node });
+    }
+    Ok(last)
 }

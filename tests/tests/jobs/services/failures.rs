@@ -138,6 +138,9 @@ fn the_logs_show_the_crash_of_an_instance_until_its_next_start_prints() {
         assert!(logs(number).contains(&format!("crash of {number}")));
     }
 
+    let all = relais(&cluster, 0, &["services", "logs", "web"]);
+    assert!(all.contains("1@n1 | crash of 1\n2@n1 | crash of 2\n"), "{all}");
+
     write(&cluster, "speak", "");
     let said = cluster.until("new output", |_| Some(logs("1")).filter(|said| said.contains("serving")));
     assert!(!said.contains("crash of"), "{said}");
