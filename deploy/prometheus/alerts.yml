@@ -66,6 +66,16 @@ groups:
           description: "Its disk is full or broken, it lacks file descriptors or processes, its health command fails, its clock is wrong, or one of its actors keeps crashing."
           next_step: "Run `relais nodes` to see the reason, and `relais doctor` on that machine for details."
 
+      # Prometheus may not reach each worker, for example behind a firewall.
+      - alert: RelaisNodesUnfit
+        expr: max(relais_nodes_unfit{job="relais"}) > sum(relais_limited{job="relais"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node that Prometheus does not scrape is unfit"
+          description: "The node has reported a fault of its own, such as a full disk or a failed health command."
+          next_step: "Run `relais nodes` to see the node and the reason."
+
       - alert: RelaisNodeSuspended
         expr: max(relais_nodes_suspended{job="relais"}) > 0
         for: 2m
@@ -184,6 +194,26 @@ groups:
           description: "A few are normal after a failover. Many mean that a node does not learn of the current dispatcher."
           next_step: "Run `relais cluster status` at each node. All must show the same epoch and dispatcher."
 
+  - name: relais-services
+    rules:
+      - alert: RelaisServiceFails
+        expr: max by (service) (relais_service_status{job="relais", status=~"failing|down"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Service {{ $labels.service }} is down or keeps failing"
+          description: "No instance is healthy, or an instance has failed twice or more in a row."
+          next_step: "Run `relais services show {{ $labels.service }}`, then `relais services logs {{ $labels.service }}`."
+
+      - alert: RelaisServiceDegraded
+        expr: max by (service) (relais_service_status{job="relais", status="degraded"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some instances of service {{ $labels.service }} are not healthy"
+          description: "They find no node, or take long to start."
+          next_step: "Run `relais services show {{ $labels.service }}` to see why."
+
   - name: relais-node
     rules:
       - alert: RelaisCommitsSlow
@@ -206,6 +236,14 @@ groups:
           summary: "{{ $labels.instance }} is running out of disk space: {{ $value | humanize1024 }}B are free"
           description: "At this rate the disk is full within 4 hours, or less than 1 GB is free. If a majority of the voters has no space, submits fail with 507."
           next_step: "Free disk space, or keep ended jobs for a shorter time: `relais cluster set retention=2d`."
+
+      - alert: RelaisOutputLogLosesLines
+        expr: increase(relais_output_log_lines_lost_total{job="relais"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops lines of its output log"
+          description: "The file of `--output-log` can't be written, or jobs print faster than it takes their lines."
+          next_step: "Look for an error in the node's log, and check the disk and the log shipper."
 
       - alert: RelaisActorStuck
         expr: relais_actor_idle_seconds{job="relais"} > 5
@@ -242,10 +280,11 @@ groups:
           description: "Without free file descriptors, connections wait and jobs can't start."
           next_step: "Raise the limit (`LimitNOFILE=` or `ulimit -n`), or find the client that keeps connections open."
 
+      # For a health probe, 503 is an ordinary answer. Its many successes would also hide real errors.
       - alert: RelaisHttpErrors
         expr: |
-          sum by (instance) (rate(relais_http_requests_total{job="relais", code="5xx"}[5m]))
-            / sum by (instance) (rate(relais_http_requests_total{job="relais"}[5m])) > 0.05
+          sum by (instance) (rate(relais_http_requests_total{job="relais", code="5xx", route!~"/readyz|/livez|/v1/services/.+/here"}[5m]))
+            / sum by (instance) (rate(relais_http_requests_total{job="relais", route!~"/readyz|/livez|/v1/services/.+/here"}[5m])) > 0.05
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -147,3 +147,21 @@ tests:
               description: "The other nodes have a dispatcher, but this node does not hear it."
               next_step: "Run `relais doctor` at that node, and repair its network."
       - {eval_time: 9m, alertname: RelaisNodeCutOff, exp_alerts: []}
+
+  - name: a failing service is named, but neither a stopped one nor a health probe
+    interval: 1m
+    input_series:
+      - {series: 'relais_service_status{job="relais", instance="a", service="web", status="failing"}', values: '1x20'}
+      - {series: 'relais_service_status{job="relais", instance="a", service="old", status="stopped"}', values: '1x20'}
+      - {series: 'relais_http_requests_total{job="relais", instance="a", route="/v1/services/{name}/here", code="5xx"}', values: '0+600x20'}
+      - {series: 'relais_http_requests_total{job="relais", instance="a", route="/metrics", code="2xx"}', values: '0+4x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: RelaisHttpErrors, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RelaisServiceFails
+        exp_alerts:
+          - exp_labels: {severity: critical, service: web}
+            exp_annotations:
+              summary: "Service web is down or keeps failing"
+              description: "No instance is healthy, or an instance has failed twice or more in a row."
+              next_step: "Run `relais services show web`, then `relais services logs web`."

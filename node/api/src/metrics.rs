@@ -79,6 +79,7 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
     let standings: Vec<NodeState> = ledger.nodes().map(|row| row.node_state).collect();
     let online = ledger.nodes().filter(|row| row.node_state == NodeState::Online);
     let suspended = online.filter(|row| row.suspensions().next().is_some()).count();
+    let unfit = ledger.nodes().filter(|row| row.node_state == NodeState::Online && row.why_unfit().is_some()).count();
 
     drop(ledger);
     page.gauges("relais_jobs", "Jobs by state.", |row| {
@@ -90,6 +91,7 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
 
     let nodes_in_state = |standing| standings.iter().filter(|known| **known == standing).count() as f64;
     page.gauge("relais_nodes_online", "Nodes that can run jobs.", nodes_in_state(NodeState::Online));
+    page.gauge("relais_nodes_unfit", "Nodes that are online and judge themselves unfit.", unfit as f64);
     page.gauge("relais_nodes_suspended", "Nodes that are suspended for at least one queue.", suspended as f64);
     page.gauges("relais_nodes", "Nodes by state.", |row| {
         for (standing, name) in NODE_STATES {

@@ -185,6 +185,10 @@ fn metrics_are_correct_on_every_node() {
     (0..3).for_each(|node| check_node(&cluster, node, node == dispatcher));
     let stood: u64 = (0..3).filter_map(|node| cluster.nodes[node].figure("relais_election_stands_total")).sum();
     assert!(stood + 1 >= cluster.dispatcher().1, "{stood} elections for an epoch of {}", cluster.dispatcher().1);
+
+    // The metrics of services have no rows without a service.
+    cluster.retry_until_accepted("PUT", "/v1/services/web", &json!({"command": ["sleep", "600"]}));
+    await_values(&cluster, dispatcher, &[("relais_service_healthy_instances{service=\"web\"}", 1.0)]);
     let pages: Vec<String> = (0..3).map(|node| page(&cluster, node)).collect();
     check_deploy(&pages);
 }
