@@ -26,19 +26,19 @@ fn backend_of_manual() -> &'static str {
 
 impl HaProxy {
     pub(super) fn start(cluster: &Cluster, port: u16) -> Self {
-        Self::with_timeouts(cluster, port, ["200ms", "5s", "500ms"])
+        Self::with_timeouts(cluster, port, "200ms", "5s")
     }
 
     /// For tests in which no request may fail, however busy the machine is.
     pub(super) fn patient(cluster: &Cluster, port: u16) -> Self {
-        Self::with_timeouts(cluster, port, ["1m"; 3])
+        Self::with_timeouts(cluster, port, "1m", "1m")
     }
 
-    fn with_timeouts(cluster: &Cluster, port: u16, [connect, server, check]: [&str; 3]) -> Self {
+    fn with_timeouts(cluster: &Cluster, port: u16, connect: &str, server: &str) -> Self {
         let address = free_address();
         let mut text = format!(
             "defaults\n mode http\n timeout connect {connect}\n timeout client 1m\n timeout server {server}\n \
-             timeout check {check}\n retries 0\nfrontend front\n bind {address}\n default_backend web\n{}",
+             retries 0\nfrontend front\n bind {address}\n default_backend web\n{}",
             backend_of_manual()
         );
         // All nodes share one machine, so the API of each has another port.
