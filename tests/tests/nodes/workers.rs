@@ -89,7 +89,8 @@ fn workers_follow_the_dispatcher_and_can_become_voters() {
     let promoted = if seats.contains(&one) { one } else { other };
     cluster.until("its links to all", |cluster| (links(cluster, promoted) == Some(4)).then_some(()));
     cluster.nodes[old].start();
-    cluster.until("links of the node that works now", |cluster| {
-        (links(cluster, old) == Some(4) && links(cluster, promoted) == Some(5)).then_some(())
+    cluster.until("the old voter in its seat, and the links of the node that works again", |cluster| {
+        let seats = voters(cluster, next).filter(|seats| seats.len() == 3 && seats.contains(&old))?;
+        (0..5).all(|at| links(cluster, at) == Some(if seats.contains(&at) { 5 } else { 4 })).then_some(())
     });
 }

@@ -125,11 +125,46 @@ pub(crate) fn select(me: RaftId, members: &Members, nodes: &[Candidate], rules: 
     let kept = size(&all, members.voters.len(), rules.voters) + STANDBYS;
     let kept = choose(all, kept);
     let is_spare = |raft: &RaftId| !kept.contains(raft) && nodes.iter().any(|node| node.raft == *raft && node.up);
+
+    let mut voters = choose(ranked.clone(), size_now);
+    if voters == members.voters
+        && let Some((older, stand_in)) = vote_to_give_back(&ranked)
+    {
+        voters.remove(&stand_in);
+        voters.insert(older);
+    }
     Selection {
         add_learner: kept.iter().copied().find(|raft| !known(raft)),
-        voters: choose(ranked, size_now),
+        voters,
         remove_learner: members.learners.iter().copied().find(|raft| is_old(raft) || is_spare(raft)),
     }
+}
+
+/// Returns a non-voter, and the voter that has joined after it and must give way to it.
+///
+/// The machines that join last are usually the first to go, so the votes must not drift to them with each patch night. The order
+/// of joining needs no memory of who has replaced whom, which a failover would lose.
+fn vote_to_give_back(ranked: &[RankedCandidate<'_>]) -> Option<(RaftId, RaftId)> {
+    let (mut others, voters): (Vec<_>, Vec<_>) = ranked.iter().partition(|one| one.priority == Priority::NonVoter);
+    // This change can wait, so a cluster that has no voter to spare does not risk it.
+    if voters.len() < 3 || voters.iter().any(|voter| voter.priority > Priority::Voter) {
+        return None;
+    }
+
+    let is_as_safe = |older: &RankedCandidate<'_>, stand_in: &RankedCandidate<'_>| {
+        let staying = || voters.iter().filter(|voter| voter.raft != stand_in.raft);
+        let in_domain = |domain: &str| staying().filter(|voter| voter.domain == domain).count();
+        let witnesses = staying().filter(|voter| voter.witness).count() + usize::from(older.witness);
+        in_domain(older.domain) <= in_domain(stand_in.domain) && witnesses <= voters.len() / 2
+    };
+
+    others.sort_by_key(|other| other.raft.node());
+    others.into_iter().find_map(|older| {
+        let younger =
+            voters.iter().filter(|voter| voter.priority == Priority::Voter && voter.raft.node() > older.raft.node());
+        let stand_in = younger.filter(|voter| is_as_safe(older, voter)).max_by_key(|voter| voter.raft.node())?;
+        Some((older.raft, stand_in.raft))
+    })
 }
 
 fn rank_voters<'a>(me: RaftId, members: &Members, nodes: &'a [Candidate], rules: Rules) -> Vec<RankedCandidate<'a>> {

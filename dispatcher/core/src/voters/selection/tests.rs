@@ -67,8 +67,8 @@ fn a_voter_that_stays_down_is_replaced() {
     let nodes = |ms| vec![node(1), node(2), gone(3, ms), node(4)];
     assert_eq!(voters(&now, &nodes(60_000), RULES), [1, 2, 3]);
     assert_eq!(voters(&now, &nodes(60_001), RULES), [1, 2, 4]);
-    // When it is back it is a non-voter, and the first replacement.
-    assert_eq!(voters(&members(&[1, 2, 4], &[3]), &up(4), RULES), [1, 2, 4]);
+    // When it is back it gets its vote back.
+    assert_eq!(voters(&members(&[1, 2, 4], &[3]), &up(4), RULES), [1, 2, 3]);
     // There is no replacement, so it remains a voter.
     assert_eq!(voters(&members(&[1, 2, 3], &[]), &[node(1), node(2), gone(3, 99_999)], RULES), [1, 2, 3]);
     let down = [node(1), node(2), gone(3, 99_999), gone(4, 1)];
@@ -243,4 +243,18 @@ fn without_a_removed_node_the_rest_votes() {
     }
     let selection = select(raft(1), &members(&[1, 2], &[5]), &up(2), RULES);
     assert_eq!(selection.remove_learner, Some(raft(5)), "its journal is no member any more");
+}
+
+#[test]
+fn a_vote_is_given_back_unless_that_weakens_the_cluster() {
+    assert_eq!(voters(&members(&[1, 2, 4, 5, 6], &[3]), &up(6), RULES), [1, 2, 3, 4, 5]);
+    assert_eq!(voters(&members(&[1, 2, 3, 4, 5], &[6]), &up(6), RULES), [1, 2, 3, 4, 5]);
+
+    let now = members(&[1, 2, 4], &[3]);
+    let with = |two, three| voters(&now, &[node(1), two, three, node(4)], RULES);
+    assert_eq!(with(node(2), witness(3)), [1, 2, 3]);
+    assert_eq!(with(witness(2), witness(3)), [1, 2, 4], "too many witnesses");
+    assert_eq!(with(gone(2, 1), node(3)), [1, 2, 4], "a voter is down");
+    assert_eq!(with(node(2), Candidate { domain: "m2".into(), ..node(3) }), [1, 2, 4], "two votes on one machine");
+    assert_eq!(select(raft(4), &now, &up(4), RULES).voters, now.voters, "the stand-in leads");
 }
