@@ -24,12 +24,14 @@ mod start;
 mod stop;
 mod worker;
 
-use crate::base::logging::print_error;
+use crate::base::exit::Ending;
+use crate::base::logging::{print_error, print_line};
 use crate::base::restart;
 use crate::base::vital;
 use crate::run::runtime::CoreRuntime;
 use relais_host::config::StartConfig;
 use relais_worker::executor::handler::Handlers;
+use std::path::Path;
 use std::process::ExitCode;
 use tokio::runtime::{Builder, Runtime};
 
@@ -47,6 +49,7 @@ impl StartFailed {
 /// Runs one node until it is stopped. It offers the kinds of `handlers` in addition to the built-in ones.
 #[must_use]
 pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
+    let can_join_again = config.ephemeral && config.join.as_ref().is_some_and(|join| join.token.is_some());
     let is_witness = config.witness;
     if is_witness {
         low_memory::restart_with_less_memory();
@@ -76,12 +79,23 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
     crate::base::logging::flush();
     match ended {
         Ok(_) if restart::is_requested() => restart::start_again(std::env::args_os().skip(1)),
+        Ok((Ending::Forgotten(_), data_dir)) if can_join_again => join_again(&data_dir),
         Ok((ending, data_dir)) => ending.finish(&data_dir),
         Err(StartFailed(reason)) => {
             print_error(&reason);
             ExitCode::FAILURE
         }
     }
+}
+
+/// Starts an ephemeral node again as a new one. Nobody watches such a machine, so it would otherwise stay idle while it is paid for.
+fn join_again(data_dir: &Path) -> ExitCode {
+    print_line("the cluster has removed this ephemeral node while it was away; joining again as a new node");
+    if let Err(error) = relais_host::data_dir::purge(data_dir) {
+        print_error(&error.to_string());
+        return ExitCode::FAILURE;
+    }
+    restart::start_again(std::env::args_os().skip(1))
 }
 
 /// Creates the runtime for handlers, if there are any.

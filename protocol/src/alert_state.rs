@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The group in which the alerts of lost nodes share their messages.
+pub const LOST_NODES: &str = "nodes";
+
 /// The kinds of work. The kind decides what mends a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -184,6 +187,16 @@ impl AlertState {
     #[must_use]
     pub fn id(&self) -> String {
         self.work.alert_id(&self.alert.subject)
+    }
+
+    /// Returns the group with which it shares its messages. The rules of 0.7.0 give each lost node a group of its own, and
+    /// leave the node out of the facts.
+    #[must_use]
+    pub fn message_group(&self) -> String {
+        match (&self.alert.subject, self.work.kind, &self.facts.node) {
+            (Subject::Node(_), WorkKind::Subject, Some(_)) => LOST_NODES.to_owned(),
+            (subject, ..) => subject.group(),
+        }
     }
 
     /// Returns whether the trouble goes on.

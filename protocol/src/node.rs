@@ -207,6 +207,12 @@ impl NodeRow {
         self.fields.worker_only().is_some()
     }
 
+    /// Returns whether the node is expected to go away, so that nobody misses it.
+    #[must_use]
+    pub fn is_ephemeral(&self) -> bool {
+        self.fields.ephemeral().is_some()
+    }
+
     /// Returns whether the node gets new jobs.
     #[must_use]
     pub fn accepts_work(&self) -> bool {

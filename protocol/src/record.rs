@@ -310,6 +310,8 @@ pub enum Record {
     LeasesExpired(Vec<(JobId, Fence)>),
     /// Refuses so many records after it in the same entry, unless its premises are true.
     Guard(Box<Guard>, u32),
+    /// Like `Join`, for an ephemeral node.
+    JoinEphemeral(Box<Join>),
 }
 
 /// The lease of an attempt that has run for long. The attempt may go on while either this lease or that of its node lasts.
@@ -422,6 +424,7 @@ impl Record {
             Self::Cleanup(_) => Some(Feature::History),
             Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
+            Self::JoinEphemeral(_) => Some(Feature::EphemeralNodes),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
             Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
@@ -658,6 +661,8 @@ pub enum Refusal {
     AccessEnded,
     /// Another premise of its guard is false. The same request may succeed when it is decided again.
     PremiseChanged,
+    /// The join token admits only ephemeral nodes, and the node is not one.
+    EphemeralToken,
 }
 
 /// A batch that was committed and applied.

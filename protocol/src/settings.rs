@@ -50,6 +50,8 @@ pub struct Settings {
     pub voters: usize,
     /// How long a voter must be unreachable before another node replaces it, in ms.
     pub replace_after_ms: u64,
+    /// How long an ephemeral node must be lost before it is removed, in ms.
+    pub ephemeral_timeout_ms: u64,
     /// Whether `relais drill` may inject faults into this cluster.
     pub drill: bool,
     /// How long finished jobs are kept, in ms.
@@ -164,6 +166,7 @@ impl Default for Settings {
             retry_elsewhere_ms: 300_000,
             voters: 5,
             replace_after_ms: 60_000,
+            ephemeral_timeout_ms: 300_000,
             drill: false,
             retention_ms: 7 * 86_400_000,
             retention_count: 1_000_000,
@@ -194,7 +197,7 @@ impl Default for Settings {
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 33] = [
+    pub const KEYS: [&'static str; 34] = [
         "name",
         "takeover",
         "takeover_after",
@@ -204,6 +207,7 @@ impl Settings {
         "retry_elsewhere",
         "voters",
         "replace_after",
+        "ephemeral_timeout",
         "drill",
         "retention",
         "retention_count",
@@ -260,6 +264,7 @@ impl Settings {
             "retry_elsewhere" => self.retry_elsewhere_ms = span_or_zero("retry_elsewhere", text, 86_400_000)?,
             "voters" => self.voters = checked("voters", text, voters)?,
             "replace_after" => self.replace_after_ms = span("replace_after", text, 1_000, 30 * 86_400_000)?,
+            "ephemeral_timeout" => self.ephemeral_timeout_ms = span("ephemeral_timeout", text, 1_000, 86_400_000)?,
             "drill" => self.drill = checked("drill", text, switch)?,
             "retention" => self.retention_ms = span("retention", text, 1_000, 3_650 * 86_400_000)?,
             "retention_count" => {
@@ -362,6 +367,7 @@ impl Settings {
             "retry_elsewhere" => duration_text(self.retry_elsewhere_ms),
             "voters" => self.voters.to_string(),
             "replace_after" => duration_text(self.replace_after_ms),
+            "ephemeral_timeout" => duration_text(self.ephemeral_timeout_ms),
             "drill" => self.drill.to_string(),
             "retention" => duration_text(self.retention_ms),
             "retention_count" => self.retention_count.to_string(),
@@ -398,6 +404,7 @@ impl Settings {
         match key {
             "max_lease" => Some(Feature::GrownLeases),
             "retry_elsewhere" => Some(Feature::Fitness),
+            "ephemeral_timeout" => Some(Feature::EphemeralNodes),
             _ => None,
         }
     }

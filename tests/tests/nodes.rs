@@ -9,6 +9,7 @@ mod crossing;
 mod damage;
 mod distance;
 mod drill;
+mod ephemeral;
 mod failover;
 mod faults;
 mod fencing;

@@ -13,7 +13,7 @@ use crate::planted::is_planted;
 use crate::voters::{Facts, Reconciler, VoteNeeded};
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::NodeState;
-use relais_protocol::time::Mono;
+use relais_protocol::time::{Mono, UnixMs};
 
 /// Time to take a node out of the journal, in ms.
 const RELEASE_LIMIT_MS: u64 = 8_000;
@@ -140,6 +140,14 @@ pub struct Removal {
 fn is_at_rest(ledger: &Ledger, row: &NodeRow) -> bool {
     matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
         && ledger.grown_leases_on(row.id).next().is_none()
+}
+
+/// Returns the ephemeral nodes that have been away for the setting `ephemeral_timeout`.
+#[must_use]
+pub fn lost_ephemeral_nodes(ledger: &Ledger, now: UnixMs) -> Vec<NodeId> {
+    let timeout_ms = ledger.settings().ephemeral_timeout_ms;
+    let away = ledger.nodes().filter(|row| row.is_ephemeral() && is_at_rest(ledger, row));
+    away.filter(|row| now.since(row.since) >= timeout_ms).map(|row| row.id).collect()
 }
 
 impl Removal {

@@ -76,7 +76,12 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
     let counts = ledger.work_counts();
     let queues: Vec<QueueView> = ledger.queues().collect();
 
-    let standings: Vec<NodeState> = ledger.nodes().map(|row| row.node_state).collect();
+    let standings = ledger.nodes().map(|row| match row.node_state {
+        // Rules alert for offline nodes, and in a large fleet some ephemeral node is always lost.
+        NodeState::Offline if row.is_ephemeral() => NodeState::Left,
+        state => state,
+    });
+    let standings: Vec<NodeState> = standings.collect();
     let online = ledger.nodes().filter(|row| row.node_state == NodeState::Online);
     let suspended = online.filter(|row| row.suspensions().next().is_some()).count();
     let unfit = ledger.nodes().filter(|row| row.node_state == NodeState::Online && row.why_unfit().is_some()).count();

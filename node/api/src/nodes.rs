@@ -72,6 +72,8 @@ pub(crate) struct NodeView {
     voter: bool,
     /// Whether it has joined with `--worker-only`, and so never votes.
     worker_only: bool,
+    /// Whether it has joined with `--ephemeral`, and so is removed when it stops or is lost.
+    ephemeral: bool,
     /// The round trip to each voter that it is known to reach, in ms, by the name of the voter.
     round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
@@ -223,6 +225,7 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus], caller: &Caller
         set: (!row.set.is_void()).then(|| SetView { slots: row.set.slots, labels: row.set.labels.clone() }),
         voter: live.voter,
         worker_only: row.is_worker_only(),
+        ephemeral: row.is_ephemeral(),
         round_trips_ms: live.round_trips_us.iter().filter_map(round_trip).collect(),
         draining: row.draining,
         drain_deadline: row.fields.deadline().copied().map(schema::Time),
@@ -241,6 +244,9 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
     match row.node_state {
         NodeState::Left => ("left", reason("it has left the cluster")),
         NodeState::Leaving => ("draining", reason("it is leaving the cluster and finishes its running jobs first")),
+        NodeState::Offline if row.is_ephemeral() => {
+            ("offline", reason("it is ephemeral, and is removed unless it returns soon"))
+        }
         NodeState::Offline => ("offline", reason("it has not been heard from for the length of a lease")),
         NodeState::Joining => ("joining", reason("it has joined, but has not reported yet")),
         _ if live.limited.is_some() => ("limited", live.limited.clone()),

@@ -210,6 +210,7 @@ fn setting(key: &str) -> (Value, &'static str) {
         "replace_after" => {
             (duration(), "How long a voter must be unreachable before another node replaces it: 1s to 30d.")
         }
+        "ephemeral_timeout" => (duration(), "How long an ephemeral node must be lost before it is removed: 1s to 1d."),
         "drill" => (json!({"type": "boolean"}), "Allows `relais drill` to inject faults into this cluster."),
         "retention" => (duration(), "How long ended jobs are kept: 1s to 3650d."),
         "retention_count" => (

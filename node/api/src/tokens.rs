@@ -16,11 +16,11 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use grants::GrantSpec;
-use relais_protocol::fields::field;
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
-use relais_protocol::time::parse_duration_ms;
+use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::token::{Grant, Token, TokenRole};
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,8 @@ const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `re
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.
 const JOIN_TTL_MS_MAX: u64 = 30 * JOIN_TTL_MS;
+/// The text of a join token always has an end. This one is in the year 9999.
+const NO_END: UnixMs = UnixMs(253_402_214_400_000);
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -60,6 +62,8 @@ pub(crate) struct TokenBody {
     grants: Option<Vec<GrantSpec>>,
     /// Limits a join token to nodes that start with `--worker-only`.
     worker_only: Option<bool>,
+    /// Limits a join token to nodes that start with `--ephemeral`. Without `ttl`, it is valid until it is revoked.
+    ephemeral: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -82,6 +86,8 @@ pub(crate) struct TokenView<'a> {
     grants: Vec<GrantSpec>,
     /// Whether it is a join token that admits only worker-only nodes.
     worker_only: bool,
+    /// Whether it is a join token that admits only ephemeral nodes.
+    ephemeral: bool,
     created_at: Time,
     expires_at: Option<Time>,
     #[schema(nullable = false)]
@@ -121,6 +127,7 @@ fn view(token: &Token) -> TokenView<'_> {
         name: (!token.name.is_empty()).then_some(token.name.as_str()),
         queues: (!queues.is_empty()).then(|| queues.iter().map(QueuePattern::as_str).collect()),
         worker_only: token.fields.worker_only().is_some(),
+        ephemeral: token.fields.ephemeral().is_some(),
         created_at: Time(token.created_at),
         expires_at: token.expires_at.map(Time),
         token: None,
@@ -175,8 +182,21 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     }
 
     let worker_only = body.worker_only.unwrap_or(false);
+    let ephemeral = body.ephemeral.unwrap_or(false);
     match role {
-        TokenRole::Join => create_join_token(api, name, ttl_ms.unwrap_or(JOIN_TTL_MS), worker_only).await,
+        // An autoscaler needs its token for years, and such a node gets neither the journal nor the keys.
+        TokenRole::Join if ephemeral => {
+            let limits = Fields::of(field::WorkerOnly(())).with(field::Ephemeral(()));
+            create_join_token(api, name, ttl_ms, limits).await
+        }
+        TokenRole::Join if ttl_ms > Some(JOIN_TTL_MS_MAX) => {
+            Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"))
+        }
+        TokenRole::Join => {
+            let limits = Fields::default().with_optional(worker_only.then_some(field::WorkerOnly(())));
+            create_join_token(api, name, ttl_ms.or(Some(JOIN_TTL_MS)), limits).await
+        }
+        _ if ephemeral => Err(Problem::invalid_field("/ephemeral", "is only valid for a join token; remove it")),
         _ if worker_only => Err(Problem::invalid_field("/worker_only", "is only valid for a join token; remove it")),
         role => create_api_token(api, role, name, ttl_ms, grants).await,
     }
@@ -237,17 +257,14 @@ async fn create_api_token(
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), isolation_warning, ..view(&token) })
 }
 
-async fn create_join_token(api: &Api, name: String, ttl_ms: u64, worker_only: bool) -> HandlerResult {
-    if ttl_ms > JOIN_TTL_MS_MAX {
-        return Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"));
-    }
-    let ends_at = api.backend.now().plus(ttl_ms);
-    let (secret, hash, address) = api.backend.create_join_token(ends_at).map_err(|why| {
+async fn create_join_token(api: &Api, name: String, ttl_ms: Option<u64>, limits: Fields<of::Token>) -> HandlerResult {
+    let ends_at = ttl_ms.map(|ms| api.backend.now().plus(ms));
+    let (secret, hash, address) = api.backend.create_join_token(ends_at.unwrap_or(NO_END)).map_err(|why| {
         Problem::new(ProblemKind::Conflict, format!("this node can't create a join token: {why}. Try another node"))
     })?;
-    let mut token = token(api, TokenRole::Join, name, hash, Some(ttl_ms));
-    token.expires_at = Some(ends_at);
-    token.fields.extend(worker_only.then_some(field::WorkerOnly(())));
+    let mut token = token(api, TokenRole::Join, name, hash, ttl_ms);
+    token.expires_at = ends_at;
+    token.fields = limits;
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
 }

@@ -98,13 +98,14 @@ A node that is online must be drained first, or removed with --force. To take ou
 machine, use `relais leave`.
 
 Examples:
-  relais node remove n2
+  relais node remove n2 n3
   relais node drain n2 --wait && relais node remove n2
   relais node remove n2 --force --yes"
     )]
     Remove {
-        /// The name of the node
-        name: String,
+        /// The names of the nodes
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
         /// Remove it although it is online and not drained: jobs that run there are killed
         #[arg(long)]
         force: bool,
@@ -182,9 +183,16 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
     let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
     let running = format!("{} of {}", node.running, node.slots);
     let longest_round_trip = node.round_trips_ms.values().copied().reduce(f64::max);
+    let role = if node.ephemeral {
+        "ephemeral"
+    } else if node.worker_only {
+        "worker-only"
+    } else {
+        node.role.as_str()
+    };
     [
         node.name.clone(),
-        if node.worker_only { "worker-only".to_owned() } else { node.role.clone() },
+        role.to_owned(),
         node.status.clone(),
         running,
         or_dash(node.cpu_percent.map(|n| format!("{n:.0}%"))),
@@ -212,8 +220,8 @@ impl Node {
                 let drained = removal::drain(&client, &name, deadline).await?;
                 if wait { removal::wait_until_idle(printer, &client, &name).await? } else { drained }
             }
-            Command::Remove { name, force, yes } => {
-                return removal::remove(printer, &client, &name, force, yes).await;
+            Command::Remove { names, force, yes } => {
+                return removal::remove(printer, &client, &names, force, yes).await;
             }
             Command::Undrain { name } => post_action(&client, &name, "undrain").await?,
             Command::Set { name, settings } => {
@@ -284,6 +292,9 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     for suspension in response.json::<types::Node>()?.suspended {
         table.field("suspended", &describe_suspension(&suspension));
         table.field("probes from", &suspension.next_probe_at);
+    }
+    if node["ephemeral"] == true {
+        table.field("ephemeral", "it is removed when it stops or is lost");
     }
     if node["worker_only"] == true {
         table.field("worker-only", "it never votes");

@@ -51,6 +51,7 @@ creates the first one. If that is no admin token, it creates an admin token as w
 Examples:
   relais token create --ttl 1h
   relais token create --worker-only
+  relais token create --ephemeral
   relais token create --role read --name grafana
   relais token create --role submit --name contractor --ttl 30d --queue etl --queue 'etl-*'
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
@@ -88,6 +89,9 @@ struct Create {
     /// Let the join token admit only nodes that start with --worker-only
     #[arg(long, conflicts_with = "rights")]
     worker_only: bool,
+    /// Let the join token admit only nodes that start with --ephemeral. Without --ttl, it is valid until it is revoked
+    #[arg(long, conflicts_with = "rights")]
+    ephemeral: bool,
     /// How long the token is valid [default: 24h for a join token, without end for an API token]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     ttl: Option<Duration>,
@@ -176,6 +180,9 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
         None if !wanted.grant.is_empty() => {
             json!({"grants": wanted.grant, "name": wanted.name, "ttl": wanted.ttl.map(ttl_text)}).to_string()
         }
+        None if wanted.ephemeral => {
+            json!({ "kind": "join", "ttl": wanted.ttl.map(ttl_text), "ephemeral": true }).to_string()
+        }
         None if wanted.worker_only => {
             json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true }).to_string()
         }
@@ -210,7 +217,13 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
     let secret = token.token.unwrap_or_default();
     match token.join {
         Some(join) if printer.format == Format::Table => {
-            let role = if token.worker_only { "--worker-only " } else { "" };
+            let role = if token.ephemeral {
+                "--ephemeral "
+            } else if token.worker_only {
+                "--worker-only "
+            } else {
+                ""
+            };
             printer.line(&format!("relais start {role}--join {join} --token {secret}"))?;
             printer.note(&format!(
                 "run this on the new machine; the token is valid until {}; revoke it with `relais token revoke {}`",
@@ -242,9 +255,16 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
     let mut table = Table::new(printer, &["ID", "ROLE", "NAME", "CREATED", "EXPIRES", "STATE", "QUEUES"]);
     for token in tokens {
         let expires = token.expires_at.as_deref();
+        let role = if token.ephemeral {
+            "join (ephemeral)"
+        } else if token.worker_only {
+            "join (worker-only)"
+        } else {
+            token.role.as_deref().unwrap_or(&token.kind)
+        };
         table.row([
             token.id.as_str(),
-            if token.worker_only { "join (worker-only)" } else { token.role.as_deref().unwrap_or(&token.kind) },
+            role,
             token.name.as_deref().unwrap_or("-"),
             &relative_time(Some(&token.created_at), response.date),
             &expires.map_or_else(|| "never".to_owned(), |time| relative_time(Some(time), response.date)),

@@ -25,6 +25,8 @@ pub(crate) enum Ending {
     },
     /// It was removed from the cluster, as this text says.
     Removed(String),
+    /// The same for an ephemeral node that was away at that time. It may join again.
+    Forgotten(String),
     /// It can't continue, for this reason.
     Failed(String),
 }
@@ -38,7 +40,7 @@ impl Ending {
                 Ok(()) => return ExitCode::SUCCESS,
                 Err(error) => (ExitCode::FAILURE, format!("{error}; the node has left, so delete the rest by hand")),
             },
-            Self::Removed(reason) => (ExitCode::from(EXIT_REMOVED), reason),
+            Self::Removed(reason) | Self::Forgotten(reason) => (ExitCode::from(EXIT_REMOVED), reason),
             Self::Failed(reason) => (ExitCode::FAILURE, reason),
         };
         print_error(&reason);

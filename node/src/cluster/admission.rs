@@ -74,6 +74,11 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
              token create`"
                 .to_owned()
         }
+        Some(Outcome::Refused(Refusal::EphemeralToken)) => {
+            "this join token admits only ephemeral nodes; add --ephemeral, or create another token with `relais token \
+             create`"
+                .to_owned()
+        }
         Some(Outcome::Refused(Refusal::KeyRemoved)) => {
             "this machine uses the key of a node that was removed from the cluster; start it with an empty --data-dir"
                 .to_owned()
@@ -155,7 +160,7 @@ impl Admission {
         let record = self.record_of(join)?;
         let mut outcome = self.commit(record.clone()).await?;
         if outcome == Some(Outcome::Refused(Refusal::NameTaken)) {
-            self.removal.clone().free_name(&join.name).await?;
+            self.removal.clone().free_name(&join.name, join.fields.ephemeral().is_some()).await?;
             outcome = self.commit(record).await?;
         }
         let Some(Outcome::Joined { node }) = outcome else { return Err(join_refused(outcome.as_ref(), &join.name)) };
@@ -170,6 +175,11 @@ impl Admission {
             secret_hash: SecretHash::of(&request.secret).0,
             key_hash: sha256(&public_key(&request.signing_request)),
         });
+        if request.fields.ephemeral().is_some() {
+            let allowed = self.node.ledger.read().check_feature(Feature::EphemeralNodes, self.node.clock.unix());
+            allowed.map_err(|why| Refused(format!("it can't have ephemeral nodes yet: {why}")))?;
+            return Ok(Record::JoinEphemeral(join));
+        }
         if request.fields.worker_only().is_none() {
             return Ok(Record::Join(join));
         }
@@ -314,6 +324,7 @@ mod tests {
             (refused(Refusal::TokenUnknown), "`relais token create`", false),
             (refused(Refusal::NameTaken), "another --name", false),
             (refused(Refusal::WorkerOnlyToken), "add --worker-only", false),
+            (refused(Refusal::EphemeralToken), "add --ephemeral", false),
             (refused(Refusal::KeyRemoved), "empty --data-dir", false),
             (refused(Refusal::NotBootstrapped), "try again in a moment", true),
             (join_not_committed(&ProposeFailed::DiskFull), "free some space", false),

@@ -8,7 +8,9 @@
 //! ```
 //!
 //! [`relais_core::removal`] decides the steps of the dispatcher. A node that learns of its own removal ends and keeps
-//! its data.
+//! its data. [`ephemeral`] nodes are removed without a request.
+
+mod ephemeral;
 
 use crate::base::client::DispatcherClient;
 use crate::base::exit::Ending;
@@ -62,6 +64,8 @@ pub(crate) struct Removal {
     turn: tokio::sync::Mutex<()>,
     /// Whether this node was asked to leave.
     is_leaving: AtomicBool,
+    /// Whether the dispatcher has told this node to end its work, for its removal.
+    has_retired: AtomicBool,
     /// Whether this node was removed.
     is_removed: watch::Sender<bool>,
 }
@@ -84,6 +88,7 @@ impl Removal {
             departure,
             turn: tokio::sync::Mutex::default(),
             is_leaving: AtomicBool::new(false),
+            has_retired: AtomicBool::new(false),
             is_removed: watch::Sender::new(false),
         })
     }
@@ -219,8 +224,8 @@ impl Removal {
     ///
     /// # Errors
     /// The name is not free. The text says why, and what to do.
-    pub(crate) async fn free_name(self: Arc<Self>, name: &str) -> Result<(), OperationFailed> {
-        let gone = self.node_gone_for_good(name)?;
+    pub(crate) async fn free_name(self: Arc<Self>, name: &str, for_ephemeral: bool) -> Result<(), OperationFailed> {
+        let gone = self.node_gone_for_good(name, for_ephemeral)?;
         tracing::warn!(node = %gone, name, "a new machine takes the name of a node that is gone");
         let removal = self.clone();
         let work = self.node.runtime.spawn(async move { removal.ask(gone, RemoveOptions::default()).await });
@@ -230,7 +235,7 @@ impl Removal {
         }
     }
 
-    fn node_gone_for_good(&self, name: &str) -> Result<NodeId, OperationFailed> {
+    fn node_gone_for_good(&self, name: &str, for_ephemeral: bool) -> Result<NodeId, OperationFailed> {
         let ledger = self.node.ledger.read();
         let Some(row) = ledger.nodes().find(|row| row.name == name) else {
             return Err("the old node has just been removed; try again".into());
@@ -239,6 +244,15 @@ impl Removal {
         let away_ms = self.node.clock.unix().since(row.since);
         let is_connected = self.node.transport().is_some_and(|net| net.is_connected(row.id));
         let why = match row.node_state {
+            NodeState::Offline | NodeState::Left if row.is_ephemeral() => return Ok(row.id),
+            // An autoscaler can start the next machine before the lease of the last one has expired.
+            state if row.is_ephemeral() && state != NodeState::Joining => {
+                return Err(format!(
+                    "another ephemeral node still has the name `{name}`; if that node runs, use another --name"
+                )
+                .into());
+            }
+            _ if for_ephemeral && !row.is_ephemeral() => "an ephemeral node never replaces a permanent one",
             state if is_connected || state == NodeState::Online => "it is online",
             _ if ledger.is_merge_pending() => "it may have accepted jobs that only it has",
             NodeState::Left => return Ok(row.id),
@@ -290,6 +304,7 @@ impl Removal {
 
     /// Ends the work of this node, because it is being removed.
     pub(crate) async fn retire_here(self: Arc<Self>) -> Reply {
+        self.has_retired.store(true, Ordering::Release);
         tracing::warn!("this node is being removed from the cluster; killing the jobs that run here");
         if timeout(self.node.network.limit(RETIRE_LIMIT), self.departure.clone().leave()).await.is_err() {
             tracing::warn!("the dispatcher did not confirm that this node has stopped its work");
@@ -311,7 +326,10 @@ impl Removal {
         if self.is_leaving.load(Ordering::Acquire) {
             return;
         }
-        self.departure.end(Ending::Removed(format!(
+
+        let was_away = self.node.is_ephemeral && !self.has_retired.load(Ordering::Acquire);
+        let ending = if was_away { Ending::Forgotten } else { Ending::Removed };
+        self.departure.end(ending(format!(
             "node `{}` was removed from its cluster ({how}). Its data is kept in {}. To join again, start it with an \
              empty --data-dir and a new join token",
             self.node.name,

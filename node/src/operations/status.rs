@@ -83,7 +83,7 @@ fn is_up(node_state: NodeState, reachability: &Reachability) -> bool {
 
 /// Whether a node that is down should come back.
 fn is_awaited(row: &NodeRow) -> bool {
-    !matches!(row.node_state, NodeState::Left | NodeState::Joining)
+    !row.is_ephemeral() && !matches!(row.node_state, NodeState::Left | NodeState::Joining)
 }
 
 fn survival_node(row: &NodeRow, voters: &BTreeSet<NodeId>, up: &BTreeSet<NodeId>) -> SurvivalNode {
@@ -132,8 +132,8 @@ impl Status {
         let rows: Vec<NodeRow> = self.node.ledger.read().nodes().cloned().collect();
         let nodes = self.nodes(&rows);
         let up = self.up(&rows, &nodes);
-        let registered =
-            rows.iter().filter(|row| row.node_state != NodeState::Left || up.contains(&row.id)).count().max(1);
+        let counts_while_down = |row: &NodeRow| row.node_state != NodeState::Left && !row.is_ephemeral();
+        let registered = rows.iter().filter(|row| counts_while_down(row) || up.contains(&row.id)).count().max(1);
         // A node that was admitted, but never served, is not missing.
         let missing = rows.iter().filter(|row| !up.contains(&row.id) && is_awaited(row));
         let missing: Vec<&str> = missing.map(|row| row.name.as_str()).collect();

@@ -197,6 +197,7 @@ impl Services {
         vital::spawn(runtime, "lease extension", links::extend_leases(self.node.clone()));
         vital::spawn(runtime, "voters", self.voters.clone().run());
         vital::spawn(runtime, "removal", self.removal.clone().run());
+        vital::spawn(runtime, "ephemeral nodes", self.removal.clone().remove_lost_ephemeral_nodes());
         vital::spawn(runtime, "shortages", self.shortage_watch.clone().run());
         vital::spawn(runtime, "takeover", self.takeover.clone().run());
         vital::spawn(runtime, "rejoin", self.rejoin.clone().run());

@@ -64,8 +64,9 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     let copy_limit = node.services.node.network.limit(COPY_LIMIT);
     let _ = timeout(copy_limit, node.services.external_output.sweep()).await;
     let _ = timeout(copy_limit, node.services.output.wait_until_copied()).await;
+    let ending = node.services.removal.clone().leave_if_ephemeral(node.services.output.wait_until_copied()).await;
     stop(node).await;
-    Ending::Stopped
+    ending
 }
 
 /// Lets the jobs run for `limit`, or without one until a stop signal. Then they get SIGTERM and their grace period.

@@ -23,6 +23,7 @@ fn settings_round_trip_through_text() {
         ("retry_elsewhere", "0"),
         ("voters", "7"),
         ("replace_after", "2m"),
+        ("ephemeral_timeout", "3m"),
         ("drill", "on"),
         ("priority_aging", "5s"),
         ("retention", "1d"),

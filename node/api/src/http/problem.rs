@@ -440,6 +440,7 @@ impl From<Refusal> for Problem {
                 "the job belongs to the run {run} of a workflow; continue or delete that run as a whole"
             )),
             Refusal::WorkerOnlyToken => conflict("this join token admits only worker-only nodes".to_owned()),
+            Refusal::EphemeralToken => conflict("this join token admits only ephemeral nodes".to_owned()),
             Refusal::PartOfService(name) => conflict(format!(
                 "the job is an instance of the service `{name}`, which starts its jobs itself; see `relais services restart`"
             )),

@@ -76,6 +76,7 @@ fn description(key: &str) -> &'static str {
         "retry_elsewhere" => "how long a retry waits for a node on which its job has not failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
+        "ephemeral_timeout" => "how long an ephemeral node must be lost before it is removed",
         "priority_aging" => "how long a job can be overtaken, for each point of priority below 100",
         "retention" => "how long ended jobs and their output are kept",
         "retention_count" => "the maximum number of ended jobs to keep",

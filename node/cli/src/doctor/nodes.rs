@@ -70,6 +70,7 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
         // The cluster has found that its clock is wrong.
         "online" if !reason.is_empty() => Some(Finding::warning(subject, reason, "")),
         "online" | "joining" | "left" => None,
+        "suspect" | "offline" if node.ephemeral => None,
         "draining" => {
             Some(Finding::warning(subject, detail, format!("end it with `relais node undrain {}`", node.name)))
         }

@@ -71,29 +71,47 @@ impl Removal<'_> {
     }
 }
 
-/// `relais node remove`. At a terminal, asks before.
+/// `relais node remove`. At a terminal, asks before. A node that is refused does not keep the others in the cluster.
 pub(super) async fn remove(
     printer: Printer,
     client: &Client,
-    name: &str,
+    names: &[String],
     force: bool,
     yes: bool,
 ) -> Result<u8, Failure> {
-    let removal = Removal { name, force, purge: false, dry_run: false };
     if !yes && printer.can_ask() {
-        Removal { dry_run: true, ..removal }.send(client).await?;
+        for name in names {
+            Removal { name, force, purge: false, dry_run: true }.send(client).await?;
+        }
         let question = format!(
-            "Remove {name} from the cluster for good? The other nodes refuse it from then on, and what only it has stored \
-             is lost to the cluster."
+            "Remove {} from the cluster for good? The other nodes refuse a removed node, and what only it has stored is \
+             lost to the cluster.",
+            names.join(", ")
         );
         if !printer.confirm(&question)? {
             tell!("relais: nothing was changed");
             return Ok(1);
         }
     }
-    let response = removal.send(client).await?;
+
+    let mut code = 0;
+    for name in names {
+        let removal = Removal { name, force, purge: false, dry_run: false };
+        match removal.send(client).await {
+            Ok(response) => print_removed(printer, name, &response)?,
+            Err(failure @ Failure::Refused(_)) if names.len() > 1 => {
+                failure.print();
+                code = failure.exit_code();
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(code)
+}
+
+fn print_removed(printer: Printer, name: &str, response: &Response) -> Result<(), Failure> {
     match printer.format {
-        Format::Json | Format::Jsonl => printer.json(&response)?,
+        Format::Json | Format::Jsonl => printer.json(response)?,
         Format::Quiet => printer.line(name)?,
         Format::Table => {
             let removed: types::NodeRemoved = response.json()?;
@@ -103,5 +121,5 @@ pub(super) async fn remove(
             })?;
         }
     }
-    Ok(0)
+    Ok(())
 }

@@ -133,12 +133,28 @@ impl foca::Invalidates for UpdateKey {
 #[derive(Debug)]
 pub(super) struct UpdateFilter {
     me: NodeId,
-    newest: BTreeMap<NodeId, (Incarnation, u64)>,
+    newest: BTreeMap<NodeId, NewestUpdate>,
+    /// The number of updates that were passed on.
+    passed: u64,
+}
+
+#[derive(Debug)]
+struct NewestUpdate {
+    age: (Incarnation, u64),
+    /// Its place among all updates that were passed on.
+    number: u64,
 }
 
 impl UpdateFilter {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, newest: BTreeMap::new() }
+        Self { me, newest: BTreeMap::new(), passed: 0 }
+    }
+
+    /// Each ephemeral node has a new id, so the table fills up with nodes that are gone.
+    fn forget_longest_silent(&mut self) {
+        if let Some((&node, _)) = self.newest.iter().min_by_key(|(_, newest)| newest.number) {
+            self.newest.remove(&node);
+        }
     }
 }
 
@@ -152,10 +168,15 @@ impl foca::BroadcastHandler<Peer> for UpdateFilter {
         let echo = sender.is_some() && key.node == self.me;
         let known = self.newest.get(&key.node);
         let full = known.is_none() && self.newest.len() >= NODES_MAX;
-        if echo || full || known.is_some_and(|newest| *newest >= age) {
+        if echo || known.is_some_and(|newest| newest.age >= age) {
             return Ok(None);
         }
-        self.newest.insert(key.node, age);
+
+        if full {
+            self.forget_longest_silent();
+        }
+        self.passed += 1;
+        self.newest.insert(key.node, NewestUpdate { age, number: self.passed });
         Ok(Some(key))
     }
 }

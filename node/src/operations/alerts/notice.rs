@@ -202,7 +202,9 @@ impl Notice {
 
         let named_as_open = self.entries.iter().filter(|entry| entry.state.is_open()).count() as u64;
         if contents.still_open > named_as_open {
-            let group = self.message.alert.subject.group().replace('/', " ");
+            let group =
+                contents.named.first().map_or_else(|| self.message.alert.subject.group(), AlertState::message_group);
+            let group = group.replace('/', " ");
             paragraphs.push(format!("Open alerts of {group}: {}. `relais alerts` lists them.", contents.still_open));
         }
         paragraphs

@@ -94,10 +94,10 @@ impl Alerts {
 
     fn index_alert(&mut self, id: &str, state: Option<AlertState>) {
         if let Some(before) = self.states.remove(id) {
-            self.change_group(before.alert.subject.group(), |group| group.remove(id, &before));
+            self.change_group(before.message_group(), |group| group.remove(id, &before));
         }
         if let Some(state) = state {
-            self.change_group(state.alert.subject.group(), |group| group.add(id, &state));
+            self.change_group(state.message_group(), |group| group.add(id, &state));
             self.states.insert(id.to_owned(), state);
         }
     }

@@ -4,7 +4,7 @@ use super::timing::{HOUR_MS, is_settled};
 use super::work::Target;
 use crate::ledger::Ledger;
 use relais_protocol::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Work, WorkKind};
+use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::record::Outcome;
 use relais_protocol::time::UnixMs;
@@ -37,7 +37,12 @@ impl Ledger {
     /// Returns the open alerts of a subject's group.
     pub fn open_alerts_of<'a>(&'a self, subject: &Subject) -> impl Iterator<Item = &'a AlertState> + use<'a> {
         let ids = self.alerts.groups.get(&subject.group()).into_iter().flat_map(|group| &group.open);
-        ids.filter_map(|id| self.alerts.states.get(id))
+        let loss = match subject {
+            Subject::Node(_) => self.alert_of(subject, &Work::only(WorkKind::Subject)),
+            _ => None,
+        };
+        let shared_loss = loss.filter(|state| state.is_open() && state.message_group() == LOST_NODES);
+        ids.filter_map(|id| self.alerts.states.get(id)).chain(shared_loss)
     }
 
     pub(super) fn alert_of(&self, subject: &Subject, work: &Work) -> Option<&AlertState> {

@@ -5,10 +5,11 @@ use super::work::{Target, is_member, subject_of, whole_of};
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
+use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, LOST_NODES, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::node::NodeState;
 use relais_protocol::record::Outcome;
 use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Reporter;
@@ -16,6 +17,9 @@ use relais_protocol::service::STABLE_MS;
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, duration_text};
+
+/// How long the message about a lost node waits for the loss of other silent nodes.
+const FURTHER_LOSSES_MS: u64 = 3_000;
 
 /// Returns whether a schedule, a workflow or a service reports the trouble of a job or group.
 fn is_spoken_for(spec: &JobSpec) -> bool {
@@ -222,7 +226,7 @@ impl Ledger {
 
     /// Follows a node that is lost, or that is back.
     pub(in crate::ledger) fn alert_on_node(&mut self, node: NodeId, is_lost: bool) {
-        let Some(row) = self.nodes.row(node) else { return };
+        let Some(row) = self.nodes.row(node).filter(|row| !row.is_ephemeral()) else { return };
         let why = is_lost.then(|| {
             let mut text = "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned();
             if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
@@ -232,7 +236,29 @@ impl Ledger {
             }
             text
         });
-        self.note_condition(Subject::Node(row.name.clone()), WorkKind::Subject, why);
+
+        let subject = Subject::Node(row.name.clone());
+        self.note_condition(subject.clone(), WorkKind::Subject, why);
+        if is_lost && self.entry_has(Feature::EphemeralNodes) {
+            self.wait_for_further_losses(&subject);
+        }
+    }
+
+    /// The leases of nodes that fail together expire one by one. So while other nodes are silent, the message waits for them.
+    fn wait_for_further_losses(&mut self, subject: &Subject) {
+        let Some(mut state) = self.open_alert_of(subject, &Work::only(WorkKind::Subject)) else { return };
+        let now = self.now();
+        let latest = now.plus(FURTHER_LOSSES_MS);
+
+        let ids = self.alerts.groups.get(LOST_NODES).into_iter().flat_map(|group| &group.open);
+        let mut holds = ids.filter_map(|id| self.alerts.states.get(id)).map(|other| other.told.held_until);
+        let planned = holds.find(|until| now < *until && *until <= latest);
+        let may_lose_more = self.nodes().any(|row| row.node_state == NodeState::Suspect && !row.is_ephemeral());
+
+        if let Some(until) = planned.or(may_lose_more.then_some(latest)) {
+            state.told.held_until = until;
+            self.store_alert(&state);
+        }
     }
 
     pub(in crate::ledger) fn note_backups(&mut self, why_overdue: Option<String>) -> Outcome {
@@ -283,7 +309,12 @@ impl Ledger {
                 Some(target)
             }
             // The status of the cluster shows its own trouble anyway.
-            _ => (!target.to.is_empty()).then_some(target),
+            _ if target.to.is_empty() => None,
+            Subject::Node(name) if kind == WorkKind::Subject && self.entry_has(Feature::EphemeralNodes) => {
+                target.facts.node = Some(name);
+                Some(target)
+            }
+            _ => Some(target),
         }
     }
 

@@ -20,6 +20,7 @@ impl Ledger {
             Record::Delete { job } => self.delete(job),
             Record::Join(join) => self.join(*join),
             Record::JoinWorkerOnly(join) => self.join_worker_only(*join),
+            Record::JoinEphemeral(join) => self.join_ephemeral(*join),
             Record::NodeUp { node, incarnation, facts } => self.node_up(node, incarnation, *facts),
             Record::NodeStateChanged { node, incarnation, node_state } => {
                 self.set_node_state(node, incarnation, node_state)

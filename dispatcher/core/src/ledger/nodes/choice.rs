@@ -100,7 +100,7 @@ impl Ledger {
     }
 
     fn is_trusted_node_away(&self, queue: &QueueName, requires: &Requires) -> bool {
-        let mut away = self.nodes.rows().filter(|row| !row.accepts_work() && !row.facts.witness);
+        let mut away = self.nodes.rows().filter(|row| !row.accepts_work() && !row.facts.witness && !row.is_ephemeral());
         away.any(|row| is_match(row, requires) && !is_held_back(row, queue))
     }
 

@@ -2,6 +2,7 @@
 
 mod choice;
 mod explain;
+mod join;
 mod merge;
 mod recovery;
 mod removed;
@@ -23,12 +24,11 @@ use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
-use relais_protocol::record::{Join, Outcome, Refusal};
+use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{OnDisconnect, Requires};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 use relais_protocol::units::Units;
 use std::collections::{BTreeMap, BTreeSet};
 use units::UnitTable;
@@ -327,53 +327,6 @@ impl Ledger {
             fields: Fields::default(),
         });
         self.events.push(Event::Node(id));
-    }
-
-    pub(in crate::ledger) fn join(&mut self, join: Join) -> Outcome {
-        if self.valid_join_token(&join).is_some_and(|token| token.fields.worker_only().is_some()) {
-            return Outcome::Refused(Refusal::WorkerOnlyToken);
-        }
-        self.admit_with_token(join)
-    }
-
-    pub(in crate::ledger) fn join_worker_only(&mut self, join: Join) -> Outcome {
-        let outcome = self.admit_with_token(join);
-
-        let stamp = self.stamp();
-        if let Outcome::Joined { node } = outcome
-            && let Some(row) = self.nodes.change(node, stamp)
-        {
-            row.fields.set(field::WorkerOnly(()));
-        }
-        outcome
-    }
-
-    fn valid_join_token(&self, join: &Join) -> Option<&Token> {
-        let token = self.tokens().find(|token| token.role == TokenRole::Join && token.hash == join.secret_hash);
-        token.filter(|token| token.expires_at.is_none_or(|end| end > self.now()))
-    }
-
-    fn admit_with_token(&mut self, join: Join) -> Outcome {
-        if self.cluster().is_none() {
-            return Outcome::Refused(Refusal::NotBootstrapped);
-        }
-        if self.valid_join_token(&join).is_none() {
-            return Outcome::Refused(Refusal::TokenUnknown);
-        }
-        if self.removed_nodes().values().any(|row| row.key_hash == join.key_hash) {
-            return Outcome::Refused(Refusal::KeyRemoved);
-        }
-        let namesake = self.nodes.rows().find(|row| row.name == join.name).map(|row| (row.id, row.key_hash));
-        match namesake {
-            Some((node, key_hash)) if key_hash == join.key_hash => Outcome::Joined { node },
-            Some(_) => Outcome::Refused(Refusal::NameTaken),
-            None => {
-                // The two sides of a split use odd and even ids, so they never give the same id to two machines.
-                let node = self.take_node_id();
-                self.admit(node, join.name, join.key_hash);
-                Outcome::Joined { node }
-            }
-        }
     }
 
     pub(in crate::ledger) fn node_up(&mut self, node: NodeId, incarnation: Incarnation, facts: NodeFacts) -> Outcome {

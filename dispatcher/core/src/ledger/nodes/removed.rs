@@ -5,10 +5,12 @@ use crate::ledger::{Event, Ledger, LoadError};
 use crate::rows::{Rows, tables};
 use relais_protocol::alert::Subject;
 use relais_protocol::codec;
+use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::node::RemovedNode;
 use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::secret::{CurrentKey, SECRET_KEY};
 use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +38,21 @@ impl Ledger {
             return Outcome::Refused(Refusal::NodeDispatches);
         }
         let (name, key_hash) = (row.name.clone(), row.key_hash);
+        if row.is_ephemeral() {
+            self.keep_key_for_secrets();
+        }
         self.store_removed_node(RemovedNode { id, name, key_hash, at: self.now(), changed: self.stamp() });
         Outcome::Done
+    }
+
+    /// Lets the current key outlast one more removal. An ephemeral node never had it, and since keys are never deleted, a new one
+    /// for each such node would pile up.
+    fn keep_key_for_secrets(&mut self) {
+        let removed = self.nodes.removed.len();
+        let Some(key) = self.current_key().filter(|key| key.removed_nodes == removed) else { return };
+
+        let text = CurrentKey { removed_nodes: removed + 1, ..key }.to_string();
+        self.change_document(DocumentChange::put(DocumentKind::State.named(SECRET_KEY), text, None));
     }
 
     /// Removes a node that the other side of a split has removed. The node that merges remains.

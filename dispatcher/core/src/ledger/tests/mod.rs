@@ -29,6 +29,7 @@ pub(crate) mod deploys;
 mod documents;
 mod due;
 mod files;
+mod fleet;
 mod groups;
 mod guards;
 mod index;

@@ -27,7 +27,7 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
     items.push({ word: "no spare", tone: "warn", text: `${cluster.survives}` });
   }
   for (const text of cluster?.warnings ?? []) items.push({ word: "warning", tone: "warn", text });
-  for (const row of nodes) if (row.status !== "online" && row.status !== "left") items.push(ofNode(row));
+  for (const row of nodes) if (row.status !== "online" && row.status !== "left" && !isComingOrGoing(row)) items.push(ofNode(row));
   for (const row of nodes) {
     if (row.status !== "online" || row.memory_available_bytes === null || row.memory_available_bytes > MEMORY_LOW) continue;
     items.push({ word: "low memory", tone: "warn", text: `${row.name} has ${Math.round(row.memory_available_bytes / (1 << 20))} MiB of memory left`, href: hrefOfNode(row.name), link: "Show the node" });
@@ -54,6 +54,11 @@ export function isExplained(kind: string, { name, status, lacks }: Schedule | Wo
   const event = status === "failing" ? "failed" : "late";
   const isAlertStatus = ["failing", "late", "down"].includes(status);
   return isAlertStatus && !lacks && alerts.some((one) => one.group === `${kind}/${name}` && one.event === event);
+}
+
+/** Of an ephemeral node, only unfitness needs attention. */
+function isComingOrGoing(row: NodeRow): boolean {
+  return row.ephemeral && row.status !== "limited";
 }
 
 function ofNode(row: NodeRow): Item {

@@ -101,7 +101,7 @@ function Settings({ node }: { node: NodeRow }) {
   return (
     <>
       <dl class="facts">
-        <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}{node.worker_only ? ", worker-only" : ""}</Fact>
+        <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}{node.worker_only ? ", worker-only" : ""}{node.ephemeral ? ", ephemeral" : ""}</Fact>
         <Fact name="Slots">{count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span></Fact>
         <Fact name="Isolated from its jobs">{"relais/isolated" in node.labels ? "yes" : "no"}</Fact>
         <Fact name="Labels">{labels || "none"}</Fact>

@@ -59,7 +59,7 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
         <small>version {row.version}</small>
         {Object.keys(row.labels).length > 0 && <small>{Object.entries(row.labels).map(([key, value]) => `${key}=${value}`).join(" ")}</small>}
       </th>
-      <td>{row.role === "dispatcher+worker" ? <b>dispatcher<wbr />+worker</b> : row.role}{row.voter && row.role !== "witness" && <small>voter</small>}{row.worker_only && <small>worker-only</small>}</td>
+      <td>{row.role === "dispatcher+worker" ? <b>dispatcher<wbr />+worker</b> : row.role}{row.voter && row.role !== "witness" && <small>voter</small>}{row.worker_only && <small>{row.ephemeral ? "ephemeral" : "worker-only"}</small>}</td>
       <td><StateBadge state={row.status} />{row.reason && <small><Prose text={row.reason} /></small>}{row.suspended?.map(({ queue }) => <small key={queue}>suspended for queue {queue}</small>)}{dated && <small>figures <Ago at={dated} /></small>}</td>
       <td class="slots"><span>{shown.slots_used} of {shown.slots}</span><Meter part={shown.slots_used} whole={shown.slots} label={`${shown.slots_used} of ${shown.slots} slots in use`} /></td>
       <td class="load"><span>{cpu}</span><Sparkline samples={samples} most={100} label={`CPU of ${row.name}, now ${cpu}`} /></td>

@@ -88,7 +88,7 @@ function ofTokens(tokens: Token[], again: () => void): Table {
   const row = (token: Token) => {
     const [name, send] = [token.name ?? token.id, () => requestJson(`v1/tokens/${token.id}`, { method: "DELETE" })];
     const expires = token.expires_at === null ? "never" : <Ago at={token.expires_at} />;
-    const role = token.worker_only ? "join, worker-only" : (token.role ?? token.kind);
+    const role = token.worker_only ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}` : (token.role ?? token.kind);
     const grants = token.grants?.length ? describeGrants(token.grants) : token.queues?.join(", ");
     const limits = <div>{grants}{token.isolation_warning && <small><Prose text={token.isolation_warning} /></small>}</div>;
     return [name, role, limits, expires, change("Revoke", name, "It stops working at once.", send, again)];

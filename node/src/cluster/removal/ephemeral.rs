@@ -1,0 +1,57 @@
+//! Removes ephemeral nodes. One that stops asks for its own removal, and the dispatcher removes those that are lost.
+
+use super::Removal;
+use crate::base::exit::Ending;
+use crate::base::restart;
+use relais_api::backend::RemoveOptions;
+use relais_core::removal::lost_ephemeral_nodes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time to copy the last output to other nodes, and time to be removed.
+const COPY_LIMIT: Duration = Duration::from_secs(10);
+const LEAVE_LIMIT: Duration = Duration::from_secs(10);
+
+impl Removal {
+    /// Removes lost ephemeral nodes whenever this node is the dispatcher.
+    pub(crate) async fn remove_lost_ephemeral_nodes(self: Arc<Self>) {
+        loop {
+            self.node.next_check_if(CHECK_INTERVAL, |view| view.is_dispatcher).await;
+            if !self.node.election.view().is_dispatcher {
+                continue;
+            }
+
+            let mut lost = lost_ephemeral_nodes(&self.node.ledger.read(), self.node.clock.unix());
+            // A node with a connection is about to report.
+            lost.retain(|node| self.node.transport().is_some_and(|net| !net.is_connected(*node)));
+            for node in lost {
+                if let Err(why) = self.clone().remove_here(node, false, false).await {
+                    tracing::warn!(%node, %why, "could not remove a lost ephemeral node yet");
+                }
+            }
+        }
+    }
+
+    /// Takes this node out of the cluster if it is ephemeral and does not start again. Returns how its process ends.
+    pub(crate) async fn leave_if_ephemeral(self: Arc<Self>, output_copied: impl Future<Output = ()>) -> Ending {
+        if !self.node.is_ephemeral || restart::is_requested() {
+            return Ending::Stopped;
+        }
+        if timeout(self.node.network.limit(COPY_LIMIT), output_copied).await.is_err() {
+            tracing::warn!("some output of jobs was not copied to other nodes in time, and is lost with this node");
+        }
+
+        // The cluster refuses this identity from now on. Without it, the next start joins anew.
+        let options = RemoveOptions { force: true, purge: true, dry_run: false };
+        let why = match timeout(self.node.network.limit(LEAVE_LIMIT), self.clone().remove(self.node.id, options)).await
+        {
+            Ok(Ok(_)) => return Ending::Left { purge: true },
+            Ok(Err(failed)) => failed.to_string(),
+            Err(_) => "the dispatcher did not answer".to_owned(),
+        };
+        tracing::warn!(why, "could not leave the cluster, which removes this node after its `ephemeral_timeout`");
+        Ending::Stopped
+    }
+}
