@@ -18,7 +18,7 @@ impl AlertState {
             (WorkKind::Approval, run) => format!("approve {} {}", run?, self.work.step.as_ref()?),
             (WorkKind::Fitness, _) => format!("node show {}", subject.name()?),
             (WorkKind::Worker, _) => "workers".to_owned(),
-            (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job, Some(id)) => match subject {
+            (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode, Some(id)) => match subject {
                 _ if self.alert.event == AlertEvent::Failed => format!("retry {id}"),
                 Subject::Workflow(_) => format!("runs show {id}"),
                 _ if is_array => format!("jobs --group {id}"),

@@ -34,12 +34,25 @@ pub enum WorkKind {
     Others,
     /// A node that is unfit, or suspended for a queue.
     Fitness,
+    /// The part that one node has in a job for every node.
+    OnNode,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 10] =
-        ["subject", "scheduled_runs", "run", "job", "scan", "approval", "expected_file", "worker", "others", "fitness"];
+    pub const NAMES: [&str; 11] = [
+        "subject",
+        "scheduled_runs",
+        "run",
+        "job",
+        "scan",
+        "approval",
+        "expected_file",
+        "worker",
+        "others",
+        "fitness",
+        "on_node",
+    ];
 
     /// Returns the name that the API uses.
     #[must_use]
@@ -256,7 +269,7 @@ impl AlertState {
         let subject = &self.alert.subject;
         let owner =
             subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()));
-        let Facts { name, queue, time, params, .. } = &self.facts;
+        let Facts { name, queue, time, params, node, .. } = &self.facts;
 
         let whole = match self.work.kind {
             WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness => owner,
@@ -269,6 +282,10 @@ impl AlertState {
                 (Subject::Queue(_), name, Some(queue)) => format!("job {name} of queue {queue}"),
                 (_, name, _) => format!("job {name}"),
             },
+            WorkKind::OnNode => {
+                let work = name.as_ref().map_or(owner, |name| format!("job {name}"));
+                format!("{work} on node {}", node.as_deref().unwrap_or_default())
+            }
             WorkKind::Scan => format!("the scan for files of {owner}"),
             WorkKind::ExpectedFile => format!("the expected file of {owner}"),
             WorkKind::Worker => format!("the tasks of {owner}"),

@@ -406,6 +406,7 @@ impl Record {
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
             Self::AlertCondition(_, crate::alert_state::WorkKind::Fitness, _) => Some(Feature::Fitness),
+            Self::AlertCondition(_, crate::alert_state::WorkKind::OnNode, _) => Some(Feature::NodeOutcomes),
             Self::AlertsDismissed { .. } | Self::Silenced(_) | Self::AlertCondition(..) => Some(Feature::AlertsByWork),
             Self::InstanceProven(..) | Self::ServiceRolledBack(..) => Some(Feature::Deploys),
             Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),

@@ -37,7 +37,7 @@ pub use crate::rows::tables::LoadError;
 pub use apply::{ATTEMPT_OUTCOMES, BUCKET_BOUNDS_MS, DurationHistogram, Effects, Event, FINAL_STATES, LedgerMetrics};
 pub use cluster::isolation::queues_to_isolate;
 pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS, WorkInDoubt};
-pub use groups::GroupView;
+pub use groups::{GroupView, NodeOutcome};
 pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
 pub use merge::has_used_its_only_start;
 pub use nodes::{RemovedNodes, Resources};

@@ -16,7 +16,7 @@ use crate::jobs::job_ref::{JobRef, Owner};
 use crate::output::Format;
 use crate::signals::unless_interrupted;
 use follow::LogFollower;
-use relais_client::types::Explanation;
+use relais_client::types::{Explanation, Group};
 use relais_client::url::Query;
 use relais_client::{Client, Request};
 
@@ -79,8 +79,11 @@ impl Logs {
         let id = self.id.find(&client, Owner::Anybody).await?.group_or_job();
         let Some(response) = group::find(&client, &id).await? else { return self.print(&client, &id).await };
         let mut code = 0;
-        for member in group::members(&response.json()?) {
-            tell!("relais: job {member}");
+        let whole: Group = response.json()?;
+        for member in group::members(&whole) {
+            let outcome = whole.nodes.iter().find(|one| one.job.as_ref() == Some(&member));
+            let place = outcome.map(|one| format!(" on node {}", one.node)).unwrap_or_default();
+            tell!("relais: job {member}{place}");
             match self.print(&client, &member).await {
                 Ok(EXIT_INTERRUPTED) => return Ok(EXIT_INTERRUPTED),
                 Ok(_) => {}

@@ -95,8 +95,8 @@ schemas! {
     Jitter = one_of("The randomization of the waiting time between attempts.", &["full", "none"]);
     Condition = one_of("How the other job must end.", &["succeeded", "finished", "failed"]);
     Placement = one_of("The choice among the suitable nodes: `spread` over all, `pack` on few, or `every` node one \
-                        job.",
-        &["spread", "pack", "every"]);
+                        job. With `every_or_fail`, a matching node that takes no jobs is a failure.",
+        &["spread", "pack", "every", "every_or_fail"]);
     Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a kind that one of your nodes offers.",
         "^(?!copy$)[a-z][a-z0-9._-]{0,63}$", "exec");
     QueueName = text("The name of a queue.", "^[a-z0-9][a-z0-9._-]{0,63}$", "default");

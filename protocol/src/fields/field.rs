@@ -269,4 +269,10 @@ fields! {
     pub Ephemeral(()) as ephemeral, since EphemeralNodes, of [NodeRow JoinRequest Token];
     /// Of an attempt that has ended: what its processes have used.
     pub Usage(usage::Usage) as usage, since Usage, of [Attempt Finish];
+    /// Of a group for every node, and of its members: it fails if a matching node takes no jobs.
+    pub NeedsEveryNode(()) as needs_every_node, since NodeOutcomes, of [JobSpec];
+    /// Of a group for every node: the matching nodes that have got no member, each with the reason.
+    pub LeftOutNodes(Vec<(NodeId, String)>) as left_out_nodes, since NodeOutcomes, of [JobSpec];
+    /// Of a group for every node: those of its nodes that are ephemeral. Their rows may be gone before it ends.
+    pub EphemeralNodes(Vec<NodeId>) as ephemeral_nodes, since NodeOutcomes, of [JobSpec];
 }

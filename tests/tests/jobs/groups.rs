@@ -178,6 +178,14 @@ fn each_node_gets_one_member_and_a_repeated_submit_is_one_group() {
         members(&cluster.nodes[2], &id).iter().filter_map(|job| Some(job["node"].as_str()?.to_owned())).collect();
     assert_eq!(nodes.len(), 3, "{nodes:?}");
 
+    cluster.retry_until_accepted("POST", "/v1/nodes/n3:drain", &json!({}));
+    for (placement, is_success, outcome) in [("every", true, "left out"), ("every_or_fail", false, "failed")] {
+        let output = cluster.nodes[0].relais(&["submit", "--wait", "--placement", placement, "--", "true"]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), is_success, "{said}");
+        assert!(said.contains(&format!("n3: {outcome} (node n3 was drained)")), "{said}");
+    }
+
     let keyed = json!({"kind": "noop", "payload": {}, "array": {"count": 20}, "idempotency_key": "once"});
     let first = submit(&cluster.nodes[0], &keyed);
     for node in &cluster.nodes {

@@ -11,7 +11,7 @@ use crate::schema::{self, Id, Time};
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_core::ledger::GroupView;
+use relais_core::ledger::{GroupView, NodeOutcome};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record};
@@ -74,6 +74,21 @@ pub(crate) struct GroupDetails<'a> {
     submitted_by: Option<&'a str>,
     #[schema(value_type = schema::Durability)]
     durability: &'static str,
+    /// Of a job for every node: the outcome on each matching node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<NodeOutcomeView>,
+}
+
+/// What has become of a job for every node on one of them.
+#[derive(Serialize, ToSchema)]
+#[schema(as = NodeOutcome)]
+struct NodeOutcomeView {
+    node: String,
+    /// The state of its job, or `left_out`.
+    outcome: &'static str,
+    job: Option<Id>,
+    /// Why its job has failed, or why the node was left out.
+    reason: Option<String>,
 }
 
 /// `POST /v1/jobs` with an `array` or `placement: every`.
@@ -146,7 +161,7 @@ pub(crate) async fn show(api: &Api, request: &Request, text: &str) -> HandlerRes
     if let Some(wait) = wait.filter(|_| view.row.ended.is_none()) {
         view = await_end(api, id, wait).await.unwrap_or(view);
     }
-    Ok(Response::json(&details(&view, api.backend.durability()))?.with_staleness(freshness.stale_ms))
+    Ok(Response::json(&details(api, &view))?.with_staleness(freshness.stale_ms))
 }
 
 fn current_group(api: &Api, id: GroupId) -> Option<GroupView> {
@@ -176,12 +191,24 @@ pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerR
     };
     wait_until_applied(api, index).await;
     match current_group(api, id) {
-        Some(view) => Response::json_with_status(status, &details(&view, api.backend.durability())),
+        Some(view) => Response::json_with_status(status, &details(api, &view)),
         None => Response::json_with_status(status, &serde_json::json!({ "id": id.to_string() })),
     }
 }
 
-fn details<'a>(view: &'a GroupView, durability: &'static str) -> GroupDetails<'a> {
+fn node_outcomes(api: &Api, view: &GroupView) -> Vec<NodeOutcomeView> {
+    let ledger = api.backend.ledger();
+    let names = read::NodeNames::of(&ledger);
+    let view_of = |outcome: NodeOutcome| NodeOutcomeView {
+        node: names.name(outcome.node),
+        outcome: outcome.state.map_or("left_out", StateName::as_str),
+        job: outcome.job.map(Id),
+        reason: outcome.reason,
+    };
+    ledger.node_outcomes(&view.spec).into_iter().map(view_of).collect()
+}
+
+fn details<'a>(api: &Api, view: &'a GroupView) -> GroupDetails<'a> {
     let (row, spec) = (&view.row, &view.spec.spec);
     let options = spec.options();
     let completion: JobId = completion_of(row.id.as_job());
@@ -205,6 +232,7 @@ fn details<'a>(view: &'a GroupView, durability: &'static str) -> GroupDetails<'a
         finished_at: row.ended.map(|(at, _)| Time(at)),
         on_complete: (row.completed && options.on_complete.is_some()).then_some(Id(completion)),
         submitted_by: non_empty(&view.spec.submitted_by),
-        durability,
+        durability: api.backend.durability(),
+        nodes: node_outcomes(api, view),
     }
 }

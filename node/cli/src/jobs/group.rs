@@ -3,6 +3,7 @@
 use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_INTERRUPTED, Failure, one_line};
 use crate::output::humanize::plural;
 use crate::output::progress::Progress;
+use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use relais_client::types::{Group, GroupSubmitted};
@@ -81,7 +82,29 @@ pub(crate) fn print(printer: Printer, response: &Response) -> Result<(), Failure
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(response),
         Format::Quiet => printer.line(&response.json::<Group>()?.id),
-        Format::Table => printer.line(&one_line(&summary(&response.json()?))),
+        Format::Table => print_with_nodes(printer, &response.json()?),
+    }
+}
+
+fn print_with_nodes(printer: Printer, group: &Group) -> Result<(), Failure> {
+    printer.line(&one_line(&summary(group)))?;
+    if group.nodes.is_empty() {
+        return Ok(());
+    }
+
+    let mut table = Table::new(printer, &["NODE", "OUTCOME", "REASON"]);
+    for one in &group.nodes {
+        table.wrapped_row([one.node.as_str(), &one.outcome.replace('_', " "), one.reason.as_deref().unwrap_or("-")]);
+    }
+    table.print()
+}
+
+/// A script must hear of a node that was left out, too, although its group has succeeded.
+fn tell_of_nodes_without_success(group: &Group) {
+    for one in group.nodes.iter().filter(|one| one.outcome != "succeeded") {
+        let mut text = format!("{}: {}", one.node, one.outcome.replace('_', " "));
+        text.extend(one.reason.as_ref().map(|reason| format!(" ({reason})")));
+        tell!("relais: {}", one_line(&text));
     }
 }
 
@@ -99,11 +122,12 @@ pub(crate) async fn wait(client: &Client, printer: Printer, id: &str, progress: 
     let (response, group) = result?;
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(&response)?,
-        Format::Table if printer.terminal => printer.line(&one_line(&summary(&group)))?,
+        Format::Table if printer.terminal => print_with_nodes(printer, &group)?,
         Format::Table | Format::Quiet if group.state != "succeeded" => {
             tell!("relais: {}", one_line(&summary(&group)));
+            tell_of_nodes_without_success(&group);
         }
-        Format::Table | Format::Quiet => {}
+        Format::Table | Format::Quiet => tell_of_nodes_without_success(&group),
     }
     Ok(match group.state.as_str() {
         "succeeded" => 0,

@@ -106,8 +106,8 @@ pub(crate) struct JobOptions {
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<String>,
     /// Where to run the job: on the least loaded node (spread), the most loaded one (pack), or once on each node
-    /// (every)
-    #[arg(long, value_name = "STRATEGY", value_parser = ["spread", "pack", "every"])]
+    /// (every). With every_or_fail, a matching node that is down or drained is a failure
+    #[arg(long, value_name = "STRATEGY", value_parser = ["spread", "pack", "every", "every_or_fail"])]
     placement: Option<String>,
     /// Wait this long before the job may start
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "at")]

@@ -40,7 +40,7 @@ impl Array {
 /// The group that the spec creates, if any. Fields that a group can't have are errors. `payload` is `None` if it
 /// is invalid.
 pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
-    let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
+    let every = raw.placement.as_ref().is_some_and(|placement| matches!(&*placement.0, "every" | "every_or_fail"));
     let shards = payload.and_then(|payload| shards(raw.kind()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
         push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");

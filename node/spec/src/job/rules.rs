@@ -55,8 +55,10 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
     let is_external = raw.kind() == Some(JobKind::External);
     let start = start(&raw, errors);
     let has_parents = !depends_on.is_empty() || raw.depends_on.as_ref().is_some_and(|parents| !parents.is_empty());
+    let needs_every_node = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every_or_fail");
     let fields = Fields::default()
         .with_optional(grace(&raw, errors))
+        .with_optional(needs_every_node.then_some(field::NeedsEveryNode(())))
         .with_optional(raw.share.as_ref().and_then(|name| key(Some(name), "/share", errors)).map(field::Share))
         .with_optional(debounce(&raw, has_parents, errors))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
@@ -316,7 +318,7 @@ fn memory_bytes(text: &Text<'_>, errors: &mut FieldErrors) -> u64 {
 
 pub(crate) fn placement(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Placement {
     // `every` is not a placement in the ledger: it creates one job per node, each bound to its node.
-    let text = text.filter(|text| text.0 != "every");
+    let text = text.filter(|text| !matches!(&*text.0, "every" | "every_or_fail"));
     one_of(text.map(|text| &*text.0), "/placement", &[("spread", Placement::Spread), ("pack", Placement::Pack)], errors)
 }
 

@@ -291,5 +291,6 @@ fn has_items(own: &Json, defaults: &Json) -> bool {
     own.given("for_each").is_some()
         || !field("array").is_null()
         || field("placement") == "every".into()
+        || field("placement") == "every_or_fail".into()
         || own.get(StepKind::Copy.name()).get("shards").as_u64() > Some(1)
 }

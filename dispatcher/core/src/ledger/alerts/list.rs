@@ -121,7 +121,8 @@ impl Ledger {
     fn make_room_for(&mut self, target: &Target) -> bool {
         let Some(group) = self.alerts.groups.get(&target.subject.group()) else { return true };
         let limit = if self.alerts.states.len() < ALERTS_MAX { GROUP_MAX } else { GROUP_MAX_WHEN_FULL };
-        let is_one_of_many = matches!(target.work.kind, WorkKind::Job | WorkKind::Run | WorkKind::Approval);
+        let is_one_of_many =
+            matches!(target.work.kind, WorkKind::Job | WorkKind::Run | WorkKind::Approval | WorkKind::OnNode);
         if group.size < limit || !is_one_of_many || self.alert_of(&target.subject, &target.work).is_some() {
             return true;
         }

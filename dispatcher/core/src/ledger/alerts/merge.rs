@@ -79,6 +79,11 @@ impl Ledger {
             (WorkKind::Approval, _) if state_of(state.alert.cause.job).is_none_or(StateName::is_terminal) => {
                 self.close_alert(state, ClosedBy::Lapse, "it no longer waits");
             }
+            (WorkKind::OnNode, _) if state_of(state.alert.cause.job) == Some(StateName::Succeeded) => {
+                let member = state.alert.cause.job;
+                let time = state.facts.time;
+                self.recover_run(state, member, time);
+            }
             (WorkKind::ScheduledRuns, _) if state.alert.event == AlertEvent::Late => {}
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if has_succeeded => {
                 let whole = state.facts.whole;

@@ -14,6 +14,7 @@ mod index;
 mod list;
 mod merge;
 mod messages;
+mod on_nodes;
 mod runs;
 mod silences;
 mod sources;

@@ -88,7 +88,10 @@ impl Ledger {
 
         let is_stored = self.target_of_definition(&run.schedule, WorkKind::Run).is_some();
         if is_stored || (self.alerts_by_work() && !target.to.is_empty()) {
-            self.report(target, AlertEvent::Failed, cause);
+            self.alert_on_failed_nodes_of_steps(run.id, &target.to);
+            if !self.alert_on_failed_nodes(run.id, &target.to) {
+                self.report(target, AlertEvent::Failed, cause);
+            }
         }
     }
 

@@ -22,7 +22,7 @@ use relais_protocol::time::{UnixMs, duration_text};
 const FURTHER_LOSSES_MS: u64 = 3_000;
 
 /// Returns whether a schedule, a workflow or a service reports the trouble of a job or group.
-fn is_spoken_for(spec: &JobSpec) -> bool {
+pub(super) fn is_spoken_for(spec: &JobSpec) -> bool {
     spec.reporter() != Reporter::Itself
 }
 
@@ -141,6 +141,9 @@ impl Ledger {
     fn work_failed(&mut self, spec: &JobSpec, id: JobId, job: Option<&Job>) {
         let to = self.channels_for(None, spec);
         if to.is_empty() && spec.role().watch().is_none() {
+            return;
+        }
+        if self.alert_on_failed_nodes(id, &to) {
             return;
         }
 

@@ -95,6 +95,7 @@ impl Ledger {
         self.continue_clock_correction();
         self.continue_review();
         self.process_due();
+        self.end_members_of_absent_nodes();
         self.supervise_services();
         self.process_follow_ups();
         self.process_due_alerts();

@@ -19,11 +19,13 @@
 //! tombstone. Members are not deleted before their group has ended.
 
 mod dependencies;
+mod every_node;
 mod merge;
 mod submit;
 mod tasks;
 mod view;
 
+pub use every_node::NodeOutcome;
 pub use view::GroupView;
 
 use crate::ledger::LoadError;

@@ -48,7 +48,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::GroupIdTaken);
         }
         let nodes = match &submit.size {
-            GroupSize::EveryNode => self.nodes.all_suitable(&self.needs_of(&submit.spec)),
+            GroupSize::EveryNode => self.choose_member_nodes(&mut submit.spec),
             _ => Vec::new(),
         };
         let count = match &submit.size {

@@ -112,6 +112,8 @@ impl Ledger {
             Task::Create => self.create_members(id, left),
             Task::End => {
                 let Some(state) = self.groups.entries.get(&id).map(Entry::final_state) else { return false };
+                let state = self.state_without_left_out(id, state);
+                self.mend_alerts_on_nodes(id);
                 let was_completed = self.groups.entries.get(&id).is_some_and(|entry| entry.row.completed);
                 self.groups.change(id, stamp, |row| (row.ended, row.completed) = (Some((now, state)), true));
                 self.group_state_changed(id);
@@ -131,6 +133,13 @@ impl Ledger {
             }
         }
         true
+    }
+
+    /// Ends a group now instead of at the end of the entry, if all its members have ended.
+    pub(super) fn end_group_if_done(&mut self, id: GroupId) {
+        if self.groups.entries.get(&id).and_then(Entry::next_task) == Some(Task::End) {
+            self.run_group_task(id, &mut 0);
+        }
     }
 
     /// Tells the jobs that depend on a group about its state.
@@ -333,6 +342,8 @@ pub(super) fn halt_text(halt: &GroupCancellation) -> String {
 /// Returns a new member in the state `Blocked`.
 fn member(row: &GroupRow, spec: &GroupSpec, index: u32, input: Option<String>) -> Job {
     let mut own = spec.spec.clone();
+    own.fields.remove::<field::LeftOutNodes>();
+    own.fields.remove::<field::EphemeralNodes>();
     let mut origin = Origin::Member { index: spec.first.saturating_add(index), input };
     if let (Some(pieces), Origin::Member { index, input }) = (spec.spec.fields.pieces(), &mut origin) {
         own.fields.remove::<field::Pieces>();

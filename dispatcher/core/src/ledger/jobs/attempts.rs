@@ -87,7 +87,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn lose_attempt(&mut self, id: JobId) {
+    pub(in crate::ledger) fn lose_attempt(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
         let JobState::Running { node, fence, incarnation } = job.state else {
             self.jobs.put_back(job);

@@ -304,6 +304,7 @@ impl Ledger {
 
     pub(in crate::ledger) fn enter_state(&mut self, mut job: Job, state: JobState) {
         let state = self.fail_if_out_of_attempts(&mut job, state);
+        let state = self.end_if_node_is_absent(&mut job, state);
         let state = self.fail_if_node_is_removed(&mut job, state);
         let state = self.start_without_slot(&mut job, state);
         job.changed = self.stamp();

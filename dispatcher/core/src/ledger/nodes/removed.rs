@@ -81,7 +81,9 @@ impl Ledger {
             }
         }
         if let Some(row) = self.nodes.row(id) {
-            self.close_alerts_of(&Subject::Node(row.name.clone()), "it was removed");
+            let name = row.name.clone();
+            self.close_alerts_on_node(&name);
+            self.close_alerts_of(&Subject::Node(name), "it was removed");
         }
         self.nodes.remove(id);
         self.events.push(Event::NodeRemoved(id));

@@ -88,6 +88,10 @@ impl Ledger {
         if overlap == Overlap::Allow {
             return None;
         }
+        for run in self.keep_open_runs(name) {
+            self.give_up_offline_members(run);
+        }
+
         let open = self.keep_open_runs(name);
         match overlap {
             Overlap::Forbid => return open.last().copied(),

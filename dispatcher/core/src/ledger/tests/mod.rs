@@ -28,6 +28,7 @@ mod dependencies;
 pub(crate) mod deploys;
 mod documents;
 mod due;
+mod every_node;
 mod files;
 mod fleet;
 mod groups;

@@ -137,11 +137,32 @@ export function JobView({ id }: { id: string }) {
   );
 }
 
+/** What has become of a job for every node on each of them. */
+function NodeOutcomes({ nodes }: { nodes: NonNullable<Group["nodes"]> }) {
+  return (
+    <DataTable label="Outcome on each node">
+      <table>
+        <thead><tr><th>Node</th><th>Outcome</th><th>Reason</th></tr></thead>
+        <tbody>
+          {nodes.map((one) => (
+            <tr key={one.node}>
+              <td>{one.job ? <a href={hrefOfJob(one.job)}>{one.node}</a> : one.node}</td>
+              <td><Badge word={one.outcome} /></td>
+              <td>{one.reason}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </DataTable>
+  );
+}
+
 /** How many jobs of the array have ended. */
 function GroupProgress({ id, index }: { id: string; index: number | null }) {
   const { value } = useResource<Group>(`v1/groups/${id}?consistency=local`, ["group.", "reset"], POLL_MS * 2);
   const group = value.value;
   if (group === null) return null;
+  if (group.nodes) return <NodeOutcomes nodes={group.nodes} />;
   const said = `${count(group.ended)} of ${plural(group.total, "job")} ended`;
   return (
     <p class="job-progress"><b>Array: </b>

@@ -81,7 +81,7 @@ impl<'a> SpecView<'a> {
                 max_wait: own.max_wait_ms.map(Duration),
             }),
             requires: RequiresView::of(&options.requires),
-            placement: placement(options),
+            placement: placement(spec),
             labels: &options.labels,
             metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
         }
@@ -215,8 +215,10 @@ fn retry(options: &JobOptions) -> RetryView<'_> {
     }
 }
 
-fn placement(options: &JobOptions) -> &'static str {
+fn placement(spec: &JobSpec) -> &'static str {
+    let options = spec.options();
     match options.placement {
+        _ if spec.fields.needs_every_node().is_some() => "every_or_fail",
         _ if options.requires.node.is_some() => "every",
         Placement::Spread => "spread",
         Placement::Pack => "pack",

@@ -54,6 +54,7 @@ impl<'a> JobTemplateView<'a> {
         let job = Self::of(&schedule.job);
         let Some(RunArray { size, first, max_failures }) = schedule.fields.array() else { return job };
         let (count, inputs) = match size {
+            GroupSize::EveryNode if schedule.job.fields.needs_every_node().is_some() => return job,
             GroupSize::EveryNode => return Self { spec: SpecView { placement: "every", ..job.spec }, ..job },
             GroupSize::Count(_) if has_shards(&schedule.job) => return job,
             GroupSize::Count(count) => (Some(*count), None),

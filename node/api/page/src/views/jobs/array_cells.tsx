@@ -13,12 +13,13 @@ const POLL_MS = 5_000;
 export function ArrayCells({ row, state }: { row: Row; state: string }) {
   const group = useResource<Group>(`v1/groups/${row.id}?consistency=local`, ["group.", "reset"], POLL_MS).value.value;
   const failed = (group?.counts["failed"] ?? 0) + (group?.counts["expired"] ?? 0);
+  const leftOut = group?.nodes?.filter((one) => one.outcome === "left_out").length ?? 0;
   return (
     <>
       <span role="cell" class="job-select" />
       <span role="cell" class="job-name">
         <a data-main href={hrefOf("jobs", { group: row.id, state })}>▸ {row.name}</a>
-        <small>array{group && ` of ${plural(group.total, "job")}`}{failed > 0 && `, ${count(failed)} failed`}</small>
+        <small>array{group && ` of ${plural(group.total, "job")}`}{failed > 0 && `, ${count(failed)} failed`}{leftOut > 0 && `, ${plural(leftOut, "node")} left out`}</small>
       </span>
       <span role="cell" class="job-standing">{group && <StateBadge state={group.state} />}{group?.state === "running" && <Progress text={`${group.ended} of ${group.total}`} />}</span>
       <span role="cell" class="clip job-queue">{row.queue}</span>

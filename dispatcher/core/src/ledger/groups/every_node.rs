@@ -1,0 +1,207 @@
+//! Groups with one member for each node: which nodes get one, what becomes of a member whose node goes away, and the outcome
+//! on each node.
+
+use crate::ledger::nodes::is_match;
+use crate::ledger::{Event, Ledger};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
+use relais_protocol::group::{GroupId, GroupSpec};
+use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::spec::{JobSpec, OnDisconnect};
+use relais_protocol::state::{JobState, StateName};
+
+/// What has become of a job for every node on one of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeOutcome {
+    /// The node.
+    pub node: NodeId,
+    /// Its member, if it has got one.
+    pub job: Option<JobId>,
+    /// The state of that member, or `None` if the node was left out.
+    pub state: Option<StateName>,
+    /// Why the member has failed, or why the node was left out.
+    pub reason: Option<String>,
+}
+
+/// Says why a node takes no jobs, unless it has only been silent for a moment. The words follow the node's name.
+fn why_absent(row: &NodeRow) -> Option<&'static str> {
+    match row.node_state {
+        NodeState::Offline => Some("was offline"),
+        NodeState::Left | NodeState::Leaving => Some("was shut down"),
+        _ if row.draining => Some("was drained"),
+        _ if row.facts.fields.unhealthy().is_some() => Some("was unfit"),
+        _ => None,
+    }
+}
+
+fn is_left_out(member: &Job) -> bool {
+    member.state == JobState::Cancelled && member.error.as_ref().is_some_and(|error| error.kind == ErrorKind::Lost)
+}
+
+impl Ledger {
+    /// Returns the nodes that get a member, and notes the other matching nodes in the template.
+    pub(super) fn choose_member_nodes(&self, spec: &mut JobSpec) -> Vec<NodeId> {
+        let needs = self.needs_of(spec).into_owned();
+        let mut nodes = self.nodes.all_suitable(&needs);
+        if !self.entry_has(Feature::NodeOutcomes) {
+            return nodes;
+        }
+
+        let mut left_out = Vec::new();
+        let away = self.nodes().filter(|row| !row.accepts_work() && !row.facts.witness);
+        for row in away.filter(|row| is_match(row, &needs) && self.nodes.is_large_enough(row, &needs)) {
+            if spec.fields.needs_every_node().is_some() && !row.is_ephemeral() {
+                // Its member fails, and can be retried when the node is back.
+                nodes.push(row.id);
+            } else {
+                left_out.push((row.id, format!("node {} {}", row.name, why_absent(row).unwrap_or("did not answer"))));
+            }
+        }
+        if !left_out.is_empty() {
+            spec.fields.set(field::LeftOutNodes(left_out));
+        }
+
+        let ephemeral: Vec<NodeId> =
+            nodes.iter().copied().filter(|id| self.node(*id).is_some_and(NodeRow::is_ephemeral)).collect();
+        if !ephemeral.is_empty() {
+            spec.fields.set(field::EphemeralNodes(ephemeral));
+        }
+        nodes
+    }
+
+    /// Returns the state and the error with which a member ends instead of waiting for its node.
+    fn end_without_node(&self, member: &Job) -> Option<(JobState, JobError)> {
+        let node = member.spec.options().requires.node?;
+        let message = if let Some(removed) = self.removed_node_of(member) {
+            format!("node {} was removed", removed.name)
+        } else {
+            let row = self.node(node)?;
+            let has_changed = !is_match(row, &self.needs_of(&member.spec));
+            let why = why_absent(row).or(has_changed.then_some("no longer met the requirements"))?;
+            format!("node {} {why}", row.name)
+        };
+        let error = JobError { kind: ErrorKind::Lost, message };
+
+        let template = self.group_spec(GroupId::of(member.id))?.spec;
+        if template.fields.ephemeral_nodes().is_some_and(|nodes| nodes.contains(&node)) {
+            // The end of a machine must not hide that the job has failed there.
+            let has_failed = member.failures > 0 || member.rerun > 0;
+            return Some((if has_failed { JobState::Failed } else { JobState::Cancelled }, error));
+        }
+
+        // A group outside of a run holds up no next run, so it can wait through a reboot.
+        let is_of_run = template.role().scheduled().is_some() || template.role().step().is_some();
+        (is_of_run || template.fields.needs_every_node().is_some()).then_some((JobState::Failed, error))
+    }
+
+    /// Returns `state`, or the end of a member that must not wait for its node.
+    pub(in crate::ledger) fn end_if_node_is_absent(&self, job: &mut Job, state: JobState) -> JobState {
+        if state != JobState::Queued || !self.entry_has(Feature::NodeOutcomes) {
+            return state;
+        }
+        let Some((end, error)) = self.end_without_node(job) else { return state };
+        job.error = Some(error);
+        end
+    }
+
+    /// Ends the queued members whose nodes have gone away in this entry.
+    pub(in crate::ledger) fn end_members_of_absent_nodes(&mut self) {
+        if !self.entry_has(Feature::NodeOutcomes) {
+            return;
+        }
+
+        let mut members = Vec::new();
+        for event in &self.events {
+            if let Event::Node(node) = event {
+                members.extend(self.queues.jobs_bound_to(*node));
+            }
+        }
+        members.sort_unstable();
+        members.dedup();
+        members.into_iter().for_each(|id| self.end_member_without_node(id));
+    }
+
+    fn end_member_without_node(&mut self, id: JobId) {
+        let Some((end, error)) = self.job(id).and_then(|member| self.end_without_node(&member)) else { return };
+        let Some(mut member) = self.take_job(id) else { return };
+        member.error = Some(error);
+        self.change_state(member, end);
+    }
+
+    /// Ends what is left of a run on offline nodes, because the next run is due. No lease ends an attempt with
+    /// `on_disconnect: continue`, and a retry may wait for long.
+    pub(in crate::ledger) fn give_up_offline_members(&mut self, run: JobId) {
+        let Some(group) = self.group_with_id(run).and_then(|id| self.group_spec(id)) else { return };
+        if group.nodes.is_empty() || !self.entry_has(Feature::NodeOutcomes) {
+            return;
+        }
+
+        for (node, member) in self.members_by_node(&group) {
+            if self.node(node).is_none_or(|row| row.node_state != NodeState::Offline) {
+                continue;
+            }
+            match member.state {
+                JobState::Running { .. } if member.spec.options().on_disconnect == OnDisconnect::Continue => {
+                    self.lose_attempt(member.id)
+                }
+                JobState::Queued | JobState::Retrying { .. } => self.end_member_without_node(member.id),
+                _ => {}
+            }
+        }
+        self.end_group_if_done(group.id);
+    }
+
+    /// Returns the members that were not deleted, with their nodes. An array has none.
+    pub(in crate::ledger) fn members_by_node(&self, group: &GroupSpec) -> Vec<(NodeId, Job)> {
+        let members = (0..group.nodes.len() as u32).filter_map(|index| self.job(group.id.member(index)));
+        members.filter_map(|member| Some((member.spec.options().requires.node?, member))).collect()
+    }
+
+    /// Corrects the end of a group whose only cancelled members are those of ephemeral nodes that have gone.
+    pub(super) fn state_without_left_out(&self, id: GroupId, state: StateName) -> StateName {
+        if state != StateName::Cancelled || self.groups.row(id).is_some_and(|row| row.halt.is_some()) {
+            return state;
+        }
+        let Some(group) = self.group_spec(id).filter(|group| group.spec.fields.ephemeral_nodes().is_some()) else {
+            return state;
+        };
+
+        let mut counted = self.members_by_node(&group);
+        counted.retain(|(_, member)| !is_left_out(member));
+        if counted.is_empty() {
+            // It has run nowhere.
+            StateName::Failed
+        } else if counted.iter().all(|(_, member)| member.state == JobState::Succeeded) {
+            StateName::Succeeded
+        } else {
+            state
+        }
+    }
+
+    /// Returns the outcome on each node that matched when the group was submitted.
+    #[must_use]
+    pub fn node_outcomes(&self, group: &GroupSpec) -> Vec<NodeOutcome> {
+        let of_member = |(node, member): (NodeId, Job)| NodeOutcome {
+            node,
+            job: Some(member.id),
+            state: (!is_left_out(&member)).then(|| member.state.name()),
+            reason: member.error.map(|error| error.message),
+        };
+        let mut outcomes: Vec<NodeOutcome> = self.members_by_node(group).into_iter().map(of_member).collect();
+
+        for (node, reason) in group.spec.fields.left_out_nodes().into_iter().flatten() {
+            outcomes.push(NodeOutcome { node: *node, job: None, state: None, reason: Some(reason.clone()) });
+        }
+        outcomes
+    }
+
+    /// Returns the steps of a workflow's run that are groups and have failed.
+    pub(in crate::ledger) fn failed_groups_of(&self, run: &Job) -> Vec<GroupId> {
+        let later = self.groups.rows().filter(|row| row.created_at >= run.created_at);
+        let failed = later.filter(|row| matches!(row.ended, Some((_, StateName::Failed))));
+        let is_step = |group: &GroupSpec| group.spec.role().step().is_some_and(|step| step.run.id == run.id);
+        failed.filter_map(|row| self.group_spec(row.id)).filter(is_step).map(|group| group.id).collect()
+    }
+}
