@@ -50,7 +50,8 @@ pub enum SealedFor {
 pub struct CurrentKey {
     /// Its id.
     pub id: u64,
-    /// How many nodes had been removed when it was created. If there are more now, one of them may have the key.
+    /// How many nodes had been removed when it was created, plus the ephemeral nodes since. If there are more now, one of them
+    /// may have the key.
     pub removed_nodes: usize,
 }
 

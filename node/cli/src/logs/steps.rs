@@ -211,7 +211,11 @@ impl Tree {
                 name.clone_into(&mut self.current);
                 printer.line(&format!("{}├─ {name}", self.indent))?;
             }
-            let item = job.array.as_ref().map_or_else(String::new, |array| format!("[{}] ", array.index));
+            let item = match (&job.array, &job.node) {
+                (Some(_), Some(node)) if job.placement.starts_with("every") => format!("[{node}] "),
+                (Some(array), _) => format!("[{}] ", array.index),
+                (None, _) => String::new(),
+            };
             String::from_utf8_lossy(new)
                 .lines()
                 .try_for_each(|line| printer.line(&format!("{}│    {item}{line}", self.indent)))?;

@@ -3,6 +3,7 @@
 use super::removed_nodes::with_n2;
 use super::*;
 use crate::removal::lost_ephemeral_nodes;
+use relais_protocol::document::SECRET_KEY;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::record::Join;
 use relais_protocol::token::{Token, TokenRole};
@@ -74,4 +75,17 @@ fn nodes_that_are_lost_together_give_one_message() {
 
     fixture.apply(Record::NodeRemoved(NodeId(3)));
     assert_eq!(fixture.after(3_000), ["the alert for node n3 is closed"]);
+}
+
+#[test]
+fn only_the_removal_of_a_permanent_node_outdates_the_key_for_secrets() {
+    for (removed, stays_current) in [(&[3][..], true), (&[2, 3][..], false), (&[3, 2][..], false)] {
+        let mut fixture = with_n2();
+        add_ephemeral_n3(&mut fixture);
+        fixture.apply(Record::put_state(SECRET_KEY, "7 0".to_owned()));
+        for node in removed {
+            fixture.apply(Record::NodeRemoved(NodeId(*node)));
+        }
+        assert_eq!(fixture.ledger.current_key().unwrap().removed_nodes == removed.len(), stays_current, "{removed:?}");
+    }
 }

@@ -20,7 +20,7 @@ import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
 import { may, mayDescribe } from "../rights";
-import { hrefOf, hrefOfWorkflowRun } from "../router";
+import { hrefOf, hrefOfJob, hrefOfWorkflowRun } from "../router";
 import { CopiedFiles } from "./job/copied_files";
 import { Relatives } from "./job/relatives";
 import { RunView } from "../on_demand";
