@@ -9,7 +9,7 @@ x-node: &node
   image: relais
   build: {context: ../.., dockerfile: deploy/container/Dockerfile}
   init: true
-  stop_grace_period: 1m
+  stop_grace_period: 2m
   # Only with this policy do both Docker and Podman start a container again after a reboot.
   restart: always
 

@@ -23,7 +23,7 @@ spec:
       # The pod's first process then reaps the processes that jobs leave behind.
       shareProcessNamespace: true
       # Longer than RELAIS_STOP_TIMEOUT and the grace of a job together.
-      terminationGracePeriodSeconds: 120
+      terminationGracePeriodSeconds: 210
       securityContext:
         runAsNonRoot: true
         runAsUser: 999

@@ -320,7 +320,12 @@ impl Client {
         Ok(Attempt::Answered(T::read(response).await?))
     }
 
-    async fn send_to(&self, request: &Request, index: usize, last_event: Option<&str>) -> Result<reqwest::Response, Disconnected> {
+    async fn send_to(
+        &self,
+        request: &Request,
+        index: usize,
+        last_event: Option<&str>,
+    ) -> Result<reqwest::Response, Disconnected> {
         let send = |client| self.http_request(client, request, index, last_event).send();
         let tries_proxy = may_use_proxy(&self.addresses[index]) && !self.avoids_proxy.load(Ordering::Relaxed);
         let (true, Some(proxied)) = (tries_proxy, &self.proxied) else { return Ok(send(&self.direct).await?) };
@@ -337,7 +342,13 @@ impl Client {
         Ok(response)
     }
 
-    fn http_request(&self, client: &reqwest::Client, request: &Request, index: usize, last_event: Option<&str>) -> reqwest::RequestBuilder {
+    fn http_request(
+        &self,
+        client: &reqwest::Client,
+        request: &Request,
+        index: usize,
+        last_event: Option<&str>,
+    ) -> reqwest::RequestBuilder {
         let mut http = client.request(request.method.clone(), self.addresses[index].url(&request.path));
         if let Some(token) = &self.token {
             http = http.header(AUTHORIZATION, token.0.clone());

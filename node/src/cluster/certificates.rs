@@ -210,7 +210,8 @@ impl Certificates {
         }
         for addr in self.join_servers().await {
             for ca in identity.trusted() {
-                match relais_transport::join(addr.clone(), ca.sha256(), request.clone().into(), &self.node.clock).await {
+                match relais_transport::join(addr.clone(), ca.sha256(), request.clone().into(), &self.node.clock).await
+                {
                     Ok(answer) => match certificate_of(&answer.answer) {
                         Ok(certificate) => return Ok(certificate),
                         Err(reason) => refused = reason,

@@ -281,9 +281,14 @@ impl Backend for ApiBackend {
     }
 
     fn probe_service(&self, service: &str) -> bool {
+        // With no other instance to take the requests, a pause before the stop would only lengthen the outage.
+        let is_single = self.0.node.ledger.read().service(service).is_some_and(|(_, service)| service.count == Some(1));
+
         let healthy = self.0.node.healthy_instances.borrow();
         let own: Vec<_> = healthy.values().filter(|instance| instance.service == service).collect();
-        own.iter().for_each(|instance| instance.note_probe());
+        if !is_single {
+            own.iter().for_each(|instance| instance.note_probe());
+        }
         !own.is_empty()
     }
 

@@ -170,7 +170,8 @@ pub async fn join(
     let url = match &server {
         JoinServer::Https(url) => url,
         &JoinServer::Udp(addr) => {
-            let any = if addr.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+            let any =
+                if addr.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
             return ask(Endpoint::client(any)?, addr, server, ca_sha256, request, clock).await;
         }
     };

@@ -190,7 +190,20 @@ impl Net {
                 drop(running);
             })
             .map_err(NetError::Thread)?;
-        let inner = Inner { shared, local_addr, gateway_url, relay, partition, peers, seeds, credentials, tunnels, clock, closing, ended };
+        let inner = Inner {
+            shared,
+            local_addr,
+            gateway_url,
+            relay,
+            partition,
+            peers,
+            seeds,
+            credentials,
+            tunnels,
+            clock,
+            closing,
+            ended,
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 

@@ -28,7 +28,9 @@ fn assert_refused(mut node: Node, advice: &str) {
 fn workers_join_at_the_http_port_of_a_node() {
     let mut cluster = Cluster::start(1, Options::default());
     let url = format!("https://{}", cluster.nodes[0].http);
-    cluster.until("the certificate for HTTPS", |cluster| cluster.nodes[0].data_dir.join("identity/http.pem").metadata().ok());
+    cluster.until("the certificate for HTTPS", |cluster| {
+        cluster.nodes[0].data_dir.join("identity/http.pem").metadata().ok()
+    });
 
     let mut voter = plan_at(&cluster, &url);
     voter.env.clear();

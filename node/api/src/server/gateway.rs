@@ -20,7 +20,12 @@ use tokio_util::io::ReaderStream;
 const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BUFFER_BYTES: usize = 32 << 10;
 
-pub(super) fn upgrade(api: &Api, http: &HttpRequest, mut payload: web::Payload, guard: Option<HandledRequest>) -> HttpResponse {
+pub(super) fn upgrade(
+    api: &Api,
+    http: &HttpRequest,
+    mut payload: web::Payload,
+    guard: Option<HandledRequest>,
+) -> HttpResponse {
     let headers = http.headers();
     // A browser lets any site open a WebSocket, but always names that site.
     if headers.contains_key(header::ORIGIN) {
@@ -28,7 +33,8 @@ pub(super) fn upgrade(api: &Api, http: &HttpRequest, mut payload: web::Payload, 
         return Response::problem(&problem, http.path()).into_http(guard);
     }
 
-    let wants_websocket = headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
+    let wants_websocket =
+        headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
     let is_upgrade = wants_websocket && http.method() == Method::GET && http.head().upgrade();
     let (true, Some(key)) = (is_upgrade, headers.get(header::SEC_WEBSOCKET_KEY)) else {
         return HttpResponse::build(StatusCode::UPGRADE_REQUIRED)

@@ -22,7 +22,7 @@ pub struct EffectiveSetting {
 pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSetting> {
     let derived = |text: &str| format!("({text})");
     let or_derived = |value: Option<String>, text: &str| value.unwrap_or_else(|| derived(text));
-    let settings: [(&str, &Option<RawSetting>, String); 29] = [
+    let settings: [(&str, &Option<RawSetting>, String); 30] = [
         ("name", &all.name, config.name.to_string()),
         ("data_dir", &all.data_dir, config.data_dir.display().to_string()),
         ("http", &all.http, config.http.to_string()),

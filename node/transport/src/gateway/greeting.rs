@@ -40,8 +40,9 @@ impl Challenge {
 
     pub(super) fn sign(&self, identity: &Identity) -> io::Result<Proof> {
         let random = SystemRandom::new();
-        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, identity.key.to_der().secret_der(), &random)
-            .map_err(|error| io::Error::other(format!("the key of this node is not usable: {error}")))?;
+        let key =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, identity.key.to_der().secret_der(), &random)
+                .map_err(|error| io::Error::other(format!("the key of this node is not usable: {error}")))?;
         let signature = key.sign(&random, &self.signed_bytes()).map_err(|_| io::Error::other("signing has failed"))?;
 
         Ok(Proof { certificate: identity.certificate.0.to_vec(), signature: signature.as_ref().to_vec() })

@@ -37,7 +37,9 @@ pub enum GatewayError {
     #[error("a node answers with status {0}; check the path of the URL, and that the node runs relais 0.8.0 or later")]
     Refused(StatusCode),
     /// Another server has answered.
-    #[error("a server that is no node answers with status {0}; check the URL, and that the load balancer reaches the nodes")]
+    #[error(
+        "a server that is no node answers with status {0}; check the URL, and that the load balancer reaches the nodes"
+    )]
     NoNode(StatusCode),
     /// The WebSocket has ended during the greeting.
     #[error("the WebSocket broke at its start ({0}); try again, and check that the URL leads to voters")]
@@ -96,7 +98,11 @@ pub(crate) struct Opened {
 }
 
 /// Opens a WebSocket to the node behind `url`. `cluster_cas` are the hashes of the cluster's authorities.
-pub(crate) async fn open(url: &str, cluster_cas: Vec<[u8; 32]>, own: Option<&Identity>) -> Result<Opened, GatewayError> {
+pub(crate) async fn open(
+    url: &str,
+    cluster_cas: Vec<[u8; 32]>,
+    own: Option<&Identity>,
+) -> Result<Opened, GatewayError> {
     // The store is read for each attempt, so that a new authority needs no restart.
     let tls = tokio::task::spawn_blocking(|| trust::client_config(cluster_cas)).await.map_err(io::Error::from)?;
     let client = Client::builder()

@@ -104,7 +104,12 @@ impl PacketQueues {
     }
 
     /// Opens one WebSocket after another. The node has `seeds` while it finds no dispatcher.
-    pub(crate) async fn keep_open(mut self, url: String, dialler: Dialler, mut seeds: watch::Receiver<Vec<SocketAddr>>) {
+    pub(crate) async fn keep_open(
+        mut self,
+        url: String,
+        dialler: Dialler,
+        mut seeds: watch::Receiver<Vec<SocketAddr>>,
+    ) {
         loop {
             let not_before = Instant::now() + FIRST_PAUSE;
             let opened = first_opened(&url, &dialler).await;

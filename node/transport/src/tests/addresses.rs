@@ -2,6 +2,7 @@
 
 use super::test_cluster::*;
 use crate::*;
+use relais_protocol::ids::Incarnation;
 use std::net::UdpSocket;
 
 fn has_dialled_in(node: &Node, peer: &Node) -> Option<bool> {

@@ -113,7 +113,8 @@ impl Company {
         }
 
         let pid = self.path("nginx.pid");
-        let config = format!("daemon off; master_process off; pid {pid}; events {{}} http {{ access_log off; {site} }}");
+        let config =
+            format!("daemon off; master_process off; pid {pid}; events {{}} http {{ access_log off; {site} }}");
         self.serve(&["nginx", "-e", "stderr", "-c", &self.write("nginx.conf", &config)], 443);
     }
 

@@ -74,6 +74,13 @@ impl Ledger {
         }
     }
 
+    /// Returns whether the failed run of an alert has failed on a node that has not succeeded since.
+    pub(super) fn still_fails_on_a_node(&self, state: &AlertState) -> bool {
+        let is_of_run =
+            |other: &AlertState| other.work.kind == WorkKind::OnNode && other.facts.whole == state.facts.whole;
+        self.open_alerts_of(&state.alert.subject).any(is_of_run)
+    }
+
     /// No success can follow on a node that was removed.
     pub(in crate::ledger) fn close_alerts_on_node(&mut self, name: &str) {
         let open = self.alerts().filter(|state| state.is_open() && state.work.kind == WorkKind::OnNode);

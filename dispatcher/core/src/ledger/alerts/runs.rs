@@ -169,7 +169,7 @@ impl Ledger {
                 _ => true,
             };
 
-            if is_in_time && !self.is_still_late(&state, success) {
+            if is_in_time && !self.is_still_late(&state, success) && !self.still_fails_on_a_node(&state) {
                 self.recover_run(state, success.facts.whole, time);
             } else if time.is_some_and(|time| state.failed_times.remove(&time)) {
                 self.store_alert(&state);

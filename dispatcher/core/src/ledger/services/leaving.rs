@@ -53,7 +53,7 @@ impl Ledger {
     }
 
     /// Returns whether an instance that must leave its node waits for the other instances of its service.
-    pub(super) fn waits_for_turn(&self, open: &Open) -> bool {
+    pub(super) fn waits_for_others(&self, open: &Open) -> bool {
         // Such an instance is not replaced, and a hundred nodes that stop together should not take turns.
         if open.is_on_every_node() && self.siblings(open).any(Open::is_ready) {
             return false;

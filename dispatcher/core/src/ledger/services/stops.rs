@@ -66,7 +66,8 @@ impl Ledger {
             other.is_stopping || (is_starting && other.instance.past.failures == 0)
         };
         if let Some(reason) = self.why_move(open, service, node) {
-            let waits = if has_sequence { self.waits_for_turn(open) } else { self.waits_for_sibling(open, is_moving) };
+            let waits =
+                if has_sequence { self.waits_for_others(open) } else { self.waits_for_sibling(open, is_moving) };
             if !waits {
                 return Some(reason);
             }
