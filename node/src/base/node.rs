@@ -289,6 +289,7 @@ impl Node {
         }
         let row = self.ledger.read().node(node).map(|row| row.name.clone());
         row.or_else(|| self.addresses.read().of(node).map(|address| address.name.clone()))
+            .or_else(|| self.ledger.read().removed_nodes().get(&node).map(|removed| removed.name.clone()))
     }
 
     /// Lets the dispatcher know that this node serves. Only then does it count as online.

@@ -28,6 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_millis(20);
 /// After this time without a dispatcher, the node looks for its cluster at all addresses that it knows, in ms.
 const SEARCH_AFTER_MS: u64 = 1_000;
+/// After this time without a dispatcher, the node is no gateway any more, in ms. A usual failover is shorter, and a lease is longer.
+const CUT_OFF_AFTER_MS: u64 = 500;
 /// How long a resolved name is used while its node is needed and can't be reached, in ms.
 const URGENT_NAME_AGE_MS: u64 = 1_000;
 /// The same for other nodes that can't be reached, and for those that are connected.
@@ -76,6 +78,7 @@ impl Addresses {
             let members = self.replica.members();
             self.node.state_file.peers(book.others().cloned().collect());
             net.set_peers(self.peers(net, &book, &members, started_at));
+            net.set_cut_off(now.since(dispatcher_heard_at) >= CUT_OFF_AFTER_MS);
             let is_lost = now.since(dispatcher_heard_at) >= SEARCH_AFTER_MS;
             net.set_seeds(if is_lost { self.seeds(net, &book, &members) } else { Vec::new() });
             self.tell_peers(net, book.to_tell(&members));

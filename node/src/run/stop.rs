@@ -19,6 +19,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const JOBS_NAMED: usize = 5;
 /// Time to copy the output of the last jobs to other nodes.
 const COPY_LIMIT: Duration = Duration::from_secs(1);
+/// The least time for that on an ephemeral node, whose disk goes with it.
+const LAST_COPY_LIMIT: Duration = Duration::from_secs(10);
 /// Time for the worker to leave the cluster.
 const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// Time for the HTTP server, and for the journal, to close.
@@ -44,6 +46,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
             return ending;
         }
     };
+    let began = Instant::now();
     match limit {
         Some(_) => tracing::info!("stopping; a second signal kills the jobs that run here"),
         None => tracing::info!("stopping as soon as the jobs that run here have ended; SIGTERM ends the wait"),
@@ -64,9 +67,26 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     let copy_limit = node.services.node.network.limit(COPY_LIMIT);
     let _ = timeout(copy_limit, node.services.external_output.sweep()).await;
     let _ = timeout(copy_limit, node.services.output.wait_until_copied()).await;
-    let ending = node.services.removal.clone().leave_if_ephemeral(node.services.output.wait_until_copied()).await;
+
+    let mut ending = Ending::Stopped;
+    if node.services.node.is_ephemeral && !restart::is_requested() {
+        let time_left = node.stop_timeout.saturating_sub(began.elapsed()).max(LAST_COPY_LIMIT);
+        copy_last_output(&node, time_left, &mut term, &mut int).await;
+        ending = node.services.removal.clone().leave_as_ephemeral().await;
+    }
     stop(node).await;
     ending
+}
+
+async fn copy_last_output(node: &Running, limit: Duration, term: &mut Signal, int: &mut Signal) {
+    tokio::select! {
+        () = node.services.output.wait_until_copied() => return,
+        () = report_running_jobs(&node.services.node, Some(limit)) => {}
+        () = stop_signal(term, int) => {}
+    }
+    tracing::warn!(
+        "some output of jobs was not copied to other nodes in time, and is lost with this node; raise --stop-timeout"
+    );
 }
 
 /// Lets the jobs run for `limit`, or without one until a stop signal. Then they get SIGTERM and their grace period.

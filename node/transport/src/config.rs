@@ -35,7 +35,7 @@ pub struct NetConfig {
     pub versions: VersionRange,
     /// The clock for certificate checks and logs.
     pub clock: Clock,
-    /// The runtime for the futures of [`Inbound`].
+    /// The runtime for the futures of [`Inbound`](crate::Inbound).
     pub main_runtime: Handle,
 }
 

@@ -90,7 +90,7 @@ pub(super) fn activate(shared: &Arc<Shared>, link: &Arc<Link>) -> Result<(), Han
 
 /// Closes a link whose peer does not answer. That peer has probably started again at another address, and would otherwise
 /// have to wait for the idle time-out.
-async fn close_if_silent(link: Arc<Link>) {
+pub(super) async fn close_if_silent(link: Arc<Link>) {
     if link.is_in_doubt.swap(true, Ordering::Relaxed) {
         return;
     }

@@ -133,10 +133,15 @@ impl Net {
     /// See [`NetError`].
     pub fn start(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Self, NetError> {
         let listen_error = |source| NetError::Listen { addr: config.listen, source };
+        let udp = if config.gateway_url.is_none() {
+            Some(UdpSocket::bind(config.listen).map_err(listen_error)?)
+        } else {
+            None
+        };
         let credentials = Credentials::new(&config.identity, &config.clock)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(NetError::Thread)?;
 
-        let (socket, queues) = open_socket(&config, &runtime).map_err(listen_error)?;
+        let (socket, queues) = open_socket(udp, &runtime).map_err(listen_error)?;
         let local_addr = socket.local_addr().map_err(listen_error)?;
         let partition = Partition::default();
         let endpoint = {
@@ -224,6 +229,11 @@ impl Net {
         if self.gateway_url().is_none() {
             self.inner.shared.net_runtime.spawn(self.inner.relay.clone().serve(stream));
         }
+    }
+
+    /// While this node is cut off from the dispatcher, it closes the WebSockets of workers, so that they find another gateway.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.inner.relay.is_cut_off.send_if_modified(|now| std::mem::replace(now, is_cut_off) != is_cut_off);
     }
 
     /// Sets the nodes to stay connected to, with the addresses to dial. Nodes that are removed from the list are
@@ -444,14 +454,17 @@ impl Net {
     }
 }
 
-fn open_socket(config: &NetConfig, runtime: &Runtime) -> io::Result<(Arc<dyn AsyncUdpSocket>, Option<PacketQueues>)> {
-    if config.gateway_url.is_some() {
+fn open_socket(
+    udp: Option<UdpSocket>,
+    runtime: &Runtime,
+) -> io::Result<(Arc<dyn AsyncUdpSocket>, Option<PacketQueues>)> {
+    let Some(udp) = udp else {
         let (socket, queues) = GatewaySocket::with_queues();
         return Ok((socket, Some(queues)));
-    }
+    };
 
     let _within = runtime.enter();
-    Ok((TokioRuntime.wrap_udp_socket(UdpSocket::bind(config.listen)?)?, None))
+    Ok((TokioRuntime.wrap_udp_socket(udp)?, None))
 }
 
 /// The main function of the transport's thread. It ends early if one of its `tasks` panics.

@@ -79,6 +79,10 @@ impl Shared {
         Hello { dial: self.dials.fetch_add(1, Ordering::Relaxed) + 1, ..self.hello.clone() }
     }
 
+    pub(super) fn advertised(&self) -> &[SocketAddr] {
+        &self.hello.advertise
+    }
+
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
         self.links.read().get(&node).cloned()
     }

@@ -7,6 +7,7 @@ use crate::definition::{Step, Workflow};
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{Progress, Source, StepState, groups_of};
 use receipts::NextReceipts;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Side;
 use relais_protocol::job::Job;
@@ -205,8 +206,13 @@ pub fn next(
 
         let progress = past.map_or(Progress::Pending, |past| past.progress);
         let succeeded_items = past.map_or(0, |past| past.succeeded_items);
-        let can_keep_items =
-            reason == Reason::Unfinished && step.has_list() || reason == Reason::Marked && step.has_items;
+        let has_nodes = || {
+            let is_known = Feature::NodeOutcomes.is_in(source.ledger().rules());
+            let is_same = step.has_items && past.is_some_and(|past| past.has_same(step, "array"));
+            is_known && is_same && groups_of(source, run, step).iter().any(|group| !group.spec.nodes.is_empty())
+        };
+        let can_keep_items = reason == Reason::Unfinished && (step.has_list() || has_nodes())
+            || reason == Reason::Marked && step.has_items;
         let keeps_items = can_keep_items && progress != Progress::Broken;
         // The id of a child follows from the first of these rounds.
         let continues_children =

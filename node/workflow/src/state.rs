@@ -136,7 +136,7 @@ impl StepState {
         (failed_items(group) > 0).then(|| ledger.list(&filter, None, 1, 20 * JOBS_PER_READ).0.pop())?
     }
 
-    /// Says why it has failed, was skipped or was marked as done. `job` is its [failed job](Self::failed_job).
+    /// Says why it has failed, was skipped, has left nodes out or was marked as done. `job` is its [failed job](Self::failed_job).
     #[must_use]
     pub fn reason(&self, job: Option<&Job>) -> Option<String> {
         let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
@@ -153,6 +153,11 @@ impl StepState {
             (Progress::Cancelled, Some(_)) => Some("cancelled".to_owned()),
             (Progress::Failed | Progress::Cancelled | Progress::Skipped(_), None) => of_job,
             (Progress::Succeeded, None) => self.mark().map(Mark::to_string),
+            (Progress::Succeeded, Some(group)) => {
+                let reasons: Vec<&str> =
+                    group.spec.spec.fields.left_out_nodes()?.iter().map(|(_, why)| why.as_str()).collect();
+                Some(format!("it has not run everywhere: {}", reasons.join(", ")))
+            }
             _ => None,
         }
     }
@@ -173,10 +178,13 @@ fn failed_items(group: &GroupView) -> u64 {
 }
 
 fn of_group(group: &GroupView) -> Progress {
+    let has_ephemeral_nodes = group.spec.spec.fields.ephemeral_nodes().is_some();
     match group.row.ended {
         None => Progress::Open,
         Some(_) if group.row.healing => Progress::Open,
         Some(_) if failed_items(group) > group.row.max_failures.unwrap_or(0).into() => Progress::Failed,
+        // The member of an ephemeral node that has gone is cancelled, and only the group knows that it does not count.
+        Some((_, StateName::Succeeded)) if has_ephemeral_nodes && group.forgotten == 0 => Progress::Succeeded,
         Some(_) if group.counts[StateName::Cancelled as usize] > 0 => Progress::Cancelled,
         Some(_) if group.forgotten > 0 => Progress::Broken,
         Some(_) => Progress::Succeeded,

@@ -305,6 +305,10 @@ impl<S: Source> Decision<'_, S> {
             return Ok(RunChange::Job(self.submit(spec, body_hash)));
         };
 
+        if size == GroupSize::EveryNode && !self.limit_to_remaining_nodes(&mut spec) {
+            return Ok(self.no_work(StateName::Succeeded, None, None));
+        }
+
         let id = step_ids(self.run.id, self.run.round_of(&step.name), &step.name).0;
         if let Some(Items { pieces, lines, are_distinct, .. }) = items {
             size = GroupSize::Inputs(lines);
@@ -325,6 +329,22 @@ impl<S: Source> Decision<'_, S> {
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
         let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))
+    }
+
+    /// A continued run repeats a step for every node only where it has not succeeded. Returns whether any work is left.
+    fn limit_to_remaining_nodes(&self, spec: &mut JobSpec) -> bool {
+        let earlier = groups_of(self.source, self.run, self.step);
+        let Some(last) = earlier.last() else { return true };
+
+        let remaining = self.source.ledger().nodes_without_success(&last.spec);
+        if remaining.is_empty() {
+            // The nodes that have failed are gone. Without any success, the step begins anew on the present nodes.
+            return earlier.iter().all(|group| group.counts[StateName::Succeeded as usize] == 0);
+        }
+
+        spec.fields.set(field::RemainingNodes(remaining));
+        spec.fields.extend(last.spec.spec.fields.left_out_nodes().cloned().map(field::LeftOutNodes));
+        true
     }
 
     fn describe(&self, error: SpecError) -> String {

@@ -275,4 +275,6 @@ fields! {
     pub LeftOutNodes(Vec<(NodeId, String)>) as left_out_nodes, since NodeOutcomes, of [JobSpec];
     /// Of a group for every node: those of its nodes that are ephemeral. Their rows may be gone before it ends.
     pub EphemeralNodes(Vec<NodeId>) as ephemeral_nodes, since NodeOutcomes, of [JobSpec];
+    /// Of a step for every node whose run was continued: the nodes without a success, each with the index of its first member.
+    pub RemainingNodes(Vec<(u32, NodeId)>) as remaining_nodes, since NodeOutcomes, of [JobSpec];
 }

@@ -41,6 +41,7 @@ pages! {
     api: "docs/api.md",
     architecture: "docs/architecture.md",
     arrays_and_dependencies: "docs/arrays-and-dependencies.md",
+    autoscaling: "docs/autoscaling.md",
     benchmarks: "docs/benchmarks.md",
     channels: "docs/channels.md",
     checkpoints: "docs/checkpoints.md",

@@ -4,6 +4,7 @@ mod apply;
 mod copies;
 mod crontab;
 mod environments;
+mod every_node;
 mod failover;
 mod file_waits;
 mod files;

@@ -6,6 +6,7 @@ use super::worker_only::{add, assert_copies_between, assert_runs_whole_job, plan
 use company::{Company, WORKER};
 use relais_tests::cluster::{Cluster, Node, Options};
 use serde_json::json;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 const EXIT_LIMIT: Duration = Duration::from_secs(60);
@@ -83,6 +84,7 @@ fn a_worker_behind_a_proxy_outlasts_its_gateway_the_dispatcher_and_the_proxy() {
     for voter in 0..3 {
         cluster.nodes[voter].kill();
         assert_runs_whole_job(&cluster, WORKER, (voter + 1) % 3);
+        cluster.nodes[voter].quic.set_ip(Ipv4Addr::UNSPECIFIED.into());
         cluster.nodes[voter].start();
         cluster.await_whole();
     }
@@ -92,6 +94,17 @@ fn a_worker_behind_a_proxy_outlasts_its_gateway_the_dispatcher_and_the_proxy() {
     gate.open();
     let job = cluster.await_state(&id, "succeeded");
     assert_eq!(job["attempts"].as_array().map(Vec::len), Some(1), "{job}");
+
+    // The voters now listen on all addresses. A connection that began on loopback could not move to another gateway.
+    let earlier: Vec<usize> = cluster.nodes.iter().map(|node| node.log().len()).collect();
+    cluster.nodes[WORKER].kill();
+    cluster.nodes[WORKER].start();
+    for (voter, earlier) in cluster.nodes[..WORKER].iter().zip(earlier) {
+        let log = cluster.until("the worker to connect", |_| {
+            Some(voter.log().split_off(earlier)).filter(|log| log.contains("name=n4 remote="))
+        });
+        assert!(!log.contains("remote=127."), "{log}");
+    }
 }
 
 /// Copies rows from a database on the worker's loopback into a folder of a voter.

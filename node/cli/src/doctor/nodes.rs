@@ -138,6 +138,9 @@ fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Respon
         Some(name) if name == node.name => return None,
         _ if is_elsewhere => format!("its API listens only on its own machine, at {address}"),
         Some(name) => format!("node {name} responds at the address that it advertises, {address}"),
+        None if node.worker_only && response.is_err() => {
+            format!("it is worker-only, and does not respond at {address}")
+        }
         None => return None,
     };
     let next = "run `relais doctor` on its machine, or give it an address of its own with --http or --advertise-http";

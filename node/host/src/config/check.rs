@@ -7,6 +7,7 @@ use super::names::{LABELS_MAX, NodeName, check_label};
 use super::{JoinAddress, JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
 use crate::data_dir::Folders;
 use relais_protocol::mount::Mount;
+use relais_protocol::network::GATEWAY_PATH;
 use relais_protocol::size;
 use relais_protocol::time::parse_duration_ms;
 use std::collections::BTreeMap;
@@ -253,7 +254,7 @@ fn join_address(text: &str) -> Result<JoinAddress, String> {
     if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
         return Err("can't have a query, a fragment or a user name; write https://HOST".to_owned());
     }
-    Ok(JoinAddress::Https(url.as_str().trim_end_matches('/').to_owned()))
+    Ok(JoinAddress::Https(url.as_str().trim_end_matches('/').trim_end_matches(GATEWAY_PATH).to_owned()))
 }
 
 fn advertised_url(text: &str) -> Result<String, String> {

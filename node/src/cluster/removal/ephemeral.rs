@@ -2,7 +2,6 @@
 
 use super::Removal;
 use crate::base::exit::Ending;
-use crate::base::restart;
 use relais_api::backend::RemoveOptions;
 use relais_core::removal::lost_ephemeral_nodes;
 use std::sync::Arc;
@@ -10,8 +9,6 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time to copy the last output to other nodes, and time to be removed.
-const COPY_LIMIT: Duration = Duration::from_secs(10);
 const LEAVE_LIMIT: Duration = Duration::from_secs(10);
 
 impl Removal {
@@ -34,15 +31,8 @@ impl Removal {
         }
     }
 
-    /// Takes this node out of the cluster if it is ephemeral and does not start again. Returns how its process ends.
-    pub(crate) async fn leave_if_ephemeral(self: Arc<Self>, output_copied: impl Future<Output = ()>) -> Ending {
-        if !self.node.is_ephemeral || restart::is_requested() {
-            return Ending::Stopped;
-        }
-        if timeout(self.node.network.limit(COPY_LIMIT), output_copied).await.is_err() {
-            tracing::warn!("some output of jobs was not copied to other nodes in time, and is lost with this node");
-        }
-
+    /// Takes this ephemeral node out of the cluster. Returns how its process ends.
+    pub(crate) async fn leave_as_ephemeral(self: Arc<Self>) -> Ending {
         // The cluster refuses this identity from now on. Without it, the next start joins anew.
         let options = RemoveOptions { force: true, purge: true, dry_run: false };
         let why = match timeout(self.node.network.limit(LEAVE_LIMIT), self.clone().remove(self.node.id, options)).await

@@ -42,7 +42,9 @@ pub enum GatewayError {
     )]
     NoNode(StatusCode),
     /// The WebSocket has ended during the greeting.
-    #[error("the WebSocket broke at its start ({0}); try again, and check that the URL leads to voters")]
+    #[error(
+        "the WebSocket broke at its start ({0}); check that the cluster has a dispatcher, and that the URL leads to voters"
+    )]
     Broken(#[from] io::Error),
 }
 

@@ -6,7 +6,6 @@ use super::carrier::{self, Packet};
 use super::greeting::{self, Challenge, Proof};
 use crate::credentials::Credentials;
 use crate::handshake::HANDSHAKE_TIMEOUT;
-use crate::join::ANSWER_TIMEOUT;
 use crate::shared::Shared;
 use bytes::Bytes;
 use futures::stream;
@@ -15,7 +14,7 @@ use relais_host::clock::Clock;
 use relais_protocol::ids::NodeId;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -27,6 +26,7 @@ use tokio_websockets::{ServerBuilder, WebSocketStream};
 pub(super) const GUESTS_MAX: usize = 128;
 /// A join needs about 20 packets, and some more for each second that it waits.
 pub(super) const GUEST_PACKETS_MAX: u32 = 256;
+const GUEST_TIME_MAX: Duration = Duration::from_secs(25);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// QUIC never probes for more than Ethernet carries.
 const PACKET_BYTES_MAX: usize = 1_500;
@@ -39,6 +39,7 @@ pub(crate) struct Relay {
     credentials: watch::Receiver<Credentials>,
     clock: Clock,
     guests: Semaphore,
+    pub(crate) is_cut_off: watch::Sender<bool>,
 }
 
 impl Relay {
@@ -48,13 +49,23 @@ impl Relay {
         credentials: watch::Receiver<Credentials>,
         clock: Clock,
     ) -> Arc<Self> {
-        Arc::new(Self { shared, listen, credentials, clock, guests: Semaphore::new(GUESTS_MAX) })
+        Arc::new(Self {
+            shared,
+            listen,
+            credentials,
+            clock,
+            guests: Semaphore::new(GUESTS_MAX),
+            is_cut_off: watch::Sender::new(false),
+        })
     }
 
     pub(crate) async fn serve(self: Arc<Self>, stream: DuplexStream) {
         let websocket = ServerBuilder::new().limits(carrier::limits()).serve(stream);
-        if let Err(error) = self.greet_and_relay(websocket).await {
-            tracing::debug!(%error, "the WebSocket of a worker has ended");
+        let mut is_cut_off = self.is_cut_off.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_cut_off.wait_for(|is_cut_off| *is_cut_off) => {}
+            ended = self.greet_and_relay(websocket) => tracing::debug!(?ended, "the WebSocket of a worker has ended"),
         }
     }
 
@@ -70,7 +81,7 @@ impl Relay {
             // As a guest, a node can still renew its certificate, or learn that it was removed.
             _ => {
                 let _place = self.guests.try_acquire().map_err(|_| io::Error::other("there are too many guests"))?;
-                timeout(HANDSHAKE_TIMEOUT + ANSWER_TIMEOUT, self.relay(websocket, None)).await?
+                timeout(GUEST_TIME_MAX, self.relay(websocket, None)).await?
             }
         }
     }
@@ -81,6 +92,9 @@ impl Relay {
         socket.writable().await?;
         let contacted = Mutex::new(BTreeMap::new());
 
+        let peers: Vec<SocketAddr> = self.shared.links.read().values().map(|link| link.detail.remote).collect();
+        let own = own_address(self.listen, self.shared.advertised(), &peers);
+
         let mut guest_packets = 0;
         let pass_on = |packet: Packet| {
             let is_guest = worker.is_none_or(|worker| self.is_removed(worker));
@@ -90,7 +104,7 @@ impl Relay {
             }
 
             let is_allowed = !is_guest || packet.node == self.shared.node;
-            if is_allowed && let Some(addr) = self.address_of(packet.node) {
+            if is_allowed && let Some(addr) = self.address_of(packet.node, own) {
                 contacted.lock().insert(addr, packet.node);
                 // QUIC repeats a packet that is lost here.
                 let _ = socket.try_send_to(&packet.bytes, addr);
@@ -107,9 +121,9 @@ impl Relay {
     }
 
     /// Returns only addresses at which a node has shown its certificate, never those that it merely advertises.
-    fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+    fn address_of(&self, node: NodeId, own: SocketAddr) -> Option<SocketAddr> {
         let mut addr = if node == self.shared.node {
-            self.listen
+            own
         } else {
             let link = self.shared.link(node)?;
             // Behind a forwarded port, the source of a node's packets is not where others can dial it.
@@ -117,14 +131,31 @@ impl Relay {
             dialled.unwrap_or(link.detail.remote)
         };
 
-        match addr.ip() {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => addr.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => addr.set_ip(Ipv4Addr::LOCALHOST.to_ipv6_mapped().into()),
-            IpAddr::V4(ip) if self.listen.is_ipv6() => addr.set_ip(ip.to_ipv6_mapped().into()),
-            _ => {}
+        if let (IpAddr::V4(ip), IpAddr::V6(_)) = (addr.ip(), self.listen.ip()) {
+            addr.set_ip(ip.to_ipv6_mapped().into());
         }
         Some(addr)
     }
+}
+
+/// Returns the local address at which the packets of other gateways arrive. QUIC always answers from the address at which a
+/// connection began, so one that began on loopback could not move to another gateway.
+fn own_address(listen: SocketAddr, advertised: &[SocketAddr], peers: &[SocketAddr]) -> SocketAddr {
+    if !listen.ip().is_unspecified() {
+        return listen;
+    }
+
+    // Connecting a UDP socket only selects a route.
+    let source_towards = |target: &SocketAddr| {
+        let socket = std::net::UdpSocket::bind((listen.ip(), 0)).ok()?;
+        socket.connect(target).ok()?;
+        let is_local = std::net::UdpSocket::bind((target.ip(), 0)).is_ok();
+        Some(if is_local { *target } else { socket.local_addr().ok()? })
+    };
+    let mut sources =
+        advertised.iter().chain(peers).filter_map(source_towards).map(|source| source.ip().to_canonical());
+    let outer = sources.find(|ip| !ip.is_loopback() && !ip.is_unspecified());
+    SocketAddr::new(outer.unwrap_or(Ipv4Addr::LOCALHOST.into()), listen.port())
 }
 
 /// Like a NAT, it lets in only the packets of nodes to which the worker has sent one.

@@ -3,6 +3,7 @@
 use super::carrier::{self, Packet};
 use super::https::{self, Opened};
 use super::{ANY_GATEWAY, address_behind_gateway, node_at};
+use crate::connections::close_if_silent;
 use crate::dialler::Dialler;
 use crate::refusal::Refusal;
 use bytes::Bytes;
@@ -117,9 +118,10 @@ impl PacketQueues {
             *dialler.shared.gateway.write() = Some(gateway);
             tracing::info!(url, %gateway, "opened a WebSocket to the cluster");
 
-            // A voter learns the new path only from a packet, and a new dispatcher may be about to call.
+            // A voter learns the new path only from a packet. One that does not answer there is dialled again.
             for link in dialler.shared.links.read().values() {
                 let _ = link.connection.send_datagram(Bytes::new());
+                tokio::spawn(close_if_silent(link.clone()));
             }
 
             // A new WebSocket breaks the handshakes that are under way, so a far worker must wait longer.
@@ -128,7 +130,9 @@ impl PacketQueues {
                     Ok(()) => return,
                     Err(error) => tracing::warn!(%gateway, %error, "lost the WebSocket to the cluster; opening another one"),
                 },
-                Some(()) = search_lasts(&mut seeds, SEARCH_MAX + 4 * took) => {}
+                Some(()) = search_lasts(&mut seeds, SEARCH_MAX + 4 * took) => {
+                    tracing::warn!(%gateway, "found no dispatcher through this gateway; opening another WebSocket");
+                }
             }
             sleep_until(not_before).await;
         }

@@ -81,6 +81,20 @@ async fn too_many_guests_keep_no_node_out() {
     assert_eq!(first_answer(&mut open(&gateway, Some(cluster.identity(7))).await, &[1]).await, Some(1));
 }
 
+#[tokio::test]
+async fn a_gateway_that_is_cut_off_sends_its_workers_away() {
+    let cluster = Cluster::new(1);
+    let gateway = cluster.node(1);
+    let mut worker = open(&gateway, Some(cluster.identity(7))).await;
+    assert_eq!(first_answer(&mut worker, &[1]).await, Some(1));
+
+    gateway.net.set_cut_off(true);
+    assert_eq!(first_answer(&mut worker, &[1]).await, None);
+
+    gateway.net.set_cut_off(false);
+    assert_eq!(first_answer(&mut open(&gateway, Some(cluster.identity(7))).await, &[1]).await, Some(1));
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_buffer_of_a_proxy_is_not_filled() {
     let (near, _unread) = duplex(16 << 20);

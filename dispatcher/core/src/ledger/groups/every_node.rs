@@ -36,13 +36,34 @@ fn why_absent(row: &NodeRow) -> Option<&'static str> {
     }
 }
 
+/// A node keeps its index through the rounds of a run, so that its result keeps its place.
+pub(super) fn first_index(group: &GroupSpec, index: u32) -> u32 {
+    let remaining = group.spec.fields.remaining_nodes().and_then(|nodes| nodes.get(index as usize));
+    remaining.map_or(index, |(first, _)| *first)
+}
+
 fn is_left_out(member: &Job) -> bool {
     member.state == JobState::Cancelled && member.error.as_ref().is_some_and(|error| error.kind == ErrorKind::Lost)
 }
 
 impl Ledger {
-    /// Returns the nodes that get a member, and notes the other matching nodes in the template.
+    /// Returns the nodes that get a member, and notes the ephemeral ones in the template.
     pub(super) fn choose_member_nodes(&self, spec: &mut JobSpec) -> Vec<NodeId> {
+        let nodes = match spec.fields.remaining_nodes() {
+            Some(remaining) => remaining.iter().map(|(_, node)| *node).collect(),
+            None => self.choose_matching_nodes(spec),
+        };
+
+        let ephemeral: Vec<NodeId> =
+            nodes.iter().copied().filter(|id| self.node(*id).is_some_and(NodeRow::is_ephemeral)).collect();
+        if !ephemeral.is_empty() {
+            spec.fields.set(field::EphemeralNodes(ephemeral));
+        }
+        nodes
+    }
+
+    /// Notes the matching nodes that it leaves out in the template.
+    fn choose_matching_nodes(&self, spec: &mut JobSpec) -> Vec<NodeId> {
         let needs = self.needs_of(spec).into_owned();
         let mut nodes = self.nodes.all_suitable(&needs);
         if !self.entry_has(Feature::NodeOutcomes) {
@@ -61,12 +82,6 @@ impl Ledger {
         }
         if !left_out.is_empty() {
             spec.fields.set(field::LeftOutNodes(left_out));
-        }
-
-        let ephemeral: Vec<NodeId> =
-            nodes.iter().copied().filter(|id| self.node(*id).is_some_and(NodeRow::is_ephemeral)).collect();
-        if !ephemeral.is_empty() {
-            spec.fields.set(field::EphemeralNodes(ephemeral));
         }
         nodes
     }
@@ -157,6 +172,19 @@ impl Ledger {
     pub(in crate::ledger) fn members_by_node(&self, group: &GroupSpec) -> Vec<(NodeId, Job)> {
         let members = (0..group.nodes.len() as u32).filter_map(|index| self.job(group.id.member(index)));
         members.filter_map(|member| Some((member.spec.options().requires.node?, member))).collect()
+    }
+
+    /// Returns the [nodes that remain](field::RemainingNodes) after a group. A node that was removed owes nothing.
+    #[must_use]
+    pub fn nodes_without_success(&self, group: &GroupSpec) -> Vec<(u32, NodeId)> {
+        let mut remaining = Vec::new();
+        for (index, node) in (0..).zip(&group.nodes) {
+            let has_succeeded = self.state_of(group.id.member(index)) == Some(StateName::Succeeded);
+            if !has_succeeded && self.node(*node).is_some() {
+                remaining.push((first_index(group, index), *node));
+            }
+        }
+        remaining
     }
 
     /// Corrects the end of a group whose only cancelled members are those of ephemeral nodes that have gone.

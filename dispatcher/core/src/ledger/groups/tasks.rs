@@ -344,7 +344,9 @@ fn member(row: &GroupRow, spec: &GroupSpec, index: u32, input: Option<String>) -
     let mut own = spec.spec.clone();
     own.fields.remove::<field::LeftOutNodes>();
     own.fields.remove::<field::EphemeralNodes>();
-    let mut origin = Origin::Member { index: spec.first.saturating_add(index), input };
+    own.fields.remove::<field::RemainingNodes>();
+    let mut origin =
+        Origin::Member { index: spec.first.saturating_add(super::every_node::first_index(spec, index)), input };
     if let (Some(pieces), Origin::Member { index, input }) = (spec.spec.fields.pieces(), &mut origin) {
         own.fields.remove::<field::Pieces>();
         if let Some((of_item, item, payload)) = input.as_deref().and_then(|input| fill(pieces, input)) {

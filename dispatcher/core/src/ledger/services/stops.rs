@@ -32,7 +32,13 @@ impl Ledger {
         if row.paused {
             return Some("its service was stopped");
         }
-        if !wanted.contains(&instance.number) || instance.of.count.is_some() != service.count.is_some() {
+
+        // A change between a number and `every` replaces all instances.
+        let is_replaced = instance.of.count.is_some() != service.count.is_some();
+        if is_replaced && self.entry_has(Feature::StopSequence) && self.waits_for_others(open) {
+            return None;
+        }
+        if is_replaced || !wanted.contains(&instance.number) {
             return Some("its service no longer has this instance");
         }
         if self.is_duplicate(open) {

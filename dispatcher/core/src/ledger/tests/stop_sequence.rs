@@ -17,13 +17,17 @@ fn add_node(fixture: &mut Fixture, node: u32) {
     fixture.apply(up(node, 1, 1));
 }
 
+fn web_with(count: Option<u32>, port: Option<u16>) -> Record {
+    let Record::ScheduleSet(mut set) = web(1, 1, |_| {}) else { unreachable!() };
+    set.schedule.make_service(Service { count, port, with: None, health: None, version: Default::default() });
+    Record::ScheduleSet(set)
+}
+
 fn serving(nodes: u32, count: Option<u32>, port: Option<u16>) -> Fixture {
     let mut fixture = Fixture::new(1);
     (2..=nodes).for_each(|node| add_node(&mut fixture, node));
 
-    let Record::ScheduleSet(mut set) = web(1, 1, |_| {}) else { unreachable!() };
-    set.schedule.make_service(Service { count, port, with: None, health: None, version: Default::default() });
-    fixture.apply(Record::ScheduleSet(set));
+    fixture.apply(web_with(count, port));
     fixture.prove_all();
     fixture
 }
@@ -113,5 +117,18 @@ fn a_service_on_every_node_stops_after_the_jobs_even_during_a_deploy() {
 
         fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded));
         assert_eq!(staying(&fixture, 1), 0);
+    }
+}
+
+#[test]
+fn a_change_between_a_number_and_every_keeps_an_instance_ready() {
+    for (before, after) in [(Some(3), None), (None, Some(3))] {
+        let mut fixture = serving(3, before, Some(80));
+        fixture.apply_and_stop(web_with(after, Some(80)));
+        assert!(fixture.web_jobs().iter().any(Job::is_proven));
+
+        fixture.prove_all();
+        let counts: Vec<_> = fixture.web_jobs().iter().map(|job| job.role().instance().unwrap().of.count).collect();
+        assert_eq!(counts, [after; 3]);
     }
 }
