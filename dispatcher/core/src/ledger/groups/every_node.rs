@@ -179,7 +179,7 @@ impl Ledger {
     pub fn nodes_without_success(&self, group: &GroupSpec) -> Vec<(u32, NodeId)> {
         let mut remaining = Vec::new();
         for (index, node) in (0..).zip(&group.nodes) {
-            let has_succeeded = self.state_of(group.id.member(index)) == Some(StateName::Succeeded);
+            let has_succeeded = self.state_of_work(group.id.member(index)) == Some(StateName::Succeeded);
             if !has_succeeded && self.node(*node).is_some() {
                 remaining.push((first_index(group, index), *node));
             }

@@ -2,6 +2,7 @@
 
 use super::deploys::web;
 use super::*;
+use relais_protocol::job::Job;
 use relais_protocol::service::Service;
 
 fn state_change(node: u32, node_state: NodeState) -> Record {
