@@ -333,7 +333,11 @@ impl Copying {
         let clock = &self.output.node.clock;
         let begun = clock.mono();
         let reply = self.output.request_copies(holder, request, STORE_LIMIT).await?;
-        let rest = Duration::from_millis(clock.mono().since(begun)) * (SHARE_OF_TIME - 1);
+
+        // An idle ephemeral node has no job to slow down, and may be about to go.
+        let is_urgent = self.output.node.is_ephemeral && self.output.node.worker.state().running == 0;
+        let took = Duration::from_millis(clock.mono().since(begun));
+        let rest = if is_urgent { Duration::ZERO } else { took * (SHARE_OF_TIME - 1) };
         let bytes: usize = match request {
             CopyRequest::Store(parts) => parts.iter().map(|part| part.bytes.len()).sum(),
             CopyRequest::Want(_) | CopyRequest::Read(_) => 0,
