@@ -1,14 +1,17 @@
-//! The settings with which the transport starts, and the reasons why it may not.
+//! The settings of the transport, the hello and the socket that follow from them, and the reasons why a start can fail.
 
+use crate::gateway::{GatewaySocket, PacketQueues};
 use crate::handshake::Hello;
 use crate::identity::Identity;
 use crate::inbound::VersionRange;
 use crate::tls::TlsError;
+use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime};
 use relais_host::clock::Clock;
 use relais_protocol::ids::Incarnation;
 use std::io;
-use std::net::SocketAddr;
-use tokio::runtime::Handle;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use tokio::runtime::{Handle, Runtime};
 
 /// The settings of the transport.
 #[derive(Clone, Debug)]
@@ -76,4 +79,18 @@ pub(super) fn hello_of(config: &NetConfig, local_addr: SocketAddr) -> Hello {
         run: relais_host::entropy::random_u64(),
         dial: 0,
     }
+}
+
+/// A node without a UDP socket uses a gateway.
+pub(super) fn open_socket(
+    udp: Option<UdpSocket>,
+    runtime: &Runtime,
+) -> io::Result<(Arc<dyn AsyncUdpSocket>, Option<PacketQueues>)> {
+    let Some(udp) = udp else {
+        let (socket, queues) = GatewaySocket::with_queues();
+        return Ok((socket, Some(queues)));
+    };
+
+    let _within = runtime.enter();
+    Ok((TokioRuntime.wrap_udp_socket(udp)?, None))
 }

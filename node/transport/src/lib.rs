@@ -56,15 +56,15 @@ pub use tls::TlsError;
 
 use crate::identity::Identity;
 use bytes::Bytes;
-use config::hello_of;
+use config::{hello_of, open_socket};
 use counters::count;
 use credentials::Credentials;
 use dialler::Dialler;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use gateway::{GatewaySocket, PacketQueues, Relay};
+use gateway::Relay;
 use quic::CLOSE_GOODBYE;
 use quic::partition::{Partition, PartitionSocket};
-use quinn::{AsyncUdpSocket, Endpoint, Runtime as _, TokioRuntime, VarInt};
+use quinn::{Endpoint, TokioRuntime, VarInt};
 use refusal::RefusalLog;
 use relais_host::clock::Clock;
 use relais_protocol::ids::NodeId;
@@ -452,19 +452,6 @@ impl Net {
         let mut ended = self.inner.ended.clone();
         while ended.changed().await.is_ok() {}
     }
-}
-
-fn open_socket(
-    udp: Option<UdpSocket>,
-    runtime: &Runtime,
-) -> io::Result<(Arc<dyn AsyncUdpSocket>, Option<PacketQueues>)> {
-    let Some(udp) = udp else {
-        let (socket, queues) = GatewaySocket::with_queues();
-        return Ok((socket, Some(queues)));
-    };
-
-    let _within = runtime.enter();
-    Ok((TokioRuntime.wrap_udp_socket(udp)?, None))
 }
 
 /// The main function of the transport's thread. It ends early if one of its `tasks` panics.
