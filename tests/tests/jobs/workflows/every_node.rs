@@ -1,8 +1,20 @@
 //! A step for every node, in runs that leave a node out or are continued.
 
 use super::{await_step, ended, get, relais, send, start, states};
-use relais_tests::cluster::{Cluster, Options};
+use relais_tests::cluster::{Cluster, Node, Options};
 use serde_json::json;
+
+fn add_worker(cluster: &Cluster, switch: &str) -> Node {
+    let mut worker = cluster.plan(1);
+    worker.env.push((switch.to_owned(), "true".to_owned()));
+    worker.start();
+    await_worker(cluster, "online");
+    worker
+}
+
+fn await_worker(cluster: &Cluster, status: &str) {
+    cluster.until(status, |cluster| cluster.nodes[0].read("/v1/nodes/n2").filter(|row| row["status"] == status));
+}
 
 #[test]
 fn only_a_success_on_the_failed_node_mends_a_run() {
@@ -44,11 +56,7 @@ fn only_a_success_on_the_failed_node_mends_a_run() {
 #[test]
 fn an_ephemeral_node_that_vanishes_does_not_fail_the_step() {
     let cluster = Cluster::start(1, Options::default());
-    let mut spot = cluster.plan(1);
-    spot.env.push(("RELAIS_EPHEMERAL".to_owned(), "true".to_owned()));
-    spot.start();
-    cluster
-        .until("the worker", |cluster| cluster.nodes[0].read("/v1/nodes/n2").filter(|row| row["status"] == "online"));
+    let mut spot = add_worker(&cluster, "RELAIS_EPHEMERAL");
 
     let gate = cluster.gate("tidy");
     let run = start(&cluster, &json!({"steps": {"tidy": {"placement": "every", "run": gate.wait()}}}));
@@ -57,4 +65,22 @@ fn an_ephemeral_node_that_vanishes_does_not_fail_the_step() {
     gate.open();
 
     assert_eq!(states(&ended(&cluster, &run)), "succeeded: tidy succeeded");
+}
+
+#[test]
+fn a_step_that_goes_on_without_a_lease_on_a_dead_node_does_not_hold_up_the_next_run() {
+    let cluster = Cluster::start(1, Options::default());
+    let mut worker = add_worker(&cluster, "RELAIS_WORKER_ONLY");
+
+    let gate = cluster.gate("tidy");
+    let step = json!({"placement": "every", "on_disconnect": "continue", "run": gate.wait()});
+    let definition = json!({"overlap": "queue", "steps": {"tidy": step}});
+    let first = start(&cluster, &definition);
+    await_step(&cluster, &first, "tidy", "running");
+    worker.kill();
+    await_worker(&cluster, "offline");
+    gate.open();
+
+    assert_eq!(states(&ended(&cluster, &start(&cluster, &definition))), "succeeded: tidy succeeded");
+    assert_eq!(states(&ended(&cluster, &first)), "failed: tidy failed");
 }

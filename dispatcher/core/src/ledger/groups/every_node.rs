@@ -148,11 +148,16 @@ impl Ledger {
     /// Ends what is left of a run on offline nodes, because the next run is due. No lease ends an attempt with
     /// `on_disconnect: continue`, and a retry may wait for long.
     pub(in crate::ledger) fn give_up_offline_members(&mut self, run: JobId) {
-        let Some(group) = self.group_with_id(run).and_then(|id| self.group_spec(id)) else { return };
-        if group.nodes.is_empty() || !self.entry_has(Feature::NodeOutcomes) {
+        if !self.entry_has(Feature::NodeOutcomes) {
             return;
         }
+        for group in self.steps_of(run).into_iter().chain(self.group_with_id(run)) {
+            self.give_up_offline_members_of(group);
+        }
+    }
 
+    fn give_up_offline_members_of(&mut self, id: GroupId) {
+        let Some(group) = self.group_spec(id).filter(|group| !group.nodes.is_empty()) else { return };
         for (node, member) in self.members_by_node(&group) {
             if self.node(node).is_none_or(|row| row.node_state != NodeState::Offline) {
                 continue;
@@ -227,9 +232,7 @@ impl Ledger {
 
     /// Returns the steps of a workflow's run that are groups and have failed.
     pub(in crate::ledger) fn failed_groups_of(&self, run: &Job) -> Vec<GroupId> {
-        let later = self.groups.rows().filter(|row| row.created_at >= run.created_at);
-        let failed = later.filter(|row| matches!(row.ended, Some((_, StateName::Failed))));
-        let is_step = |group: &GroupSpec| group.spec.role().step().is_some_and(|step| step.run.id == run.id);
-        failed.filter_map(|row| self.group_spec(row.id)).filter(is_step).map(|group| group.id).collect()
+        let rows = self.steps_of(run.id).into_iter().filter_map(|step| self.groups.row(step));
+        rows.filter(|row| matches!(row.ended, Some((_, StateName::Failed)))).map(|row| row.id).collect()
     }
 }

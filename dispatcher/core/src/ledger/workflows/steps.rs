@@ -70,6 +70,11 @@ impl Ledger {
         self.workflows.steps.0.get(&run).map_or(&[], |steps| steps.by_queue.as_slice())
     }
 
+    /// Returns the ids that the steps of a run have as groups, in all its rounds.
+    pub(in crate::ledger) fn steps_of(&self, run: JobId) -> Vec<GroupId> {
+        self.workflows.steps.of(run).collect()
+    }
+
     /// Returns the jobs of this kind that the steps of a run have had, in all its rounds and versions.
     pub fn step_jobs(&self, run: JobId, kind: JobKind) -> impl Iterator<Item = Job> {
         let ids = self.workflows.steps.of(run).flat_map(move |step| {
