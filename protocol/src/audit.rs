@@ -3,6 +3,7 @@
 //! The entry of a request is in the same journal entry as its changes, so none is lost and none is invented. A request
 //! that needs several journal entries still has one entry in the trail, which counts the changes of all of them.
 
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::AuditId;
 use crate::time::UnixMs;
@@ -25,6 +26,9 @@ pub struct AuditEntry {
     pub target: String,
     /// The result.
     pub result: AuditResult,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<of::AuditEntry>,
 }
 
 /// The result of a request.

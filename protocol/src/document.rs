@@ -5,7 +5,7 @@ use crate::feature::Feature;
 use crate::fields::{Fields, Owner, field, of};
 use crate::history::Stamp;
 use crate::ids::JobId;
-use crate::queue::{QueuePattern, selects};
+use crate::queue::{QueuePattern, overlaps, selects};
 use crate::spec::{Labels, QueueName};
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,8 @@ pub enum DocumentKind {
     Silence,
     /// A [store](crate::kept::KeepIn) that has files of one run. It outlives the run until they are deleted.
     KeptStore,
+    /// The name and the groups of a person, as the provider of sign-on has last sent them.
+    Person,
 }
 
 impl DocumentKind {
@@ -70,6 +72,7 @@ impl DocumentKind {
             Self::AlertPace => "pace",
             Self::Silence => "silence",
             Self::KeptStore => "store",
+            Self::Person => "person",
         }
     }
 
@@ -82,6 +85,7 @@ impl DocumentKind {
             Self::Channel | Self::Incident | Self::Message => Feature::Alerts,
             Self::Alert | Self::AlertPace | Self::Silence => Feature::AlertsByWork,
             Self::KeptStore => Feature::Pipelines,
+            Self::Person => Feature::People,
         }
     }
 
@@ -142,16 +146,21 @@ pub struct Document {
 }
 
 impl Document {
-    /// Checks that jobs of this queue may use it.
-    ///
-    /// # Errors
-    /// Names the queues that may.
-    pub fn check_queue(&self, id: &DocumentId, queue: &QueueName) -> Result<(), String> {
-        if selects(&self.queues, queue.as_str()) {
-            return Ok(());
-        }
-        let allowed: Vec<&str> = self.queues.iter().map(QueuePattern::as_str).collect();
-        Err(format!("jobs of the queue `{queue}` may not use the {id}; submit the job to {}", allowed.join(" or ")))
+    /// Returns whether the jobs of this queue may use it.
+    #[must_use]
+    pub fn is_open_to(&self, queue: &QueueName) -> bool {
+        selects(&self.queues, queue.as_str())
+    }
+
+    /// Returns whether a token with these queues may learn of it. A token without a list has all queues.
+    #[must_use]
+    pub fn is_visible_to(&self, queues_of_token: &[QueuePattern]) -> bool {
+        overlaps(&self.queues, queues_of_token)
+    }
+
+    /// Returns those of its queues that a token with these queues may learn of.
+    pub fn queues_visible_to(&self, queues_of_token: &[QueuePattern]) -> impl Iterator<Item = &QueuePattern> {
+        self.queues.iter().filter(|queue| overlaps(std::slice::from_ref(queue), queues_of_token))
     }
 }
 

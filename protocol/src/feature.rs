@@ -135,6 +135,16 @@ pub enum Feature {
     StepData,
     /// The failure that an external worker reports can have a result.
     FailureResults,
+    /// The role `admin` can be limited to queues, and the audit trail names the queues of a change.
+    QueueAdmins,
+    /// A run that waits for another team's workflow stays its own team's, and a new workflow inherits nothing from other queues.
+    TeamsApart,
+    /// A unique key can hold in one queue. A scheduled time whose key another job holds is skipped.
+    KeyScopes,
+    /// Each share has its own alerts, and the jobs of a debounce key are one piece of work.
+    WorkByKey,
+    /// Each person who signs in has one record, and a token names its creator.
+    People,
 }
 
 impl Feature {
@@ -201,7 +211,12 @@ impl Feature {
             | Self::FileSets
             | Self::Trials
             | Self::StepData
-            | Self::FailureResults => 8,
+            | Self::FailureResults
+            | Self::QueueAdmins
+            | Self::TeamsApart
+            | Self::KeyScopes
+            | Self::WorkByKey
+            | Self::People => 8,
         }
     }
 

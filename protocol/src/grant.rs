@@ -56,6 +56,18 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Returns whether it gives the role `admin` for the whole cluster.
+    #[must_use]
+    pub fn is_cluster_admin(&self) -> bool {
+        self.role == TokenRole::Admin && self.queues.is_empty()
+    }
+
+    /// Returns whether it gives the role `admin` for some queues.
+    #[must_use]
+    pub fn is_queue_admin(&self) -> bool {
+        self.role == TokenRole::Admin && !self.queues.is_empty()
+    }
+
     /// Returns whether it holds in a queue.
     #[must_use]
     pub fn has_queue(&self, queue: &str) -> bool {

@@ -5,8 +5,9 @@
 
 use crate::document::DocumentId;
 use crate::ids::{AuditId, JobId};
-use crate::queue::QueuePattern;
+use crate::queue::{QueueConfig, QueuePattern};
 use crate::schedule::ScheduleName;
+use crate::spec::QueueName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,10 @@ pub enum Premise {
     WithinQueues(ScheduleName, Vec<QueuePattern>),
     /// No other request has started or continued a run for these times.
     SameRuns(Box<SeenRuns>),
+    /// If this secret, connection or channel exists, it is limited to queues among these.
+    DocumentWithin(DocumentId, Vec<QueuePattern>),
+    /// This is what the cluster's admin has set for the queue.
+    SameQueueSettings(QueueName, Box<QueueConfig>),
 }
 
 /// The open and successful runs of a workflow, as a request has seen them.

@@ -73,7 +73,7 @@ pub struct Job {
     pub endings: Vec<Ending>,
     /// The earlier job with the same idempotency key, if both sides of a split accepted one.
     pub alias_of: Option<JobId>,
-    /// The job that took over its unique key. This job was cancelled for it.
+    /// The job that took over its unique key, or the newer job with its debounce key.
     pub replaced_by: Option<JobId>,
     /// The webhook delivery of the current run.
     pub notice: Option<Box<WebhookDelivery>>,

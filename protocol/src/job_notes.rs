@@ -27,6 +27,14 @@ impl Job {
         self.spec.fields.hidden::<field::LateAt>().copied()
     }
 
+    /// Returns the time from which a debounced job may start. That is before its creation if the jobs that it has replaced were due.
+    #[must_use]
+    pub fn debounced_until(&self) -> Option<UnixMs> {
+        let own = self.spec.fields.debounce()?.due_at(self.created_at);
+        let inherited = self.spec.fields.due_for().map(|ms| UnixMs(self.created_at.0.saturating_sub(*ms)));
+        Some(inherited.map_or(own, |inherited| inherited.min(own)))
+    }
+
     /// Stops watching whether it becomes late.
     pub fn clear_late_at(&mut self) {
         self.spec_mut().fields.remove_hidden::<field::LateAt>();
@@ -190,6 +198,7 @@ impl Job {
         let has_other_version = next_round.hidden::<field::Workflow>().is_some();
         if has_other_version {
             spec.fields.remove::<field::Links>();
+            spec.fields.remove::<field::GrantedLinks>();
             spec.fields.remove::<field::Timeout>();
         }
         spec.fields.inherit(next_round);

@@ -31,14 +31,9 @@ pub struct Links {
 }
 
 impl Links {
-    /// Returns the workflows whose results its runs get.
-    pub fn used(&self) -> impl Iterator<Item = &str> {
-        self.calls.iter().chain(&self.waits_for).map(String::as_str)
-    }
-
     /// Returns all workflows that it names.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.used().chain(self.follows.iter().map(String::as_str))
+        self.calls.iter().chain(&self.waits_for).chain(&self.follows).map(String::as_str)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The values that hold jobs back: rates, the limits of fair shares, and debouncing.
+//! The values that hold jobs back: rates, the limits of queues and of fair shares, and debouncing.
 
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,16 @@ pub struct Rate {
     pub per_ms: u64,
 }
 
+impl Rate {
+    /// Returns whether jobs that keep this limit also keep the other one.
+    #[must_use]
+    pub fn is_within(self, other: Self) -> bool {
+        // Each period that touches a window of the other limit can have a full burst.
+        let bursts = other.per_ms.div_ceil(self.per_ms.max(1));
+        u64::from(self.count).saturating_mul(bursts) <= u64::from(other.count)
+    }
+}
+
 /// The limits that a queue sets for each of its shares. Jobs without a share have none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShareLimits {
@@ -21,7 +31,22 @@ pub struct ShareLimits {
     pub rate: Option<Rate>,
 }
 
-/// Lets a job replace an earlier one with the same key in its queue, if that has not begun.
+/// The limits of a queue that its own admin may tighten.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QueueLimits {
+    /// How many of its jobs can run at the same time.
+    pub concurrency: Option<u32>,
+    /// How many of them can start in a period.
+    pub rate: Option<Rate>,
+    /// The same two for each share.
+    pub per_share: ShareLimits,
+    /// For how many ms its ended jobs are kept.
+    pub retention_ms: Option<u64>,
+    /// How many of them are kept.
+    pub retention_count: Option<u64>,
+}
+
+/// Lets a job replace the earlier ones with the same key in its queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Debounce {
     /// The key that the jobs share.

@@ -4,15 +4,15 @@
 //! the start times of the last jobs are kept, rounded up to a 64th of the period. So a row stays small, the limit is
 //! never exceeded, and at most a 64th of the capacity is lost.
 
-use crate::fields::{Fields, of};
+use crate::fields::{Fields, field, of};
 use crate::history::Stamp;
 use crate::job::JobPosition;
 use crate::spec::QueueName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
-pub use crate::pace::{Rate, ShareLimits};
-pub use crate::queue_name::{QueuePattern, selects};
+pub use crate::pace::{QueueLimits, Rate, ShareLimits};
+pub use crate::queue_name::{QueuePattern, covers, overlaps, selects};
 
 /// The highest weight. The default is 1.
 pub const WEIGHT_MAX: u32 = 1_000;
@@ -66,6 +66,47 @@ impl QueueConfig {
     pub fn is_deleted(&self) -> bool {
         self.fields.deleted().is_some()
     }
+
+    /// Returns the limits that are in force.
+    #[must_use]
+    pub fn limits(&self) -> QueueLimits {
+        QueueLimits {
+            concurrency: self.concurrency,
+            rate: self.rate,
+            per_share: self.fields.per_share().copied().unwrap_or_default(),
+            retention_ms: self.retention.age_ms,
+            retention_count: self.retention.count,
+        }
+    }
+
+    /// Returns the limits that the cluster's admin has set. The queue's own admin can't go beyond them.
+    #[must_use]
+    pub fn ceiling(&self) -> QueueLimits {
+        self.fields.ceiling().map_or_else(|| self.limits(), |ceiling| **ceiling)
+    }
+
+    /// Stores the ceiling, unless it equals the limits in force.
+    pub fn set_ceiling(&mut self, ceiling: QueueLimits) {
+        self.fields.remove::<field::Ceiling>();
+        if ceiling != self.limits() {
+            self.fields.set(field::Ceiling(Box::new(ceiling)));
+        }
+    }
+
+    /// Returns the part of the configuration that the cluster's admin has set.
+    #[must_use]
+    pub fn of_cluster_admin(&self) -> Self {
+        let ceiling = self.ceiling();
+        let has_share_limits = ceiling.per_share != ShareLimits::default();
+        let fields = Fields::default()
+            .with_optional(self.fields.user().cloned().map(field::User))
+            .with_optional(self.fields.trusted().copied().map(field::Trusted))
+            .with_optional(self.fields.service_slots().copied().map(field::ServiceSlots))
+            .with_optional(has_share_limits.then_some(field::PerShare(ceiling.per_share)));
+
+        let retention = Retention { age_ms: ceiling.retention_ms, count: ceiling.retention_count };
+        Self { weight: self.weight, concurrency: ceiling.concurrency, rate: ceiling.rate, retention, fields }
+    }
 }
 
 /// A queue whose configuration was changed.
@@ -105,6 +146,8 @@ pub enum QueueCommand {
         /// Only cancels jobs up to this position. The first record of a purge has `None`; the next ones continue it.
         upto: Option<JobPosition>,
     },
+    /// Pauses it, so that its own admin may resume it. A queue that is paused already stays as it is.
+    PauseByQueueAdmin,
 }
 
 /// The result of a purge record.

@@ -102,6 +102,13 @@ impl QueuePattern {
             None => queue == self.0,
         }
     }
+
+    /// Returns whether it matches each queue that the other pattern matches.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        // No name has a star, so a name never matches the text of a pattern with one.
+        self.matches(other.as_str())
+    }
 }
 
 impl From<QueueName> for QueuePattern {
@@ -116,9 +123,41 @@ pub fn selects(patterns: &[QueuePattern], queue: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(queue))
 }
 
+/// Returns whether `outer` selects each queue that `inner` selects. No patterns select all queues.
+#[must_use]
+pub fn covers(outer: &[QueuePattern], inner: &[QueuePattern]) -> bool {
+    let is_covered = |one: &QueuePattern| outer.iter().any(|pattern| pattern.includes(one));
+    outer.is_empty() || !inner.is_empty() && inner.iter().all(is_covered)
+}
+
+/// Returns whether both lists select a common queue. No patterns select all queues.
+#[must_use]
+pub fn overlaps(one: &[QueuePattern], other: &[QueuePattern]) -> bool {
+    let meets = |own: &QueuePattern| other.iter().any(|pattern| pattern.includes(own) || own.includes(pattern));
+    one.is_empty() || other.is_empty() || one.iter().any(meets)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_cover_and_overlap_each_other() {
+        let list = |text: &str| Vec::from_iter(text.split_whitespace().map(|one| QueuePattern::parse(one).unwrap()));
+        for (outer, inner, is_covered, has_overlap) in [
+            ("etl", "etl", true, true),
+            ("etl", "etl*", false, true),
+            ("etl-*", "etl-a* etl-b", true, true),
+            ("etl-*", "etl*", false, true),
+            ("etl-*", "etl", false, false),
+            ("etl", "etl shop", false, true),
+            ("*", "", false, true),
+            ("", "shop", true, true),
+        ] {
+            let found = (covers(&list(outer), &list(inner)), overlaps(&list(outer), &list(inner)));
+            assert_eq!(found, (is_covered, has_overlap), "{outer} and {inner}");
+        }
+    }
 
     proptest::proptest! {
         #[test]

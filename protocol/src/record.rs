@@ -19,12 +19,12 @@ use crate::kind::JobKind;
 use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
-use crate::queue::{Purged, QueueChange};
+use crate::queue::{Purged, QueueChange, QueueCommand};
 use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
 use crate::spec::JobSpec;
 use crate::state::StateName;
 use crate::time::UnixMs;
-use crate::token::{LimitedToken, Token, TokenRole};
+use crate::token::{Grant, LimitedToken, Token, TokenRole};
 use crate::webhook::DeliveryResult;
 use crate::workflow::{Answer, RunChange, RunRecord};
 use serde::{Deserialize, Serialize};
@@ -380,6 +380,8 @@ impl Record {
                 Some(Feature::FailureResults)
             }
             Self::LeaseEnds(ends) if ends.iter().any(LeaseEnd::has_result_of_failure) => Some(Feature::FailureResults),
+            Self::Queue(change) if change.act == QueueCommand::PauseByQueueAdmin => Some(Feature::QueueAdmins),
+            Self::TokenCreated(token) if token.grants().iter().any(Grant::is_queue_admin) => Some(Feature::QueueAdmins),
             Self::Tick
             | Self::Bootstrap { .. }
             | Self::Promote { .. }
@@ -678,6 +680,8 @@ pub enum Refusal {
     PremiseChanged,
     /// The join token admits only ephemeral nodes, and the node is not one.
     EphemeralToken,
+    /// This newer job has the same debounce key.
+    Replaced(JobId),
 }
 
 /// A batch that was committed and applied.
@@ -699,7 +703,8 @@ mod tests {
     fn entries_of_the_audit_trail_stay_with_their_records() {
         let (token, address, action, target) = (String::new(), String::new(), String::new(), String::new());
         let (id, result) = (AuditId(1), AuditResult::Done);
-        let entry = AuditEntry { id, token, token_id: None, address, action, target, result };
+        let entry =
+            AuditEntry { id, token, token_id: None, address, action, target, result, fields: Fields::default() };
         let entry = Record::AuditEntry(Box::new(AuditRecord { entry, part: 1, records: 1, others: 0 }));
         let long = Record::Setting { key: "k".into(), value: "v".repeat(BATCH_BYTES_MAX) };
         let parts = split(vec![Record::Tick, long.clone(), entry.clone(), Record::Tick, long.clone(), entry.clone()]);

@@ -298,7 +298,7 @@ pub struct Firing {
 pub enum FiringOutcome {
     /// This job or group was created.
     Job(JobId),
-    /// It was skipped because this earlier job had not ended.
+    /// It was skipped because this earlier job had not ended, or with [`field::KeyHeld`] because this job had its unique key.
     Skipped(JobId),
     /// This number of scheduled times were missed: this one and those before it.
     Missed(u64),
@@ -306,7 +306,22 @@ pub enum FiringOutcome {
     Refused,
 }
 
+/// Why a scheduled time was skipped, and what to do about it.
+pub const KEY_HELD_ELSEWHERE: &str =
+    "a job of another queue had its unique key; add `scope: queue` to `unique`, or choose another key";
+
 impl Firing {
+    /// Returns the job that has prevented a skipped time, unless that is in another queue, and the reason in words.
+    #[must_use]
+    pub fn skipped_for(&self) -> Option<(Option<JobId>, &'static str)> {
+        let FiringOutcome::Skipped(job) = self.outcome else { return None };
+        Some(match self.fields.key_held() {
+            None => (Some(job), "an earlier run had not ended"),
+            Some(false) => (Some(job), "another job had its unique key"),
+            Some(true) => (None, KEY_HELD_ELSEWHERE),
+        })
+    }
+
     /// Returns a key that is unique within the schedule. There is one entry for each scheduled time, even after a
     /// split. Manual triggers are identified by their job.
     #[must_use]

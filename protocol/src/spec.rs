@@ -179,7 +179,8 @@ pub struct Concurrency {
     pub limit: u32,
 }
 
-/// A unique key: only one job with this key exists at a time, in the whole cluster and in all queues.
+/// A unique key: only one job with this key exists at a time. It holds for all queues, unless the job has
+/// [`UniqueInQueue`](crate::fields::field::UniqueInQueue).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unique {
     /// The key that the jobs share.

@@ -56,6 +56,12 @@ impl Token {
         }
     }
 
+    /// Returns whether it has the role `admin` for the whole cluster.
+    #[must_use]
+    pub fn is_cluster_admin(&self) -> bool {
+        self.role == TokenRole::Admin && self.queues().is_empty()
+    }
+
     /// Returns the queues that its strongest role is limited to; none if it may use all.
     #[must_use]
     pub fn queues(&self) -> &[QueuePattern] {

@@ -18,7 +18,7 @@ use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{NotRestored, ask_dispatcher};
 use crate::jobs::stored_files::foreign_files;
 use crate::workflows::links::{self, NewDefinition};
-use crate::{Api, audit, read, schema};
+use crate::{Api, audit, premises, read, schema};
 use differences::Difference;
 use documents::Document;
 use environment::Environments;
@@ -37,6 +37,8 @@ use utoipa::ToSchema;
 const DOCUMENTS_MAX: usize = 10_000;
 const CHANGES_MAX: usize = 1_000;
 const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
+const HIDDEN_OBJECTS: &str = "a project with this name also has objects in queues that the token lacks, and those stay; if it \
+                              is another team's project, rename yours";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -120,9 +122,13 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let mut problems = Vec::new();
     let documents = documents::read_all(body.documents.iter().map(|text| text.get()), &mut problems);
     let named: BTreeSet<_> = documents.iter().map(|document| (document.kind.names(), document.name.clone())).collect();
-    let mut planner = Planner::new(api, request, body.project.clone());
-    let pruned = if prunes && problems.is_empty() { planner.prune(&named)? } else { Vec::new() };
+    let mut planner = Planner::new(api, request, body.project.clone()).await?;
+    let (mut pruned, has_hidden) =
+        if prunes && problems.is_empty() { planner.prune(&named)? } else { Default::default() };
     let (mut objects, mut warnings) = (Vec::new(), Vec::new());
+    let of_pruned = pruned.iter_mut().flat_map(|object| object.warnings.drain(..));
+    warnings.extend(of_pruned.map(|warning| Warning::new("/prune", warning.detail)));
+    warnings.extend(has_hidden.then(|| Warning::new("/prune", HIDDEN_OBJECTS)));
     let mut workflows = Vec::new();
     let needs_files = !dry_run || body.files_unsent != Some(true);
     for Document { kind, pointer, name, fields } in documents {
@@ -207,12 +213,13 @@ async fn commit_objects(
         audit::nothing_changed();
         return Ok(());
     }
+    let allowed_if: Vec<_> = objects.iter_mut().flat_map(|object| object.premises.drain(..)).collect();
     let files: Vec<_> = objects.into_iter().flat_map(|object| object.files).collect();
     // The commit would leave out only the objects with such files, but all must change or none.
     if !foreign_files(api, &files).await?.is_empty() {
         return Err(Refusal::FileMissing.into());
     }
-    let committed = commit_with_files(api, records, &files).await?;
+    let committed = premises::with(allowed_if, commit_with_files(api, records, &files)).await?;
     wait_until_applied(api, committed.index).await;
     let is_refused = |outcome: &Outcome| match outcome {
         // A record that was sent twice finds its schedule deleted.

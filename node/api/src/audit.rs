@@ -8,6 +8,7 @@
 //! So a new route comes into the trail by itself. A handler that succeeds without a change calls [`nothing_changed`].
 
 mod list;
+mod scope;
 
 pub(crate) use list::{AuditPage, list};
 
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use relais_host::failure::ProposeFailed;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
+use relais_protocol::document::DocumentKind;
 use relais_protocol::guard::Guard;
 use relais_protocol::ids::{AuditId, Index};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
@@ -78,6 +80,7 @@ fn entry(api: &Api, caller: &Caller, action: Action, query: &Query) -> AuditEntr
         action: action.operation,
         target: target.chars().take(TARGET_CHARS_MAX).collect(),
         result: AuditResult::Done,
+        fields: scope::stored(api, caller.details.queues.clone()),
     }
 }
 
@@ -143,6 +146,10 @@ pub(crate) async fn propose(api: &Api, mut guard: Guard, records: Vec<Record>) -
         if !named.is_empty() {
             entry.target = named.join(", ").chars().take(TARGET_CHARS_MAX).collect();
         }
+        let queues = scope::of_records(&api.backend.ledger(), &part);
+        if let Some(queues) = queues {
+            entry.fields = scope::stored(api, queues);
+        }
         part.push(new_record(api, entry, count as u32, 0));
         let committed = api.backend.propose(guard.clone(), part).await?;
         all.index = committed.index;
@@ -158,6 +165,7 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         // A row without a value is a note of the cluster itself.
         Record::Setting { key, value } if !value.is_empty() => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
+        Record::DocumentChanged(change) if change.id.kind == DocumentKind::Person => None,
         Record::Approval(answer) => Some(answer.job.to_string()),
         Record::Run(record) => continued_run(record),
         // The note comes first, because a long target is cut.

@@ -58,7 +58,7 @@ pub(crate) struct LocalAccess {
 pub(crate) struct TokenStatus {
     /// `true` if the cluster has any API token, or has had sign-on.
     pub(crate) any_token: bool,
-    /// `true` if there is a valid admin token.
+    /// `true` if there is a valid admin token for the whole cluster.
     pub(crate) any_admin: bool,
     /// The name and role of the requested token, if it is valid.
     #[serde(rename = "shown")]
@@ -107,10 +107,11 @@ pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStat
     if first.token.is_some() || (hash.is_none() && first.any_token) {
         return first;
     }
-    if let Some((login, same_rules)) = hash.and_then(|hash| find_login(api, hash)) {
+    if let Some((login, [same_rules, same_person])) = hash.and_then(|hash| find_login(api, hash)) {
         let mut status = TokenStatus { any_admin: first.any_admin, ..token_status_in(&[login], hash, now) };
         if let Some(details) = &mut status.details {
             details.same_rules = Some(Box::new(same_rules));
+            details.same_person = Some(Box::new(same_person));
         }
         return status;
     }
@@ -121,11 +122,12 @@ pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStat
 }
 
 /// There can be thousands of logins, so the cache has no copies of them. The time of comparing hashes tells nothing of a secret.
-fn find_login(api: &Api, hash: [u8; 32]) -> Option<(Token, Premise)> {
+fn find_login(api: &Api, hash: [u8; 32]) -> Option<(Token, [Premise; 2])> {
     let ledger = api.backend.ledger();
     let login = ledger.tokens().find(|token| token.hash == hash)?;
-    let login = api.policy.read(&ledger).apply(login)?;
-    Some((login, ledger.same_document(DocumentKind::State.named(SIGN_ON))))
+    let login = api.policy.read(&ledger).apply(&ledger, login)?;
+    let sources = [DocumentKind::State.named(SIGN_ON), logins::record_id(&login.fields.person()?.subject)];
+    Some((login, sources.map(|id| ledger.same_document(id))))
 }
 
 fn has_sign_on(api: &Api) -> bool {
@@ -143,7 +145,7 @@ fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> Tok
     }
     TokenStatus {
         any_token: !tokens.is_empty(),
-        any_admin: tokens.iter().any(|token| token.role == TokenRole::Admin && is_valid(token)),
+        any_admin: tokens.iter().any(|token| token.is_cluster_admin() && is_valid(token)),
         token: valid.map(|token| (token.name.clone(), token.role)),
         details: valid.map(|token| CallerDetails {
             token: Some(token.id),

@@ -2,25 +2,29 @@
 
 pub(crate) mod channels;
 pub(crate) mod connections;
+pub(crate) mod rights;
 pub(crate) mod secrets;
 pub(crate) mod uses;
 
 use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
-use crate::{Api, audit, read};
+use crate::{Api, audit, premises, queue_access, read};
 use actix_web::http::StatusCode;
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{
     DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
 };
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::guard::Premise;
+use relais_protocol::queue::{QueuePattern, covers};
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
+use relais_spec::Warning;
 use relais_spec::access::missing;
 use relais_spec::json;
+use rights::Rights;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use uses::{User, Users};
@@ -29,7 +33,8 @@ use utoipa::ToSchema;
 /// The maximum number of queues to which a definition can be limited.
 const QUEUES_MAX: usize = 64;
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 7] = ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "lacks"];
+const READ_ONLY: [&str; 8] =
+    ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "lacks", "warnings"];
 
 /// A secret, a connection or a channel, without its content.
 #[derive(Serialize, ToSchema)]
@@ -54,20 +59,27 @@ pub(crate) struct DefinitionView {
     /// The secrets, connections and channels that it names but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacks: Vec<String>,
+    /// Limits that don't do what they seem to. Each ends with the next step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
 }
 
 impl DefinitionView {
-    fn of((row, definition): (&DocumentRow, &Document)) -> Self {
+    /// Leaves out the queues and the jobs of other teams.
+    fn of((row, definition): (&DocumentRow, &Document), caller: &Caller) -> Self {
+        let own_queues = &caller.details.queues;
+        let last_use = row.last_use.filter(|_| covers(own_queues, &definition.queues));
         Self {
             name: row.id.name.clone(),
             version: row.version,
-            queues: definition.queues.clone(),
+            queues: definition.queues_visible_to(own_queues).cloned().collect(),
             nodes: definition.nodes.clone(),
             updated_at: Time(row.updated_at),
-            last_used_at: row.last_use.map(|(at, _)| Time(at)),
-            last_used_by: row.last_use.map(|(_, job)| Id(job)),
+            last_used_at: last_use.map(|(at, _)| Time(at)),
+            last_used_by: last_use.map(|(_, job)| Id(job)),
             used_by: Vec::new(),
             lacks: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -82,12 +94,62 @@ struct SettingsView {
 }
 
 impl SettingsView {
-    fn of(found: (&DocumentRow, &Document), ledger: &Ledger, users: &Users) -> Self {
-        let settings = serde_json::from_str(&found.1.text).unwrap_or_default();
-        let lacks = uses::lacks_of_settings(ledger, found.1);
-        let definition = DefinitionView { used_by: users.of(&found.0.id), lacks, ..DefinitionView::of(found) };
+    fn of(found: (&DocumentRow, &Document), ledger: &Ledger, users: &Users, caller: &Caller) -> Self {
+        let (row, stored) = found;
+        let settings = serde_json::from_str(&stored.text).unwrap_or_default();
+        let definition = DefinitionView {
+            used_by: users.visible_to(ledger, caller, &row.id),
+            lacks: uses::lacks_of_settings(ledger, stored),
+            warnings: open_secrets(ledger, caller, &row.id, stored),
+            ..DefinitionView::of(found, caller)
+        };
         Self { definition, settings }
     }
+}
+
+/// Warns if a connection or a channel is limited to queues while its password is not. Any job can then ask for that by name.
+pub(crate) fn open_secrets(ledger: &Ledger, caller: &Caller, id: &DocumentId, definition: &Document) -> Vec<Warning> {
+    if definition.queues.is_empty() || !covers(&caller.details.queues, &definition.queues) {
+        return Vec::new();
+    }
+
+    // A shell would take a star for a pattern of files.
+    let flag = |queue: &QueuePattern| match queue.queue() {
+        Some(name) => format!("--queue {name}"),
+        None => format!("--queue '{}'", queue.as_str()),
+    };
+    let flags = definition.queues.iter().map(flag).collect::<Vec<_>>().join(" ");
+    let warning = |secret: DocumentId| {
+        let command = format!("relais secrets limit {} {flags}", secret.name);
+        let cause = format!("the {id} is limited to queues, but the jobs of all queues can read its {secret}");
+        Warning::new("/queues", format!("{cause}. Run `{command}`"))
+    };
+
+    let is_open = |secret: &DocumentId| ledger.document(secret).is_some_and(|(_, secret)| secret.queues.is_empty());
+    uses::secrets_of(definition).into_iter().filter(is_open).map(warning).collect()
+}
+
+/// Returns the definitions of a kind that the caller's queues may use.
+fn visible<'a>(
+    ledger: &'a Ledger,
+    caller: &'a Caller,
+    kind: DocumentKind,
+) -> impl Iterator<Item = (&'a DocumentRow, &'a Document)> {
+    ledger.documents(kind).filter(|(_, definition)| definition.is_visible_to(&caller.details.queues))
+}
+
+/// Returns a definition that the caller's queues may use. To the caller, the others don't exist.
+fn find<'a>(ledger: &'a Ledger, caller: &Caller, id: &DocumentId) -> Result<(&'a DocumentRow, &'a Document), Problem> {
+    let own_queues = &caller.details.queues;
+    let found = ledger.document(id).filter(|(_, definition)| definition.is_visible_to(own_queues));
+    found.ok_or_else(|| Problem::new(ProblemKind::NotFound, missing(ledger, id, own_queues)))
+}
+
+/// Returns what decides which definitions the caller may change.
+pub(crate) async fn rights<'a>(api: &Api, caller: &'a Caller) -> Result<Rights<'a>, Problem> {
+    let is_queue_admin = caller.admin_queues().is_some_and(|queues| !queues.is_empty());
+    let users = if is_queue_admin { users(api).await? } else { Users::default() };
+    Ok(Rights { caller, users })
 }
 
 /// Finds the users of all secrets, connections and channels.
@@ -98,10 +160,10 @@ pub(crate) async fn users(api: &Api) -> Result<Users, Problem> {
 }
 
 /// Returns all connections or all channels.
-async fn all_settings(api: &Api, kind: DocumentKind) -> Result<Vec<SettingsView>, Problem> {
+async fn all_settings(api: &Api, caller: &Caller, kind: DocumentKind) -> Result<Vec<SettingsView>, Problem> {
     let users = users(api).await?;
     let ledger = api.backend.ledger();
-    Ok(ledger.documents(kind).map(|found| SettingsView::of(found, &ledger, &users)).collect())
+    Ok(visible(&ledger, caller, kind).map(|found| SettingsView::of(found, &ledger, &users, caller)).collect())
 }
 
 /// `GET` for a connection or a channel.
@@ -111,8 +173,8 @@ pub(crate) async fn show(api: &Api, request: &Request, kind: DocumentKind) -> Ha
 
     let ledger = api.backend.ledger();
     let id = kind.named(&request.object);
-    let not_found = || freshness.not_found(Problem::new(ProblemKind::NotFound, missing(&ledger, &id)));
-    let view = SettingsView::of(ledger.document(&id).ok_or_else(not_found)?, &ledger, &users);
+    let found = find(&ledger, &request.caller, &id).map_err(|problem| freshness.not_found(problem))?;
+    let view = SettingsView::of(found, &ledger, &users, &request.caller);
     Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }
 
@@ -142,12 +204,12 @@ impl RawSettings {
     }
 
     /// Refuses settings that name a secret which does not exist.
-    fn check_secrets(&self, api: &Api) -> Result<(), Problem> {
+    fn check_secrets(&self, api: &Api, caller: &Caller) -> Result<(), Problem> {
         for (field, value) in &self.settings {
             let (ledger, secret) =
                 (api.backend.ledger(), value["secret"].as_str().map(|name| DocumentKind::Secret.named(name)));
             if let Some(id) = secret.filter(|id| ledger.document(id).is_none()) {
-                return Err(Problem::invalid_field(format!("/{field}"), missing(&ledger, &id)));
+                return Err(Problem::invalid_field(format!("/{field}"), missing(&ledger, &id, &caller.details.queues)));
             }
         }
         Ok(())
@@ -159,8 +221,8 @@ impl RawSettings {
     }
 
     /// Stores valid settings.
-    async fn store(self, api: &Api, change: Change, nodes: Option<Labels>) -> HandlerResult {
-        self.check_secrets(api)?;
+    async fn store(self, api: &Api, change: Change<'_>, nodes: Option<Labels>) -> HandlerResult {
+        self.check_secrets(api, change.caller)?;
         let Self { settings, queues } = self;
         let (status, definition) = change.set(api, Value::from(settings.clone()).to_string(), queues, nodes).await?;
         Response::json_with_status(status, &SettingsView { definition, settings })
@@ -168,15 +230,25 @@ impl RawSettings {
 }
 
 /// Checks the body for a connection or a channel like a `PUT`, and returns its content. A limit that the stored one has must
-/// be named, so that no file opens it to everybody by leaving a field out.
-pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
+/// be named, so that no file opens it to everybody by leaving a field out. A limited token can't do that, so it need not name
+/// its queues.
+pub(crate) fn plan(api: &Api, caller: &Caller, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
-    let (raw, nodes) = match id.kind {
+    let (mut raw, nodes) = match id.kind {
         DocumentKind::Channel => (channels::read(body, &id.name)?, None),
         _ => connections::read_for_cluster(api, body)?,
     };
-    raw.check_secrets(api)?;
-    let before = api.backend.ledger().document(id).map(|(_, before)| before.clone()).unwrap_or_default();
+    let before = api.backend.ledger().document(id).map(|(_, before)| before.clone());
+    if before.as_ref().is_some_and(|before| !before.is_visible_to(&caller.details.queues)) {
+        return Err(queue_access::name_is_taken(&id.name));
+    }
+    raw.check_secrets(api, caller)?;
+
+    let is_team = caller.is_limited() || caller.admin_queues().is_some_and(|queues| !queues.is_empty());
+    if is_team && raw.queues.is_none() {
+        raw.queues = Some(queues_if_left_out(caller, before.as_ref()));
+    }
+    let before = before.unwrap_or_default();
     let limits = [
         ("queues", "[]", raw.queues.is_none() && !before.queues.is_empty()),
         ("nodes", "{}", nodes.is_none() && !before.nodes.is_empty()),
@@ -208,6 +280,11 @@ pub(crate) fn shown(document: &Document) -> Value {
     fields.into()
 }
 
+/// A new password or address must not open a definition to everybody. A new one gets the queues of its admin.
+fn queues_if_left_out(caller: &Caller, before: Option<&Document>) -> Vec<QueuePattern> {
+    before.map_or_else(|| caller.admin_queues().unwrap_or_default(), |before| before.queues.clone())
+}
+
 fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
     if queues.len() > QUEUES_MAX {
         return Err(Problem::invalid_field(
@@ -228,30 +305,37 @@ fn check_nodes(labels: Labels) -> Result<Labels, Problem> {
 }
 
 /// A change of a definition that is being prepared.
-struct Change {
+struct Change<'a> {
+    caller: &'a Caller,
     id: DocumentId,
     version: u64,
     before: Option<Document>,
 }
 
-impl Change {
+impl<'a> Change<'a> {
     /// Looks up the current version.
-    async fn begin(api: &Api, id: DocumentId) -> Result<Self, Problem> {
+    async fn begin(api: &Api, caller: &'a Caller, id: DocumentId) -> Result<Self, Problem> {
         check_name(&id.name).map_err(|why| Problem::new(ProblemKind::InvalidRequest, why))?;
         read::refresh(api, false).await.require_current()?;
         let ledger = api.backend.ledger();
         let before = ledger.document(&id).map(|(_, definition)| definition.clone());
-        Ok(Self { version: ledger.next_version(&id), id, before })
+        Ok(Self { caller, version: ledger.next_version(&id), id, before })
+    }
+
+    /// Returns the premises on which the caller may store this content, or with `None` delete the definition.
+    async fn authorize(&self, api: &Api, content: Option<&Document>) -> Result<Vec<Premise>, Problem> {
+        let rights = rights(api, self.caller).await?;
+        rights.check(&api.backend.ledger(), &self.id, content)
     }
 
     async fn commit(&self, api: &Api, content: Option<Document>) -> Result<(), Problem> {
+        let allowed_if = self.authorize(api, content.as_ref()).await?;
         let change = DocumentChange { id: self.id.clone(), version: self.version, content, fields: Default::default() };
-        commit_and_wait(api, Record::DocumentChanged(Box::new(change))).await
+        premises::with(allowed_if, commit_and_wait(api, Record::DocumentChanged(Box::new(change)))).await
     }
 
-    /// Stores the new content. Returns the status of the response, and the definition.
-    ///
-    /// Queues and nodes that are left out stay as they are: a new password or address must not open it to everybody.
+    /// Stores the new content. Returns the status of the response, and the definition. Queues and nodes that are left out stay
+    /// as they are.
     async fn set(
         self,
         api: &Api,
@@ -259,38 +343,46 @@ impl Change {
         queues: Option<Vec<QueuePattern>>,
         nodes: Option<Labels>,
     ) -> Result<(StatusCode, DefinitionView), Problem> {
-        let (old_queues, old_nodes) = self.before.clone().map(|old| (old.queues, old.nodes)).unwrap_or_default();
-        let content = Document { text, queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
+        let queues = queues.unwrap_or_else(|| queues_if_left_out(self.caller, self.before.as_ref()));
+        let nodes = nodes.or_else(|| Some(self.before.as_ref()?.nodes.clone())).unwrap_or_default();
+        let content = Document { text, queues, nodes };
         if self.before.is_none() && api.backend.ledger().documents(self.id.kind).count() >= DOCUMENTS_MAX {
             let detail =
                 format!("the cluster has {DOCUMENTS_MAX} {}s, which is the limit; delete some", self.id.kind.as_str());
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         self.commit(api, Some(content.clone())).await?;
-        let Self { id, version, before } = self;
-        let last_use = api.backend.ledger().document(&id).and_then(|(row, _)| row.last_use);
+
+        let Self { caller, id, version, before } = self;
+        let ledger = api.backend.ledger();
+        let warnings = open_secrets(&ledger, caller, &id, &content);
         let row = DocumentRow {
+            last_use: ledger.document(&id).and_then(|(row, _)| row.last_use),
             id,
             version,
             content: None,
             updated_at: api.backend.now(),
-            last_use,
             changed: Default::default(),
             fields: Default::default(),
         };
-        Ok((if before.is_some() { StatusCode::OK } else { StatusCode::CREATED }, DefinitionView::of((&row, &content))))
+        let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+        Ok((status, DefinitionView { warnings, ..DefinitionView::of((&row, &content), caller) }))
     }
 }
 
 /// `DELETE` for a secret, a connection or a channel.
-pub(crate) async fn delete(api: &Api, id: DocumentId) -> HandlerResult {
-    let change = Change::begin(api, id).await?;
-    if change.before.is_some() {
-        change.commit(api, None).await?;
-    } else if audit::changes_made(api).is_some() {
+pub(crate) async fn delete(api: &Api, request: &Request, kind: DocumentKind) -> HandlerResult {
+    let change = Change::begin(api, &request.caller, kind.named(&request.object)).await?;
+    if change.before.is_none() && audit::changes_made(api).is_some() {
         audit::nothing_changed();
-    } else {
-        return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &change.id)));
+        return Ok(Response::no_content());
     }
+
+    find(&api.backend.ledger(), change.caller, &change.id)?;
+    if kind == DocumentKind::Channel {
+        change.authorize(api, None).await?;
+        channels::check_unused(api, change.caller, &change.id).await?;
+    }
+    change.commit(api, None).await?;
     Ok(Response::no_content())
 }

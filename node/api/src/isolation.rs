@@ -59,7 +59,10 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
 pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&String>) -> Option<Warning> {
     let Some(user) = user else {
         let before = ledger.user_of_queue(queue)?;
-        return Some(Warning::new("/user", format!("the queue is no longer tied to the user `{before}`")));
+        return Some(Warning::new(
+            "/user",
+            format!("the queue `{queue}` is no longer tied to the user `{before}`; to keep the tie, set `user` again"),
+        ));
     };
 
     let has_user = |row: &&NodeRow| row.job_users().is_none_or(|mut all| all.any(|listed| listed == user));

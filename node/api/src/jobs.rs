@@ -23,6 +23,7 @@ pub(crate) mod short_id;
 pub(crate) mod stored_files;
 pub(crate) mod submit;
 pub(crate) mod trace;
+mod unique_keys;
 pub(crate) mod view;
 pub(crate) mod webhook;
 

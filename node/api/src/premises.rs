@@ -38,11 +38,7 @@ fn are_guards_supported(api: &Api) -> bool {
         return is_supported;
     }
 
-    let now = api.backend.now();
-    let ledger = api.backend.ledger();
-    // A node that has just joined knows of no older node, although the dispatcher may be one.
-    let knows_versions = ledger.nodes().any(|row| !row.facts.version.is_empty());
-    let is_supported = knows_versions && ledger.check_feature(Feature::ChecksAtCommit, now).is_ok();
+    let is_supported = api.is_sure_to_have(Feature::ChecksAtCommit);
     *api.guard_support.0.lock() = Some((Instant::now(), is_supported));
     is_supported
 }
@@ -55,7 +51,8 @@ pub(crate) fn of_access(request: &Request) -> Vec<Premise> {
     }
 
     let access = details.token.map_or(Premise::NoTokenNeeded, Premise::TokenValid);
-    std::iter::once(access).chain(details.same_rules.as_deref().cloned()).collect()
+    let of_login = [&details.same_rules, &details.same_person].into_iter().flatten();
+    std::iter::once(access).chain(of_login.map(|premise| (**premise).clone())).collect()
 }
 
 fn current() -> Vec<Premise> {

@@ -10,15 +10,17 @@
 //! The records of each handler pass the checks of [`commits`].
 
 mod commits;
+mod ownership;
 mod sql;
 
 pub(crate) use commits::{check_reach, hide_foreign_jobs, limited_caller, premises_of, scope};
+pub(crate) use ownership::why_not_managed;
 pub(crate) use sql::check_sql;
 
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
-use crate::http::route::QueueAccess;
-use crate::{Api, read};
+use crate::http::route::{Permission, QueueAccess};
+use crate::{Api, auth, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
@@ -43,6 +45,7 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
             }
             return Ok(());
         }
+        QueueAccess::Refused if route.permission == Permission::Admin => return check_cluster_admin(caller),
         QueueAccess::Refused => false,
         QueueAccess::Queue => caller.may_use(object),
         QueueAccess::Job => {
@@ -73,6 +76,7 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
                 found.and_then(|name| Some(caller.may_use_job(&api.backend.ledger().schedule(&name)?.0.schedule.job)));
             let missing = freshness.not_found(Problem::no_such_schedule(object));
             match found {
+                Some(false) if method == "PUT" => return Err(name_is_taken(object)),
                 Some(is_allowed) => is_allowed,
                 // A new schedule. The handler checks its job.
                 None if method == "PUT" && missing.status() == 404 => return Ok(()),
@@ -112,8 +116,34 @@ pub(crate) fn refused(caller: &Caller) -> Problem {
     Problem::new(ProblemKind::Forbidden, format!("the token is limited to {}; use another token", names(caller)))
 }
 
+/// The names of schedules, workflows, services, secrets, connections and channels are the same for all queues.
+pub(crate) fn name_is_taken(name: &str) -> Problem {
+    let detail = format!("the name `{name}` is taken in a queue that the token may not change; choose another name");
+    Problem::new(ProblemKind::Forbidden, detail)
+}
+
+/// Refuses everybody but an admin whom no queues limit.
+pub(crate) fn check_cluster_admin(caller: &Caller) -> Result<(), Problem> {
+    auth::check_permission(caller, Permission::Admin)?;
+    match caller.admin_queues().filter(|queues| !queues.is_empty()) {
+        Some(queues) => Err(Problem::new(
+            ProblemKind::Forbidden,
+            format!(
+                "the token is limited to {}, and this is about the whole cluster; ask the cluster's admin",
+                in_words(&queues)
+            ),
+        )),
+        None => Ok(()),
+    }
+}
+
 fn names(caller: &Caller) -> String {
-    let names: Vec<&str> = caller.details.queues.iter().map(QueuePattern::as_str).collect();
+    in_words(&caller.details.queues)
+}
+
+/// Names some queues, like `the queues etl, etl-*`.
+pub(crate) fn in_words(queues: &[QueuePattern]) -> String {
+    let names: Vec<&str> = queues.iter().map(QueuePattern::as_str).collect();
     format!("the queue{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }
 
@@ -165,8 +195,9 @@ pub(crate) fn check_queues(api: &Api, caller: &Caller, spec: &JobSpec) -> Result
             let detail = format!("is `{}`, but the token is limited to {}", spec.queue, names(caller));
             return wrong(format!("{path}/queue"), detail);
         }
-        if options.unique.as_ref().is_some_and(|unique| unique.on_conflict == OnConflict::Replace) {
-            let detail = "is `replace`, which could cancel a job of another queue; the token is limited to some queues";
+        let replaces = options.unique.as_ref().is_some_and(|unique| unique.on_conflict == OnConflict::Replace);
+        if replaces && spec.fields.unique_in_queue().is_none() {
+            let detail = "is `replace`, which could cancel a job of another queue; add `scope: queue` to `unique`";
             return wrong(format!("{path}/unique/on_conflict"), detail.to_owned());
         }
         if let Some(index) = options.depends_on.iter().position(|parent| is_foreign(api, caller, parent.job)) {

@@ -130,7 +130,9 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
         return groups::submitted(api, id, count, false, Vec::new());
     }
     let id = if let Outcome::Submitted { id, .. } = outcome { id } else { job };
-    Ok(job_response(api, id, index, StatusCode::CREATED).await?.with_header(LOCATION, &format!("/v1/jobs/{id}")))
+    // Another id is that of the job which holds the unique key.
+    let status = if id == job { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(job_response(api, id, index, status).await?.with_header(LOCATION, &format!("/v1/jobs/{id}")))
 }
 
 /// The schedule after a change. If this node has not applied the change yet, the response has only the name.

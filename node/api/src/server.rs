@@ -91,7 +91,8 @@ async fn handle(
     }
     let (route, object) = found.map_err(|error| error.problem(http.method().as_str(), http.path()))?;
     if route.path == "/" {
-        return page::serve(&object, headers);
+        return crate::sign_on::terminal::redirect(http.query_string())
+            .map_or_else(|| page::serve(&object, headers), Ok);
     }
     // A proxy may pass its own login on.
     let token = bearer_token(headers)

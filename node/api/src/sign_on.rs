@@ -13,6 +13,7 @@ mod person;
 mod provider;
 pub(crate) mod settings;
 pub(crate) mod setup;
+pub(crate) mod terminal;
 mod throttle;
 
 pub(crate) use provider::ProviderAccess;

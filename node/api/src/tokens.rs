@@ -2,20 +2,23 @@
 //! token.
 
 pub(crate) mod grants;
+mod rights;
 
 use crate::auth::hash_of;
 use crate::auth::logins;
 use crate::backend::Backend;
-use crate::commit::{commit, commit_and_wait};
+use crate::commit::{check_feature, commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::isolation::warning_for_token;
 use crate::schema::{self, Time};
-use crate::{Api, read};
+use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use grants::GrantSpec;
+use relais_core::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
@@ -51,7 +54,7 @@ pub(crate) struct TokenBody {
     name: Option<String>,
     #[schema(value_type = Option<schema::Duration>)]
     ttl: Option<String>,
-    /// Limits a token with another role than `admin` to the jobs of these queues.
+    /// Limits the token to these queues. If an admin of some queues omits them, the token gets those.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     queues: Option<Vec<String>>,
     /// Limits a token with the role `submit` to these kinds of jobs.
@@ -89,6 +92,10 @@ pub(crate) struct TokenView<'a> {
     /// Whether it is a join token that admits only ephemeral nodes.
     ephemeral: bool,
     created_at: Time,
+    /// The token or the person that has created it. Left out if that is unknown.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created_by: Option<&'a str>,
     expires_at: Option<Time>,
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,6 +136,7 @@ fn view(token: &Token) -> TokenView<'_> {
         worker_only: token.fields.worker_only().is_some(),
         ephemeral: token.fields.ephemeral().is_some(),
         created_at: Time(token.created_at),
+        created_by: token.fields.creator().map(String::as_str),
         expires_at: token.expires_at.map(Time),
         token: None,
         join: None,
@@ -149,11 +157,13 @@ fn read_id(text: &str) -> Option<u64> {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let ledger = api.backend.ledger();
-    let mut tokens: Vec<&Token> = ledger.tokens().filter(|token| !logins::is_login(token)).collect();
+    let caller = &request.caller;
+    let is_listed = |token: &&Token| !logins::is_login(token) && rights::manages(caller, token);
+    let mut tokens: Vec<&Token> = ledger.tokens().filter(is_listed).collect();
     tokens.sort_by_key(|token| (token.created_at, token.id));
     let tokens = tokens
         .into_iter()
-        .map(|token| TokenView { isolation_warning: warning_for_token(&ledger, token), ..view(token) })
+        .map(|token| TokenView { isolation_warning: isolation_warning(&ledger, caller, token), ..view(token) })
         .collect();
     let response = Response::json(&TokenPage { tokens, sign_on: logins::stored_text(&ledger).is_some() })?;
     drop(ledger);
@@ -163,7 +173,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/tokens`.
 pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let body: TokenBody = json::read(&request.body)?;
-    let grants = grants_of(&body)?;
+    let caller = &request.caller;
+    let grants = rights::limit_grants(caller, grants_of(&body)?)?;
     let role = TokenRole::strongest(&grants).unwrap_or(TokenRole::Join);
     let name = body.name.unwrap_or_default();
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
@@ -175,6 +186,7 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
             "has an `@`, which marks the names of people who sign in; choose another name",
         ));
     }
+    rights::check_name(&api.backend.ledger(), caller, &name)?;
     let ttl_ms = body.ttl.as_deref().map(parse_duration_ms).transpose();
     let ttl_ms = ttl_ms.map_err(|why| Problem::invalid_field("/ttl", why))?;
     if ttl_ms == Some(0) {
@@ -187,18 +199,18 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
         // An autoscaler needs its token for years, and such a node gets neither the journal nor the keys.
         TokenRole::Join if ephemeral => {
             let limits = Fields::of(field::WorkerOnly(())).with(field::Ephemeral(()));
-            create_join_token(api, name, ttl_ms, limits).await
+            create_join_token(api, caller, name, ttl_ms, limits).await
         }
         TokenRole::Join if ttl_ms > Some(JOIN_TTL_MS_MAX) => {
             Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"))
         }
         TokenRole::Join => {
             let limits = Fields::default().with_optional(worker_only.then_some(field::WorkerOnly(())));
-            create_join_token(api, name, ttl_ms.or(Some(JOIN_TTL_MS)), limits).await
+            create_join_token(api, caller, name, ttl_ms.or(Some(JOIN_TTL_MS)), limits).await
         }
         _ if ephemeral => Err(Problem::invalid_field("/ephemeral", "is only valid for a join token; remove it")),
         _ if worker_only => Err(Problem::invalid_field("/worker_only", "is only valid for a join token; remove it")),
-        role => create_api_token(api, role, name, ttl_ms, grants).await,
+        role => create_api_token(api, caller, role, name, ttl_ms, grants).await,
     }
 }
 
@@ -239,41 +251,58 @@ pub(crate) fn new_secret(backend: &dyn Backend) -> String {
 
 async fn create_api_token(
     api: &Api,
+    caller: &Caller,
     role: TokenRole,
     name: String,
     ttl_ms: Option<u64>,
     grants: Vec<Grant>,
 ) -> HandlerResult {
     let secret = new_secret(&*api.backend);
-    let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
+    if grants.iter().any(Grant::is_queue_admin) {
+        check_feature(api, Feature::QueueAdmins, "/queues")?;
+    }
+    let mut token = token(api, caller, role, name, hash_of(&secret), ttl_ms);
     token.set_grants(grants);
+    token.expires_at = rights::limit_end(&api.backend.ledger(), caller, token.expires_at)?;
 
     let is_first = !api.backend.ledger().needs_token();
-    let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
+    let next = if token.is_cluster_admin() { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     api.tokens.forget();
-    let isolation_warning = warning_for_token(&api.backend.ledger(), &token);
+    let isolation_warning = isolation_warning(&api.backend.ledger(), caller, &token);
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), isolation_warning, ..view(&token) })
 }
 
-async fn create_join_token(api: &Api, name: String, ttl_ms: Option<u64>, limits: Fields<of::Token>) -> HandlerResult {
+async fn create_join_token(
+    api: &Api,
+    caller: &Caller,
+    name: String,
+    ttl_ms: Option<u64>,
+    limits: Fields<of::Token>,
+) -> HandlerResult {
     let ends_at = ttl_ms.map(|ms| api.backend.now().plus(ms));
     let (secret, hash, address) = api.backend.create_join_token(ends_at.unwrap_or(NO_END)).map_err(|why| {
         Problem::new(ProblemKind::Conflict, format!("this node can't create a join token: {why}. Try another node"))
     })?;
-    let mut token = token(api, TokenRole::Join, name, hash, ttl_ms);
+    let mut token = token(api, caller, TokenRole::Join, name, hash, ttl_ms);
     token.expires_at = ends_at;
-    token.fields = limits;
+    token.fields.inherit(&limits);
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
 }
 
-fn token(api: &Api, role: TokenRole, name: String, hash: [u8; 32], ttl_ms: Option<u64>) -> Token {
+/// Only the cluster's admin can mend that, and the warning names nodes and the queues of others.
+fn isolation_warning(ledger: &Ledger, caller: &Caller, token: &Token) -> Option<String> {
+    warning_for_token(ledger, token).filter(|_| caller.is_cluster_admin())
+}
+
+fn token(api: &Api, caller: &Caller, role: TokenRole, name: String, hash: [u8; 32], ttl_ms: Option<u64>) -> Token {
     let now = api.backend.now();
     let id = api.backend.random() as u64;
     // The name is never empty, because jobs show it as `submitted_by`.
     let name = if name.is_empty() { format!("{}-{:08x}", role.as_str(), id >> 32) } else { name };
+    let names_creator = !caller.name.is_empty() && api.is_sure_to_have(Feature::People);
     Token {
         id,
         name,
@@ -281,7 +310,7 @@ fn token(api: &Api, role: TokenRole, name: String, hash: [u8; 32], ttl_ms: Optio
         hash,
         created_at: now,
         expires_at: ttl_ms.map(|ms| now.plus(ms)),
-        fields: Default::default(),
+        fields: names_creator.then(|| field::Creator(caller.name.clone())).into_iter().collect(),
     }
 }
 
@@ -292,10 +321,20 @@ fn created(view: &TokenView<'_>) -> HandlerResult {
 }
 
 /// `DELETE /v1/tokens/{id}`.
-pub(crate) async fn revoke(api: &Api, text: &str) -> HandlerResult {
-    let id = read_id(text).ok_or_else(|| {
-        Problem::new(ProblemKind::NotFound, format!("there is no token `{text}`; GET /v1/tokens lists all tokens"))
-    })?;
+pub(crate) async fn revoke(api: &Api, request: &Request) -> HandlerResult {
+    let (text, caller) = (&request.object, &request.caller);
+    let not_found =
+        || Problem::new(ProblemKind::NotFound, format!("there is no token `{text}`; GET /v1/tokens lists all tokens"));
+    let id = read_id(text).ok_or_else(not_found)?;
+
+    if !caller.is_cluster_admin() {
+        read::refresh(api, false).await.require_current()?;
+        let is_managed = |token: &Token| token.id == id && !logins::is_login(token) && rights::manages(caller, token);
+        let is_known = api.backend.ledger().tokens().any(is_managed);
+        if !is_known && audit::changes_made(api).is_none() {
+            return Err(not_found());
+        }
+    }
     commit_and_wait(api, Record::TokenRevoked { id }).await?;
     api.tokens.forget();
     Ok(Response::no_content())

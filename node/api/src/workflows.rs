@@ -10,7 +10,7 @@ pub(crate) mod start;
 pub(crate) mod trial;
 pub(crate) mod view;
 
-use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
+use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -21,6 +21,7 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
@@ -97,7 +98,9 @@ pub(crate) fn check(
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
     {
         let authorized = job.and_then(|mut valid| {
-            Access { ledger: &api.backend.ledger(), suggests: true, planned }.check(&mut valid.spec).map(|()| valid)
+            Access { ledger: &api.backend.ledger(), hints: caller.hints(), planned }
+                .check(&mut valid.spec)
+                .map(|()| valid)
         });
         let mut valid = match authorized {
             Ok(valid) => valid,
@@ -106,6 +109,9 @@ pub(crate) fn check(
                 continue;
             }
         };
+        if valid.spec.fields.unique_in_queue().is_some() {
+            check_feature(api, Feature::KeyScopes, &step.pointer("/unique/scope"))?;
+        }
         let has_worker = step.kind.needs_worker();
         let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
         let allowed = check(api, caller, &valid.spec);
@@ -118,7 +124,7 @@ pub(crate) fn check(
         warnings.extend(valid.warnings);
     }
     let (schedule, ledger) = (&workflow.schedule, api.backend.ledger());
-    let access = Access { ledger: &ledger, suggests: true, planned };
+    let access = Access { ledger: &ledger, hints: caller.hints(), planned };
     let of_alert = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
     let secret = workflow.definition.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
@@ -151,9 +157,7 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
         return links::check_new_name(&api.backend.ledger(), caller, name.as_str()).map(|()| None);
     };
     if !caller.may_use_job(&before.job) {
-        let detail =
-            format!("the name `{name}` is taken in a queue that the token may not change; choose another name");
-        return Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail));
+        return Err(queue_access::name_is_taken(name.as_str()).at("/workflow"));
     }
     if before.kind() != DefinitionKind::Workflow {
         let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());

@@ -131,7 +131,7 @@ async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
         Value::Object(_) => format!("the secret {}", value["secret"].as_str().unwrap_or_default()),
         other => other.as_str().unwrap_or_default().to_owned(),
     };
-    response.rows("channels")?.iter().for_each(definitions::warn_of_lacks);
+    response.rows("channels")?.iter().for_each(definitions::print_warnings);
     let mut table = Table::new(printer, &["NAME", "TYPE", "TO", "QUEUES", "CHANGED"]);
     for channel in &channels {
         let queues =

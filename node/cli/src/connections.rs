@@ -7,8 +7,9 @@ use crate::jobs::wait::until_ended;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::submit::submit_spec;
-use relais_client::{Client, Request};
+use relais_client::{Client, Request, types};
 use relais_protocol::document::DocumentKind::Connection;
+use relais_protocol::queue::{QueuePattern, selects};
 use serde_json::{Value, json};
 
 /// How long a test waits for a free slot on a node, in ms.
@@ -55,7 +56,7 @@ Examples:
     Test {
         #[command(flatten)]
         name: Name,
-        /// The queue of the jobs that try it [default: default]
+        /// The queue of the jobs that try it [default: one that may use it]
         #[arg(long)]
         queue: Option<String>,
     },
@@ -134,9 +135,35 @@ impl Connections {
     }
 }
 
+/// Returns the default queue if both the connection and the token allow it, and else a queue that they do allow.
+async fn queue_for_test(client: &Client, name: &str) -> Result<String, Failure> {
+    let mut patterns = match client.send(&Request::get(format!("/v1/connections/{name}"))).await {
+        Ok(response) => response.json::<types::Definition>()?.queues,
+        // The submit names the cause.
+        Err(relais_client::Error::Refused(_)) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    if patterns.is_empty()
+        && let Ok(response) = client.send(&Request::get("/v1/me")).await
+    {
+        let grants = response.json::<types::Me>()?.grants.into_iter();
+        let may_submit = grants.filter(|grant| ["submit", "admin"].contains(&grant.role.as_str()));
+        patterns = may_submit.map(|grant| grant.queues).collect::<Option<Vec<_>>>().unwrap_or_default().concat();
+    }
+
+    let has_default =
+        |pattern: &String| QueuePattern::parse(pattern).is_ok_and(|pattern| selects(&[pattern], "default"));
+    let other = patterns.first().filter(|_| !patterns.iter().any(has_default));
+    Ok(other.map_or_else(|| "default".to_owned(), |pattern| pattern.replace('*', "test")))
+}
+
 /// Runs a job on each node that should see the connection. The exit code is 1 unless all of them do.
 async fn test(printer: Printer, client: &Client, name: &str, queue: Option<String>) -> Result<u8, Failure> {
     let now = client.send(&Request::get("/v1/version")).await?.date;
+    let queue = match queue {
+        Some(queue) => queue,
+        None => queue_for_test(client, name).await?,
+    };
     let spec = json!({"kind": "copy", "payload": {"test": name}, "name": format!("test of {name}"), "queue": queue,
         "placement": "every", "priority": 100, "timeout": "1m", "retry": {"on_lost": "fail"},
         "expires_at": now.map(|now| now.plus(TEST_WAIT_MS).rfc3339())});

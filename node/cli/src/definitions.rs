@@ -1,11 +1,11 @@
 //! The parts that `relais secrets`, `relais connections` and `relais channels` have in common.
 
-use crate::failure::Failure;
+use crate::failure::{Failure, one_line};
 use crate::output::humanize::{joined_or, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Definition;
-use relais_client::{Client, Request};
+use relais_client::{Client, Request, Response};
 use relais_protocol::document::{DocumentKind, check_name};
 use serde_json::{Map, Value, json};
 
@@ -27,8 +27,11 @@ pub(crate) fn lacking(lacks: &[String]) -> Option<String> {
     (!lacks.is_empty()).then(|| format!("it lacks {}", lacks.join(", ")))
 }
 
-/// Warns of a connection or a channel whose secret is deleted.
-pub(crate) fn warn_of_lacks(definition: &Definition) {
+/// Warns of a connection or a channel whose secret is deleted, or open to more queues than it is.
+pub(crate) fn print_warnings(definition: &Definition) {
+    for warning in &definition.warnings {
+        tell!("relais: warning: {}", one_line(&warning.detail));
+    }
     if let Some(why) = lacking(&definition.lacks) {
         tell!("relais: warning: {}: {why}; use `relais secrets set`", definition.name);
     }
@@ -79,7 +82,7 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
         Table::new(printer, &["NAME", "VERSION", "QUEUES", "NODES", "CHANGED", "LAST USED", "BY JOB", "USED BY"]);
     for row in rows {
         let users = users_of(&row, USERS_IN_TABLE);
-        warn_of_lacks(&row);
+        print_warnings(&row);
         let nodes: Vec<String> = row.nodes.iter().map(|(key, value)| format!("{key}={value}")).collect();
         table.row([
             row.name,
@@ -105,6 +108,8 @@ pub(crate) async fn show(printer: Printer, client: &Client, kind: DocumentKind, 
             let mut table = Table::key_values(printer);
             let definition: Definition = response.json()?;
             let mut fields: Map<String, Value> = response.json()?;
+            fields.remove("warnings");
+            definition.warnings.iter().for_each(|warning| tell!("relais: warning: {}", one_line(&warning.detail)));
             fields.insert("used_by".to_owned(), users_of(&definition, usize::MAX).into());
             fields.insert("lacks".to_owned(), definition.lacks.join(", ").into());
 
@@ -127,10 +132,24 @@ pub(crate) async fn set(
     body: &Value,
 ) -> Result<(), Failure> {
     let response = client.send(&Request::put(format!("/v1/{}s/{name}", kind.as_str()), body.to_string())).await?;
+    print_changed(printer, &response, name)
+}
+
+pub(crate) fn print_changed(printer: Printer, response: &Response, name: &str) -> Result<(), Failure> {
+    let definition: Definition = response.json()?;
+    print_warnings(&definition);
+
     match printer.format {
-        Format::Json | Format::Jsonl => printer.json(&response),
+        Format::Json | Format::Jsonl => printer.json(response),
         Format::Quiet => printer.line(name),
-        Format::Table => printer.line(&format!("{name} is set, version {}", response.json::<Definition>()?.version)),
+        Format::Table if definition.queues.is_empty() => {
+            printer.line(&format!("{name} is set, version {}", definition.version))
+        }
+        Format::Table => printer.line(&format!(
+            "{name} is set, version {}, for {}",
+            definition.version,
+            definition.queues.join(", ")
+        )),
     }
 }
 

@@ -26,7 +26,7 @@ const JOB_OPTIONS: [(&str, &str); 7] = [
     ("The process", "env secret secret-file stdin image mount shm-size cwd user umask background"),
     (
         "Jobs that must not run together",
-        "concurrency unique unique-for on-conflict share debounce debounce-delay debounce-max-wait",
+        "concurrency unique unique-for unique-scope on-conflict share debounce debounce-delay debounce-max-wait",
     ),
     ("Where it runs", "require node slots cpu memory resource placement"),
     ("Notifications", "notify alert late"),

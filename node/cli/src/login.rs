@@ -1,14 +1,15 @@
 //! `relais login`: stores how to reach a cluster, so that later commands need neither flags nor variables.
 
+mod browser;
 mod device;
 
 use crate::args::{bearer_token, read_token};
 use crate::contexts::{Context, Contexts};
-use crate::failure::Failure;
+use crate::failure::{Failure, one_line};
 use crate::output::{Format, Printer};
 use relais_client::trust::{Authority, Trust};
 use relais_client::url::Address;
-use relais_client::{BearerToken, Client, Request};
+use relais_client::{BearerToken, Client, Request, types};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,9 +24,10 @@ The address is used with HTTPS unless it begins with http://. If this machine do
 certificate authority of the cluster, the command shows its fingerprint and asks. Compare it with
 that of `relais cluster ca` on a node.
 
-If the cluster has sign-on, the command shows an address and a code for your browser. Otherwise
-it reads an API token from the terminal. A token on standard input is always used. The token is
-stored in ~/.config/relais/contexts.json, which only you can read.
+If the cluster has sign-on, the command opens your browser. On a machine without a screen, it shows
+an address and a code instead. Without sign-on, it reads an API token from the terminal. A token on
+standard input is always used. The token is stored in ~/.config/relais/contexts.json, which only
+you can read.
 
 Examples:
   relais login 10.0.0.5:7700
@@ -55,6 +57,12 @@ pub(crate) struct Login {
     /// Sign in with the browser, without looking for a token on standard input
     #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
     sign_on: bool,
+    /// Like --sign-on, but never with a code. The variable BROWSER names the program to open
+    #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
+    browser: bool,
+    /// Like --sign-on, but always with a code, which you confirm on any machine
+    #[arg(long, conflicts_with_all = ["with_token", "token_file", "browser"])]
+    device: bool,
 }
 
 impl Login {
@@ -185,10 +193,13 @@ impl Login {
     /// Lets the user sign in, or give an API token.
     async fn ask(&self, printer: Printer, trust: &Trust) -> Result<String, Failure> {
         let client = self.client(None, trust)?;
-        if self.sign_on {
-            return device::sign_in(&client).await;
+        // Version 0.6.0 does not know this question.
+        let offer = client.send(&Request::get("/v1/login")).await.and_then(|response| response.json());
+        let offer: types::LoginOffer = offer.unwrap_or_default();
+        if self.sign_on || self.browser || self.device {
+            return self.sign_in(&client, &offer).await;
         }
-        if self.with_token || !device::is_offered(&client).await {
+        if self.with_token || !offer.sign_on {
             return printer.ask_secret("API token:");
         }
 
@@ -198,7 +209,27 @@ impl Login {
                 return Ok(given);
             }
         }
-        device::sign_in(&client).await
+        self.sign_in(&client, &offer).await
+    }
+
+    /// Waits until the person has signed in, and returns the token.
+    async fn sign_in(&self, client: &Client, offer: &types::LoginOffer) -> Result<String, Failure> {
+        let may_use_browser = offer.browser && !self.device;
+        let login = if self.browser || may_use_browser && browser::opener().is_some() {
+            browser::sign_in(client).await?
+        } else {
+            match device::start(client).await {
+                Ok(started) => device::finish(client, started).await?,
+                Err(error) if may_use_browser && !device::may_pass(&error) => {
+                    tell!("relais: can't sign in with a code: {}", one_line(&error.to_string()));
+                    browser::sign_in(client).await?
+                }
+                Err(error) => return Err(error.into()),
+            }
+        };
+
+        tell!("signed in as {} until {}", one_line(&login.name), one_line(&login.expires_at.unwrap_or_default()));
+        Ok(login.token.unwrap_or_default())
     }
 
     fn client(&self, token: Option<BearerToken>, trust: &Trust) -> Result<Client, Failure> {

@@ -2,7 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::{format_ms, or_dash};
+use crate::output::humanize::{format_ms, joined_or, or_dash};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
@@ -62,6 +62,9 @@ Settings (the value `none` removes a limit):
   user=USER                 its jobs run as this user, and those of other queues can't
   trusted=true              its jobs need no isolated node, even with isolation=required
   service_slots=N           its services take at most N slots; each instance counts as one at least
+
+The limits that the cluster's admin sets are the queue's ceiling. The admin of the queue can lower
+them, and can't change weight, user, trusted or service_slots.
 
 Examples:
   relais queues set reports concurrency=4 rate=100/1s weight=2
@@ -144,14 +147,33 @@ async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
 /// Creates the table of queues.
 pub(crate) fn table(printer: Printer, queues: &[types::Queue]) -> Table {
     let has_teams = queues.iter().any(|queue| queue.user.is_some() || queue.service_slots.is_some());
+    let has_ceilings = queues.iter().any(|queue| queue.ceiling.is_some());
     let more = if has_teams { &TEAM_COLUMNS[..] } else { &[] };
+    let last = if has_ceilings { &["CEILING"][..] } else { &[] };
 
-    let mut table = Table::new(printer, &[&COLUMNS[..], more].concat());
+    let mut table = Table::new(printer, &[&COLUMNS[..], more, last].concat());
     for queue in queues {
         let of_team = [or_dash(queue.user.as_deref()), or_dash(queue.service_slots)];
-        table.row(cells(queue).into_iter().chain(of_team.into_iter().take(more.len())));
+        let ceiling = has_ceilings.then(|| or_dash(queue.ceiling.as_ref().map(ceiling_text)));
+        table.row(cells(queue).into_iter().chain(of_team.into_iter().take(more.len())).chain(ceiling));
     }
     table
+}
+
+/// Returns the limits of the cluster's admin, as `relais queues set` takes them.
+fn ceiling_text(ceiling: &types::Ceiling) -> String {
+    let rate_text = |rate: &types::ShareRate| format!("{}/{}", rate.count, rate.per);
+    let per_share = ceiling.per_share.clone().unwrap_or_default();
+    let limits = [
+        ("concurrency", ceiling.concurrency.map(|most| most.to_string())),
+        ("rate", ceiling.rate.as_ref().map(rate_text)),
+        ("share_concurrency", per_share.concurrency.map(|most| most.to_string())),
+        ("share_rate", per_share.rate.as_ref().map(rate_text)),
+        ("retention_age", ceiling.retention.age.clone()),
+        ("retention_count", ceiling.retention.count.map(|most| most.to_string())),
+    ];
+    let set: Vec<String> = limits.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect();
+    joined_or(&set, "none")
 }
 
 fn with_limit_of_shares<T: std::fmt::Display>(of_queue: Option<T>, of_share: Option<T>) -> String {
@@ -215,14 +237,25 @@ fn print_warnings(printer: Printer, response: &Response) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Changes settings of a queue. The API replaces all settings at once, so the current ones are read first.
 async fn set(printer: Printer, client: &Client, name: &str, settings: &[String]) -> Result<(), Failure> {
-    let name = check_name(name)?;
+    let path = format!("{PATH}/{}", check_name(name)?);
     let changes = settings.iter().map(|text| parse_setting(text)).collect::<Result<Vec<_>, _>>()?;
-    let queues = client.send(&Request::get(PATH)).await?.rows::<types::Queue>("queues")?;
-    let current = queues.into_iter().find(|queue| queue.name == name);
-    let mut body = current.map_or_else(Map::new, |queue| settings_of(&queue));
-    for (key, value) in changes {
+
+    let response = match client.send(&Request::patch(&path, with_changes(Map::new(), &changes))).await {
+        // A node of version 0.7.0 only replaces all settings at once.
+        Err(relais_client::Error::Refused(problem)) if problem.status == 405 => {
+            let queues = client.send(&Request::get(PATH)).await?.rows::<types::Queue>("queues")?;
+            let current = queues.iter().find(|queue| queue.name == name).map_or_else(Map::new, settings_of);
+            client.send(&Request::put(path, with_changes(current, &changes))).await?
+        }
+        response => response?,
+    };
+    print_warnings(printer, &response)?;
+    print_queue(printer, &response)
+}
+
+fn with_changes(mut body: Map<String, Value>, changes: &[(&str, Value)]) -> String {
+    for (key, value) in changes.iter().cloned() {
         match key.split_once('_') {
             Some(("share", field)) => body.entry("per_share").or_insert_with(|| json!({}))[field] = value,
             Some((object, field)) if key != "service_slots" => {
@@ -231,9 +264,7 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
             _ => drop(body.insert(key.to_owned(), value)),
         }
     }
-    let response = client.send(&Request::put(format!("{PATH}/{name}"), Value::Object(body).to_string())).await?;
-    print_warnings(printer, &response)?;
-    print_queue(printer, &response)
+    Value::Object(body).to_string()
 }
 
 /// Returns the settings of a queue as the API accepts them.

@@ -42,6 +42,16 @@ Examples:
   relais secrets set db-password --queue 'etl-*'
   relais secrets set deploy-key --from-file id_ed25519 --node zone=dmz")]
     Set(Set),
+    /// Change the queues that may use a secret, and keep its value
+    #[command(after_help = "Example:\n  relais secrets limit db-password --queue 'etl-*'")]
+    Limit {
+        /// The name of the secret
+        #[arg(value_parser = definitions::name)]
+        name: String,
+        /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated
+        #[arg(long, required = true)]
+        queue: Vec<String>,
+    },
     /// Delete secrets
     #[command(after_help = "Example:\n  relais secrets rm db-password")]
     Rm {
@@ -82,6 +92,10 @@ impl Secrets {
         match self.command.unwrap_or(Command::Ls) {
             Command::Ls => definitions::list(printer, &client, Secret).await?,
             Command::Set(set) => definitions::set(printer, &client, Secret, &set.name, &set.body(printer)?).await?,
+            Command::Limit { name, queue } => {
+                let request = Request::patch(format!("/v1/secrets/{name}"), json!({"queues": queue}).to_string());
+                definitions::print_changed(printer, &client.send(&request).await?, &name)?;
+            }
             Command::Rm { names } => definitions::delete(printer, &client, Secret, &names).await?,
             Command::RotateKey => {
                 let response = client.send(&Request::post("/v1/secrets:rotate-key", "{}")).await?;

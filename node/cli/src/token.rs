@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod grants;
+mod left_behind;
 
 use crate::args;
 use crate::args::ClientOptions;
@@ -46,13 +47,16 @@ enum Command {
     /// Create a join token, or with --role an API token; the secret is shown only once
     #[command(after_help = "\
 From the first API token on, every request needs one. At a terminal, this command asks before it
-creates the first one. If that is no admin token, it creates an admin token as well.
+creates the first one. If that is no admin token for all queues, it creates one as well.
+
+The admin of some queues creates tokens for those queues only.
 
 Examples:
   relais token create --ttl 1h
   relais token create --worker-only
   relais token create --ephemeral
   relais token create --role read --name grafana
+  relais token create --role admin --name etl-admin --queue 'etl-*'
   relais token create --role submit --name contractor --ttl 30d --queue etl --queue 'etl-*'
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
     Create(Create),
@@ -77,7 +81,7 @@ struct Create {
     /// A name for the API token, such as its purpose
     #[arg(long, requires = "rights")]
     name: Option<String>,
-    /// Limit the API token to the jobs of this queue, or of all queues that begin like `etl-*`; can be repeated
+    /// Limit the API token to this queue, or to all queues that begin like `etl-*`; can be repeated
     #[arg(long, value_name = "QUEUE", requires = "role")]
     queue: Vec<String>,
     /// Limit the API token to jobs of this kind, such as `external`; can be repeated
@@ -109,19 +113,22 @@ impl Token {
                 let role = wanted.role.as_deref().or_else(|| wanted.grant.first()?["role"].as_str());
                 let warned = role.is_some() && printer.can_ask() && is_first(access).await?;
                 if warned {
-                    prepare_first(printer, &mut access.client, role, wanted.yes).await?;
+                    let is_limited = !wanted.queue.is_empty()
+                        || wanted.grant.first().is_some_and(|grant| grant.get("queues").is_some());
+                    let needs_admin = role != Some("admin") || is_limited;
+                    prepare_first(printer, &mut access.client, role, needs_admin, wanted.yes).await?;
                 }
                 create(printer, access, wanted, warned).await?;
             }
             Command::Ls => list(printer, access).await?,
             Command::Revoke { ids } => {
-                for id in &ids {
-                    if id.contains('@') && access.end_logins(printer, id).await? {
-                        continue;
-                    }
-                    let id = id_of(access, id).await?;
-                    revoke(printer, access, &id).await?;
+                // A token that revokes itself can't ask afterwards.
+                let mut tokens: Vec<types::Token> = access.send(&Request::get("/v1/tokens")).await?.rows("tokens")?;
+                let mut names = Vec::new();
+                for text in &ids {
+                    names.extend(revoke(printer, access, &mut tokens, text).await?);
                 }
+                left_behind::report(&tokens, &names);
             }
         }
         Ok(0)
@@ -143,8 +150,13 @@ async fn is_first(access: &mut Access) -> Result<bool, Failure> {
 
 /// Warns of the effect of the first API token, and asks. If it will not be an admin token, creates an admin token first,
 /// because without one nobody could manage the cluster from then on.
-async fn prepare_first(printer: Printer, client: &mut Client, role: Option<&str>, yes: bool) -> Result<(), Failure> {
-    let needs_admin = role != Some("admin");
+async fn prepare_first(
+    printer: Printer,
+    client: &mut Client,
+    role: Option<&str>,
+    needs_admin: bool,
+    yes: bool,
+) -> Result<(), Failure> {
     let more = if needs_admin { " An admin token is created as well, for you." } else { "" };
     tell!(
         "This is the cluster's first API token. From now on, every request needs one, also from this machine: clients \
@@ -252,7 +264,7 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
         printer.note("no tokens; create one: relais token create");
         return Ok(());
     }
-    let mut table = Table::new(printer, &["ID", "ROLE", "NAME", "CREATED", "EXPIRES", "STATE", "QUEUES"]);
+    let mut table = Table::new(printer, &["ID", "ROLE", "NAME", "CREATED", "EXPIRES", "STATE", "QUEUES", "CREATED BY"]);
     for token in tokens {
         let expires = token.expires_at.as_deref();
         let role = if token.ephemeral {
@@ -270,6 +282,7 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
             &expires.map_or_else(|| "never".to_owned(), |time| relative_time(Some(time), response.date)),
             state(token, response.date),
             &grants::limits_of(token),
+            token.created_by.as_deref().unwrap_or("-"),
         ]);
     }
     table.print()
@@ -285,13 +298,12 @@ pub(crate) fn state(token: &types::Token, now: Option<UnixMs>) -> &'static str {
 }
 
 /// Returns the id of the token with this name. An id stays as it is.
-async fn id_of(access: &mut Access, text: &str) -> Result<String, Failure> {
+fn id_of(tokens: &[types::Token], text: &str) -> Result<String, Failure> {
     if text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(text.to_owned());
     }
-    let tokens: Vec<types::Token> = access.send(&Request::get("/v1/tokens")).await?.rows("tokens")?;
     let named: Vec<String> =
-        tokens.into_iter().filter(|token| token.name.as_deref() == Some(text)).map(|token| token.id).collect();
+        tokens.iter().filter(|token| token.name.as_deref() == Some(text)).map(|token| token.id.clone()).collect();
     match &named[..] {
         // It may be the beginning of an id.
         [] if text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(text.to_owned()),
@@ -304,9 +316,28 @@ async fn id_of(access: &mut Access, text: &str) -> Result<String, Failure> {
     }
 }
 
-async fn revoke(printer: Printer, access: &mut Access, id: &str) -> Result<(), Failure> {
+/// Revokes a token, and takes it out of `tokens`, or ends the logins of a person. Returns the name that has lost its access.
+async fn revoke(
+    printer: Printer,
+    access: &mut Access,
+    tokens: &mut Vec<types::Token>,
+    text: &str,
+) -> Result<Option<String>, Failure> {
+    if text.contains('@') && access.end_logins(printer, text).await? {
+        return Ok(Some(text.to_owned()));
+    }
+
+    let is_token = tokens.iter().any(|token| token.name.as_deref() == Some(text));
+    if text.contains('@') && !is_token && !left_behind::made_by(tokens, &[text.to_owned()]).is_empty() {
+        printer.note(&format!("{text} has no open login"));
+        return Ok(Some(text.to_owned()));
+    }
+
+    let id = id_of(tokens, text)?;
     let response = access.send(&Request::delete(format!("/v1/tokens/{id}"))).await?;
-    printer.changed(&response, id, &format!("{id} is revoked"))
+    printer.changed(&response, &id, &format!("{id} is revoked"))?;
+    let revoked = tokens.extract_if(.., |token| token.id.starts_with(&id)).next();
+    Ok(revoked.map(|token| token.name.unwrap_or(token.id)))
 }
 
 fn token_id(text: &str) -> Result<String, String> {

@@ -1,12 +1,12 @@
 //! The authorization code flow with PKCE, for browsers.
 
 use crate::Error;
-use crate::provider::{Client, Provider, Tokens, read};
+use crate::provider::{Client, Provider, Tokens};
 use openidconnect::{PkceCodeChallenge, PkceCodeVerifier};
 
 const VERIFIER_DIGITS: usize = 64;
 
-/// The secret of one login, which only the browser keeps. The challenge, the state and the nonce are hashes of it. So any node
+/// The secret of one login, which only the browser or the command keeps. The challenge, the state and the nonce are hashes of it. So any node
 /// can check them, and a code is useless in another browser.
 pub struct Verifier(String);
 
@@ -40,7 +40,7 @@ impl Verifier {
         self.hash("nonce.")
     }
 
-    fn challenge(&self) -> String {
+    pub(crate) fn challenge(&self) -> String {
         self.hash("")
     }
 
@@ -53,14 +53,21 @@ impl Verifier {
 impl Provider {
     /// Returns the address at which a person signs in.
     #[must_use]
-    pub fn authorization_url(&self, client_id: &str, scope: &str, redirect_uri: &str, verifier: &Verifier) -> String {
+    pub fn authorization_url(
+        &self,
+        client_id: &str,
+        scope: &str,
+        redirect_uri: &str,
+        verifier: &Verifier,
+        state: &str,
+    ) -> String {
         let mut url = self.metadata.authorization_endpoint.clone();
         url.query_pairs_mut()
             .append_pair("response_type", "code")
             .append_pair("client_id", client_id)
             .append_pair("scope", scope)
             .append_pair("redirect_uri", redirect_uri)
-            .append_pair("state", &verifier.state())
+            .append_pair("state", state)
             .append_pair("nonce", &verifier.nonce())
             .append_pair("code_challenge", &verifier.challenge())
             .append_pair("code_challenge_method", "S256");
@@ -84,7 +91,7 @@ impl Provider {
             ("redirect_uri", redirect_uri),
             ("code_verifier", verifier.secret()),
         ];
-        let tokens: Tokens = read(self.post(&self.metadata.token_endpoint, client, &fields), "token").await?;
+        let tokens: Tokens = self.ask_for_tokens(client, &fields).await?;
         Ok(Tokens { expected_nonce: Some(verifier.nonce()), ..tokens })
     }
 }

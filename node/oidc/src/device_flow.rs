@@ -1,13 +1,15 @@
 //! The device flow of RFC 8628, for the command line. The caller repeats [`Provider::poll`], so no node waits for the person.
 
 use crate::Error;
-use crate::provider::{Client, Provider, Tokens, read};
-use serde::Deserialize;
+use crate::code_flow::Verifier;
+use crate::provider::{Client, Provider, SecretIn, Tokens};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 /// A login that waits for the person.
 #[derive(Deserialize)]
 pub struct DeviceCode {
-    /// The secret with which to poll.
+    /// The secret with which to poll. It begins with the verifier, so that no node has to keep that.
     pub device_code: String,
     /// What the person enters or compares.
     pub user_code: String,
@@ -17,9 +19,17 @@ pub struct DeviceCode {
     /// The same address with the user code in it.
     pub verification_uri_complete: Option<String>,
     /// The seconds for which the codes are valid.
-    pub expires_in: u32,
+    #[serde(default, deserialize_with = "seconds")]
+    pub expires_in: Option<u32>,
     /// The seconds between two polls.
+    #[serde(default, deserialize_with = "seconds")]
     pub interval: Option<u32>,
+}
+
+/// Some providers send these numbers as text.
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+    let value = Value::deserialize(from)?;
+    Ok(value.as_str().map_or_else(|| value.to_string().parse(), str::parse).ok())
 }
 
 /// How far the person has come.
@@ -37,12 +47,22 @@ impl Provider {
     ///
     /// # Errors
     /// If the provider has no device flow for this client, or does not answer.
-    pub async fn device_code(&self, client: &Client, scope: &str) -> Result<DeviceCode, Error> {
+    pub async fn device_code(&self, client: &Client, scope: &str, verifier: &Verifier) -> Result<DeviceCode, Error> {
         let Some(endpoint) = &self.metadata.device_authorization_endpoint else {
             return Err(Error::Unusable("the provider offers no device flow".to_owned()));
         };
-        let fields = [("client_id", client.id.as_str()), ("scope", scope)];
-        read(self.post(endpoint, client, &fields), "device code").await
+
+        // Keycloak wants PKCE here, too, if the client requires it. Others ignore the fields.
+        let challenge = verifier.challenge();
+        let fields = [
+            ("client_id", client.id.as_str()),
+            ("scope", scope),
+            ("code_challenge", &challenge),
+            ("code_challenge_method", "S256"),
+        ];
+        // Dex reads the secret only from the form, and refuses a missing one only when the person has signed in.
+        let code: DeviceCode = self.post(endpoint, client, &fields, SecretIn::Form, "device code").await?;
+        Ok(DeviceCode { device_code: format!("{}.{}", verifier.secret(), code.device_code), ..code })
     }
 
     /// Asks once whether the person has signed in.
@@ -50,8 +70,14 @@ impl Provider {
     /// # Errors
     /// If the person has declined, the code has expired, or the provider does not answer.
     pub async fn poll(&self, client: &Client, device_code: &str) -> Result<Poll, Error> {
-        let fields = [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
-        match read(self.post(&self.metadata.token_endpoint, client, &fields), "token").await {
+        let mut fields = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
+        match device_code.split_once('.').filter(|(verifier, _)| Verifier::parse(verifier).is_some()) {
+            Some((verifier, code)) => fields.extend([("device_code", code), ("code_verifier", verifier)]),
+            // A node of version 0.7.0 has begun this login.
+            None => fields.push(("device_code", device_code)),
+        }
+
+        match self.ask_for_tokens(client, &fields).await {
             Ok(tokens) => Ok(Poll::Done(tokens)),
             Err(Error::Refused { code, .. }) if code == "authorization_pending" => Ok(Poll::Pending),
             Err(Error::Refused { code, .. }) if code == "slow_down" => Ok(Poll::SlowDown),

@@ -1,42 +1,32 @@
-//! Verifies an ID token, and reads what the provider says about the person.
+//! Reads what the provider says about a person, from the ID token and the user info.
 
 use crate::Error;
-use crate::provider::{Provider, Tokens, quote, read};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet, CoreJwsSigningAlgorithm as Algorithm};
-use openidconnect::{ClaimsVerificationError, ClientId, IssuerUrl, Nonce, NonceVerifier};
+use crate::id_token::{Expected, IdToken, invalid, subject_in};
+use crate::provider::{Provider, Tokens, read};
+use openidconnect::core::CoreJsonWebKeySet;
 use serde_json::Value;
-use std::fmt::Display;
-use std::time::{Duration, UNIX_EPOCH};
-
-/// None of these has a shared key, so the client secret can't sign a token.
-const ALGORITHMS: [Algorithm; 9] = [
-    Algorithm::RsaSsaPkcs1V15Sha256,
-    Algorithm::RsaSsaPkcs1V15Sha384,
-    Algorithm::RsaSsaPkcs1V15Sha512,
-    Algorithm::RsaSsaPssSha256,
-    Algorithm::RsaSsaPssSha384,
-    Algorithm::RsaSsaPssSha512,
-    Algorithm::EcdsaP256Sha256,
-    Algorithm::EcdsaP384Sha384,
-    Algorithm::EdDsa,
-];
-/// How far the provider's clock may be ahead.
-const CLOCK_LEAD_MAX: Duration = Duration::from_secs(300);
+use std::time::Duration;
 
 /// The verified claims about a person.
 pub struct Identity {
+    subject: String,
     id_token: Value,
-    /// Null if the ID token has all that is needed.
+    /// Null if the ID token has all that is needed, or the provider has refused it.
     user_info: Value,
+    refusal_of_user_info: Option<String>,
 }
 
 impl Identity {
     /// Returns the provider's id of the person.
     #[must_use]
     pub fn subject(&self) -> &str {
-        self.id_token["sub"].as_str().unwrap_or_default()
+        &self.subject
+    }
+
+    /// Says how the provider has refused the user info, if it has.
+    #[must_use]
+    pub fn refusal_of_user_info(&self) -> Option<&str> {
+        self.refusal_of_user_info.as_deref()
     }
 
     /// Returns a claim by its name, or by a path such as `realm_access.roles`.
@@ -65,10 +55,6 @@ fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     found.filter(|value| !value.is_null())
 }
 
-fn invalid(why: impl Display) -> Error {
-    Error::Invalid(quote(&why.to_string()))
-}
-
 impl Provider {
     /// Verifies the ID token. If it lacks one of the `wanted` claims, also asks for the user info. `now` is the time since 1970.
     ///
@@ -81,55 +67,54 @@ impl Provider {
         wanted: &[&str],
         now: Duration,
     ) -> Result<Identity, Error> {
-        // Only a person who has just signed in gets here. So there is no need for a cache, and a change of keys counts at once.
-        let keys = read(self.http.get(self.metadata.jwks_uri.clone()), "set of keys").await?;
-        let id_token = self.verify(client_id, tokens, keys, now)?;
-        let mut identity = Identity { id_token, user_info: Value::Null };
+        let token = IdToken::parse(&tokens.id_token)?;
+        let keys = self.keys_for(&token, client_id).await?;
+        let expected =
+            Expected { issuer: &self.metadata.issuer, client_id, nonce: tokens.expected_nonce.as_deref(), now };
+        let id_token = token.verify(&keys, &expected)?;
 
-        let lacks_claims = wanted.iter().any(|name| identity.claim(name).is_none() && !identity.is_left_out(name));
-        if lacks_claims && let Some(endpoint) = &self.metadata.userinfo_endpoint {
-            let request = self.http.get(endpoint.clone()).bearer_auth(&tokens.access_token);
-            identity.user_info = read(request, "user info").await?;
-            if identity.user_info["sub"] != identity.id_token["sub"] {
-                return Err(invalid("the user info is about another subject"));
-            }
+        let subject = subject_in(&id_token).ok_or_else(|| invalid("it names no subject"))?;
+        let mut identity = Identity { subject, id_token, user_info: Value::Null, refusal_of_user_info: None };
+        if wanted.iter().any(|name| identity.claim(name).is_none() && !identity.is_left_out(name)) {
+            self.add_user_info(&mut identity, tokens).await?;
         }
         Ok(identity)
     }
 
-    /// Returns all claims of a valid ID token.
-    fn verify(&self, client_id: &str, tokens: &Tokens, keys: CoreJsonWebKeySet, now: Duration) -> Result<Value, Error> {
-        let issuer = IssuerUrl::new(self.metadata.issuer.clone()).map_err(invalid)?;
-        let verifier = CoreIdTokenVerifier::new_public_client(ClientId::new(client_id.to_owned()), issuer, keys)
-            .set_allowed_algs(ALGORITHMS)
-            // With several audiences, `azp` decides below.
-            .set_other_audience_verifier_fn(|_| true)
-            .set_time_fn(move || (UNIX_EPOCH + now).into());
-        let check_nonce = |found: Option<&Nonce>| match &tokens.expected_nonce {
-            Some(expected) => NonceVerifier::verify(&Nonce::new(expected.clone()), found),
-            None => Ok(()),
-        };
-
-        let token: CoreIdToken = tokens.id_token.parse().map_err(invalid)?;
-        let verified = token.claims(&verifier, check_nonce).map_err(|error| match error {
-            ClaimsVerificationError::SignatureVerification(cause) => invalid(format!("wrong signature: {cause}")),
-            other => invalid(other),
-        })?;
-        let is_for_client = match verified.authorized_party() {
-            Some(party) => party.as_str() == client_id,
-            None => verified.audiences().len() == 1,
-        };
-        if !is_for_client {
-            return Err(invalid("it was issued for another audience; `azp` must be the client id"));
+    /// Only a person who has just signed in gets here. So there is no need for a cache, and a change of keys counts at once.
+    async fn keys_for(&self, token: &IdToken<'_>, client_id: &str) -> Result<CoreJsonWebKeySet, Error> {
+        let keys = self.keys().await?;
+        if token.has_key_in(&keys) {
+            return Ok(keys);
         }
 
-        // The library's type has only the standard claims.
-        let payload = tokens.id_token.split('.').nth(1).unwrap_or_default();
-        let payload = URL_SAFE_NO_PAD.decode(payload).map_err(invalid)?;
-        let claims: Value = serde_json::from_slice(&payload).map_err(invalid)?;
-        if claims["nbf"].as_f64().is_some_and(|start| start > (now + CLOCK_LEAD_MAX).as_secs_f64()) {
-            return Err(invalid("its time has not come yet; check the clocks of the node and of the provider"));
+        // Entra ID lists the key of an application only to those who name the application.
+        let named = [("appid", client_id)];
+        match Self::discover_with(self.http.clone(), &self.metadata.issuer, &named).await {
+            Ok(of_application) if of_application.metadata.jwks_uri != self.metadata.jwks_uri => {
+                of_application.keys().await
+            }
+            _ => Ok(keys),
         }
-        Ok(claims)
+    }
+
+    async fn keys(&self) -> Result<CoreJsonWebKeySet, Error> {
+        read(self.http.get(self.metadata.jwks_uri.clone()), "set of keys").await
+    }
+
+    /// A provider such as AD FS refuses the user info to everybody, and the rules may not need it. But if the provider fails, the
+    /// login fails, too: the person would lose their groups.
+    async fn add_user_info(&self, identity: &mut Identity, tokens: &Tokens) -> Result<(), Error> {
+        let (Some(endpoint), Some(access_token)) = (&self.metadata.userinfo_endpoint, &tokens.access_token) else {
+            return Ok(());
+        };
+
+        match read::<Value>(self.http.get(endpoint.clone()).bearer_auth(access_token), "user info").await {
+            Ok(info) if subject_in(&info).as_ref() == Some(&identity.subject) => identity.user_info = info,
+            Ok(_) => return Err(invalid("the user info is about another subject")),
+            Err(refusal @ Error::Refused { .. }) => identity.refusal_of_user_info = Some(refusal.to_string()),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 }

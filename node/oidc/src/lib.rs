@@ -1,10 +1,11 @@
 //! The client of an OpenID Connect provider: discovery, the code flow with PKCE, and the device flow.
 //!
-//! No step keeps state, so a login can begin at one node and end at another. The library `openidconnect` verifies ID tokens.
-//! It is heavily generic, so its types stay inside this package and are compiled only once.
+//! No step keeps state, so a login can begin at one node and end at another. The library `openidconnect` reads keys and
+//! verifies signatures. It is heavily generic, so its types stay inside this package and are compiled only once.
 
 mod code_flow;
 mod device_flow;
+mod id_token;
 mod identity;
 mod provider;
 
@@ -22,7 +23,7 @@ pub enum Error {
     /// The provider is out of order, or is not what the settings say.
     #[error("{0}")]
     Unusable(String),
-    /// The provider has answered with an error of OAuth.
+    /// The provider has answered with an error of OAuth, or has refused a credential without one.
     #[error("the provider answered `{code}` ({description})")]
     Refused {
         /// Such as `invalid_grant`.

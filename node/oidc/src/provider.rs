@@ -2,17 +2,20 @@
 
 use crate::Error;
 use openidconnect::url::{Host, Url, form_urlencoded};
-use reqwest::RequestBuilder;
 use reqwest::header::{ACCEPT, CONNECTION};
+use reqwest::{RequestBuilder, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// A login makes up to four requests, and the command line waits 20 seconds for it.
+/// A login usually makes up to four requests, and the command line waits 20 seconds for it.
 const TIMEOUT: Duration = Duration::from_millis(4_500);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How much of the provider's own words an error repeats.
 const QUOTE_CHARS_MAX: usize = 300;
+
+/// The answers that refuse the client's credentials. The code of a login is still unused then.
+const OF_CREDENTIALS: [&str; 4] = ["invalid_client", "unauthorized_client", "401", "403"];
 
 /// Relais, as it is registered at the provider.
 pub struct Client {
@@ -43,10 +46,20 @@ pub(crate) struct Metadata {
 #[derive(Deserialize)]
 pub struct Tokens {
     pub(crate) id_token: String,
-    pub(crate) access_token: String,
+    pub(crate) access_token: Option<String>,
     /// The nonce that the ID token must have. The device flow has none.
     #[serde(skip)]
     pub(crate) expected_nonce: Option<String>,
+}
+
+/// Where a request has the client secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SecretIn {
+    /// In the header, escaped as RFC 6749 says.
+    Header,
+    Form,
+    /// In the header, for a provider that does not undo the escapes.
+    LiteralHeader,
 }
 
 #[derive(Deserialize)]
@@ -84,8 +97,16 @@ impl Provider {
     /// # Errors
     /// If the document can't be read, belongs to another issuer, or names an unencrypted endpoint.
     pub async fn discover(http: reqwest::Client, issuer: &str) -> Result<Self, Error> {
+        Self::discover_with(http, issuer, &[]).await
+    }
+
+    pub(crate) async fn discover_with(
+        http: reqwest::Client,
+        issuer: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Self, Error> {
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let metadata: Metadata = read(http.get(url), "discovery document").await?;
+        let metadata: Metadata = read(http.get(url).query(query), "discovery document").await?;
         if metadata.issuer != issuer {
             let found = quote(&metadata.issuer);
             return Err(Error::Unusable(format!("the provider calls its issuer `{found}`, and not `{issuer}`")));
@@ -106,21 +127,61 @@ impl Provider {
         Ok(Self { http, metadata })
     }
 
-    /// Prepares a form with the credentials of the client.
-    pub(crate) fn post(&self, url: &Url, client: &Client, fields: &[(&str, &str)]) -> RequestBuilder {
-        let request = self.http.post(url.clone());
-        let methods = self.metadata.token_endpoint_auth_methods_supported.as_ref();
-        let takes_header = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+    /// Sends a request to the token endpoint.
+    pub(crate) async fn ask_for_tokens(&self, client: &Client, fields: &[(&str, &str)]) -> Result<Tokens, Error> {
+        self.post(&self.metadata.token_endpoint, client, fields, SecretIn::Header, "token").await
+    }
 
-        if takes_header && let Some(secret) = &client.secret {
-            return request.basic_auth(form_encoded(&client.id), Some(form_encoded(secret))).form(fields);
+    /// Posts a form with the credentials of the client. A provider lists the ways of sending them that it knows, but a client may
+    /// be registered for only one. So this begins with `first`, and tries the others if that is refused.
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        url: &Url,
+        client: &Client,
+        fields: &[(&str, &str)],
+        first: SecretIn,
+        what: &str,
+    ) -> Result<T, Error> {
+        let mut ways = self.ways_to_send(client);
+        ways.sort_by_key(|way| *way != first);
+
+        let mut answer = read(self.form(url, client, fields, ways[0]), what).await;
+        for way in &ways[1..] {
+            if matches!(&answer, Err(Error::Refused { code, .. }) if OF_CREDENTIALS.contains(&code.as_str())) {
+                answer = read(self.form(url, client, fields, *way), what).await;
+            }
         }
+        answer
+    }
 
-        let mut fields = fields.to_vec();
-        fields.retain(|(name, _)| *name != "client_id");
-        fields.push(("client_id", client.id.as_str()));
-        fields.extend(client.secret.as_deref().map(|secret| ("client_secret", secret)));
-        request.form(&fields)
+    /// Returns at least one way.
+    fn ways_to_send(&self, client: &Client) -> Vec<SecretIn> {
+        let listed = self.metadata.token_endpoint_auth_methods_supported.as_ref();
+        let knows = |method: &str| listed.is_none_or(|methods| methods.iter().any(|known| known == method));
+        let Some(secret) = client.secret.as_ref().filter(|_| knows("client_secret_basic")) else {
+            return vec![SecretIn::Form];
+        };
+
+        let has_escapes = [&client.id, secret].into_iter().any(|text| form_encoded(text) != *text);
+        let others = [(SecretIn::Form, knows("client_secret_post")), (SecretIn::LiteralHeader, has_escapes)];
+        let others = others.into_iter().filter_map(|(way, may_help)| may_help.then_some(way));
+        std::iter::once(SecretIn::Header).chain(others).collect()
+    }
+
+    fn form(&self, url: &Url, client: &Client, fields: &[(&str, &str)], way: SecretIn) -> RequestBuilder {
+        let request = self.http.post(url.clone());
+        let secret = client.secret.as_deref();
+        match way {
+            SecretIn::Header => request.basic_auth(form_encoded(&client.id), secret.map(form_encoded)).form(fields),
+            SecretIn::LiteralHeader => request.basic_auth(&client.id, secret).form(fields),
+            SecretIn::Form => {
+                let mut fields = fields.to_vec();
+                fields.retain(|(name, _)| *name != "client_id");
+                fields.push(("client_id", client.id.as_str()));
+                fields.extend(secret.map(|secret| ("client_secret", secret)));
+                request.form(&fields)
+            }
+        }
     }
 }
 
@@ -157,6 +218,10 @@ async fn read_bytes(request: RequestBuilder, what: &str) -> Result<Vec<u8>, Erro
         Ok(refusal) if status.is_client_error() => Err(Error::Refused {
             code: quote(&refusal.error),
             description: quote(refusal.error_description.as_deref().unwrap_or("no description")),
+        }),
+        _ if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) => Err(Error::Refused {
+            code: status.as_str().to_owned(),
+            description: format!("to the request for its {what}"),
         }),
         _ => Err(Error::Unusable(format!("the request for the provider's {what} got the status {status}"))),
     }

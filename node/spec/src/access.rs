@@ -13,6 +13,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::kept::KeepIn;
 use relais_protocol::kind::JobKind;
+use relais_protocol::queue::QueuePattern;
 use relais_protocol::secret::references;
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_worker::executor::message::MessagePayload;
@@ -59,21 +60,25 @@ pub fn gets_secrets(ledger: &Ledger, job: &JobSpec) -> bool {
     !references(&job.kind, &job.payload).is_empty() || !documents_in_payload(job).iter().all(is_free_of_secrets)
 }
 
-/// Checks that a job may use what it names, and adds the labels that its node needs for that. With `suggests`, the error for
-/// an unknown name has the nearest known one.
+/// Checks that a job may use what it names, and adds the labels that its node needs for that.
 ///
 /// # Errors
 /// The first name that is unknown or not allowed.
-pub fn authorize(ledger: &Ledger, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
-    Access { ledger, suggests, planned: &Planned::new() }.check(spec)
+pub fn authorize(ledger: &Ledger, spec: &mut JobSpec, hints: Hints<'_>) -> Result<(), SpecError> {
+    Access { ledger, hints, planned: &Planned::new() }.check(spec)
 }
 
 /// Checks that the jobs of a queue may use the channels of a rule. The pointers of errors begin with `/alert`.
 ///
 /// # Errors
 /// The first channel that is unknown or not allowed.
-pub fn authorize_alert(ledger: &Ledger, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
-    Access { ledger, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
+pub fn authorize_alert(
+    ledger: &Ledger,
+    rule: &AlertRule,
+    queue: &QueueName,
+    hints: Hints<'_>,
+) -> Result<(), SpecError> {
+    Access { ledger, hints, planned: &Planned::new() }.check_alert(rule, queue)
 }
 
 /// Checks the user that a job names. Its node does so again at each attempt, since a queue can be tied to a user later.
@@ -86,12 +91,21 @@ fn check_user(ledger: &Ledger, spec: &JobSpec) -> Result<(), SpecError> {
 /// The documents that will be set, or with `None` deleted, together with a job.
 pub type Planned = BTreeMap<DocumentId, Option<Document>>;
 
+/// What an error may say beyond the name that is wrong.
+#[derive(Clone, Copy)]
+pub enum Hints<'a> {
+    /// Nothing. It is unknown who will read the error, or the search would take too long.
+    None,
+    /// The nearest name and the queues that would do, as far as a token with these queues may learn of them.
+    Within(&'a [QueuePattern]),
+}
+
 /// The checks of [`authorize`] and [`authorize_alert`], for a ledger that is about to change.
 pub struct Access<'a> {
     /// The ledger.
     pub ledger: &'a Ledger,
-    /// Whether the error for an unknown name has the nearest known one.
-    pub suggests: bool,
+    /// What its errors may say.
+    pub hints: Hints<'a>,
     /// The documents that count in place of those of the ledger.
     pub planned: &'a Planned,
 }
@@ -234,12 +248,12 @@ impl Access<'_> {
     /// Returns the labels and the settings of a definition, if the job may use it.
     pub fn find(&self, queue: &QueueName, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
         let Some(definition) = document(self.ledger, self.planned, id) else {
-            let is_brief = !self.suggests && check_name(&id.name).is_ok();
-            let detail =
-                if is_brief { format!("there is no {id}") } else { missing_among(self.ledger, self.planned, id) };
+            let detail = missing_among(self.ledger, self.planned, id, self.hints);
             return Err(SpecError::field(Cause::Missing, pointer, detail));
         };
-        definition.check_queue(id, queue).map_err(|why| SpecError::field(Cause::Forbidden, pointer, why))?;
+        if !definition.is_open_to(queue) {
+            return Err(SpecError::field(Cause::Forbidden, pointer, not_open(id, definition, queue, self.hints)));
+        }
         // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
         let text = if id.kind == DocumentKind::Secret { String::new() } else { definition.text.clone() };
         Ok(Document { text, queues: Vec::new(), nodes: definition.nodes.clone() })
@@ -312,26 +326,42 @@ fn invalid(wrong: Invalid) -> SpecError {
     SpecError::field(Cause::Invalid, format!("/payload{}", wrong.pointer), wrong.detail)
 }
 
-/// Says that a definition does not exist, and what to do.
+/// Says that the jobs of a queue may not use a definition, and what to do.
 #[must_use]
-pub fn missing(ledger: &Ledger, id: &DocumentId) -> String {
-    missing_among(ledger, &Planned::new(), id)
+pub fn not_open(id: &DocumentId, definition: &Document, queue: &QueueName, hints: Hints<'_>) -> String {
+    let allowed: Vec<&str> = match hints {
+        Hints::Within(queues) => definition.queues_visible_to(queues).map(QueuePattern::as_str).collect(),
+        Hints::None => Vec::new(),
+    };
+    let next_step = match &allowed[..] {
+        [] => "it is limited to other queues".to_owned(),
+        some => format!("submit the job to {}", some.join(" or ")),
+    };
+    format!("jobs of the queue `{queue}` may not use the {id}; {next_step}")
 }
 
-fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId) -> String {
+/// Says to a token with these queues that a definition does not exist, and what to do.
+#[must_use]
+pub fn missing(ledger: &Ledger, id: &DocumentId, queues_of_token: &[QueuePattern]) -> String {
+    missing_among(ledger, &Planned::new(), id, Hints::Within(queues_of_token))
+}
+
+fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId, hints: Hints<'_>) -> String {
+    let kind = id.kind.as_str();
+    // The text may be the value of a secret, in the wrong place.
+    if let Err(why) = check_name(&id.name) {
+        return format!("this is not the name of a {kind}: {why}");
+    }
+    let Hints::Within(queues) = hints else { return format!("there is no {id}") };
     if planned.contains_key(id) {
         return format!("the {id} is not in the files any more, so it would be deleted");
     }
-    let ids =
-        ledger.documents(id.kind).map(|(row, _)| &row.id).chain(planned.keys().filter(|other| other.kind == id.kind));
-    let names = ids.map(|other| other.name.as_str());
-    match (check_name(&id.name), id.kind.as_str()) {
-        // The text may be the value of a secret, in the wrong place.
-        (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),
-        (Ok(()), kind) => match spelling::nearest(&id.name, names) {
-            Some(near) => format!("there is no {id}; did you mean `{near}`?"),
-            None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
-        },
+
+    let stored = ledger.documents(id.kind).filter(|(_, other)| other.is_visible_to(queues)).map(|(row, _)| &row.id);
+    let ids = stored.chain(planned.keys().filter(|other| other.kind == id.kind));
+    match spelling::nearest(&id.name, ids.map(|other| other.name.as_str())) {
+        Some(near) => format!("there is no {id}; did you mean `{near}`?"),
+        None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
     }
 }
 

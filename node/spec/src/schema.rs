@@ -90,6 +90,7 @@ schemas! {
                       the new one, `replace` the old one, or `queue` the new one behind it.", &OverlapName::ALL.map(OverlapName::as_str));
     OnDisconnect = one_of("The reaction of a node that loses the connection to the cluster while it runs the job.",
         &["stop", "continue"]);
+    UniqueScope = one_of("Where a unique key holds. The default is `cluster`.", &["cluster", "queue"]);
     OnConflict = one_of("The reaction if another job has the same unique key.", &["return", "reject", "replace"]);
     OnLost = one_of("The reaction if the node of an attempt is lost.", &["retry", "fail"]);
     Jitter = one_of("The randomization of the waiting time between attempts.", &["full", "none"]);

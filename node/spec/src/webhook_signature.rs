@@ -22,6 +22,7 @@ const SECRET_ENCODING: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// A key for webhook signatures. It has two readings if it is unclear whether the secret is base64.
+#[derive(Clone)]
 pub struct SigningKey(Vec<hmac::Key>);
 
 /// The secret can't be decoded.

@@ -17,7 +17,7 @@ use relais_protocol::record::{Outcome, Record, Refusal, Submit};
 use relais_protocol::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::watch::Watch;
-use relais_spec::access::authorize;
+use relais_spec::access::{Hints, authorize};
 use relais_spec::job::{ValidSpec, check_single, hash};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<R
         return Some(Err(NotSubmitted::Unreadable));
     };
     // If the connection is gone, the attempt fails with the same error, and that makes an alert.
-    drop(authorize(ledger, &mut spec, false));
+    drop(authorize(ledger, &mut spec, Hints::None));
     spec.options.get_or_insert_default().expires_at = Some(now.plus(START_MS_MAX));
     spec.make_scan(watch.clone());
     spec.fields.set(field::Alert(schedule.fields.alert().cloned().unwrap_or_default()));

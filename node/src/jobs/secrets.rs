@@ -7,6 +7,8 @@ use relais_copy_spec::{Connection, TestTask};
 use relais_host::entropy;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{AuditId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::AttemptInput;
@@ -16,6 +18,7 @@ use relais_protocol::secret::{Plaintext, SealedFor, references, with_opened};
 use relais_protocol::spec::QueueName;
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::Webhook;
+use relais_spec::access::{Hints, not_open};
 use relais_worker::executor::InputError;
 use relais_worker::mask::Masks;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +98,16 @@ impl Secrets {
         Ok(values)
     }
 
+    /// Returns the queues whose admins see the uses of a secret.
+    fn scope_of(&self, name: &str) -> Option<field::Scope> {
+        let ledger = self.node.ledger.read();
+        let (_, secret) = ledger.document(&DocumentKind::Secret.named(name))?;
+        let has_scope = !secret.queues.is_empty() && Feature::QueueAdmins.is_in(ledger.rules());
+        has_scope.then(|| field::Scope(secret.queues.clone()))
+    }
+
     fn audit_record(&self, name: &str, submitter: &str) -> Record {
+        let scope = self.scope_of(name);
         let (mut entries, now) = (self.entries.lock(), self.node.clock.mono());
         entries.retain(|_, (_, since)| now.since(*since) < AUDIT_ENTRY_MS);
         let new = || (AuditId(entropy::new_job_id(&self.node.clock).0), now);
@@ -107,6 +119,7 @@ impl Secrets {
             action: "useSecret".to_owned(),
             target: name.to_owned(),
             result: AuditResult::Done,
+            fields: scope.into_iter().collect(),
         };
         Record::AuditEntry(Box::new(AuditRecord { entry, part: entropy::random_u64(), records: 0, others: 1 }))
     }
@@ -126,8 +139,8 @@ impl Access<'_> {
             let command = format!("relais {}s set {}", id.kind.as_str(), id.name);
             InputError::Refused(format!("the {id} was deleted; create it with `{command}`, and retry the job"))
         })?;
-        if let Some(queue) = queue {
-            document.check_queue(&id, queue).map_err(InputError::Refused)?;
+        if let Some(queue) = queue.filter(|queue| !document.is_open_to(queue)) {
+            return Err(InputError::Refused(not_open(&id, document, queue, Hints::None)));
         }
         let has_label = |key: &str, value: &String| match self.node {
             None => true,

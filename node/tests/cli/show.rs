@@ -102,6 +102,9 @@ fn queues_are_listed_and_settings_not_given_are_kept() {
         "queued": 12, "running": 4, "retrying": 2, "oldest_age_ms": 90_000});
     let node = FakeNode::new(move |_, request| match (request.method.as_str(), request.path.as_str()) {
         ("GET", _) => Reply::json(200, json!({"queues": [row]})),
+        ("PATCH", _) => {
+            Reply::json(405, json!({"status": 405, "title": "Method Not Allowed", "detail": "as in 0.7.0"}))
+        }
         ("POST", "/v1/queues/mail:purge") => Reply::json(200, json!({"cancelled": 12})),
         _ => Reply::json(200, &row),
     });
@@ -111,6 +114,8 @@ fn queues_are_listed_and_settings_not_given_are_kept() {
     }
     assert_eq!(run(&[&node], &["queues", "ls", "-o", "quiet"]).out, "mail\n");
     assert_eq!(run(&[&node], &["queues", "set", "mail", "concurrency=none", "retention_count=5", "weight=3"]).code, 0);
+    let changes = node.requests().into_iter().find(|request| request.method == "PATCH").unwrap();
+    assert_eq!(changes.json(), json!({"weight": 3, "concurrency": null, "retention": {"count": 5}}));
     let set = node.requests().into_iter().find(|request| request.method == "PUT").unwrap();
     assert_eq!(set.path, "/v1/queues/mail");
     assert_eq!(

@@ -125,7 +125,7 @@ impl<S: Source> Decision<'_, S> {
     fn own_alert(&self, queue: &QueueName) -> Option<field::Alert> {
         let written: RawAlert = serde_json::from_str(self.step.own.given("alert")?.text()).ok()?;
         let rule = written.check(&mut Vec::new())?;
-        access::authorize_alert(&self.source.ledger(), &rule.0, queue).ok()?;
+        access::authorize_alert(&self.source.ledger(), &rule.0, queue, access::Hints::None).ok()?;
         Some(rule)
     }
 
@@ -303,7 +303,7 @@ impl<S: Source> Decision<'_, S> {
         self.require_store(&mut spec)?;
         if access::names_any(&spec) {
             let ledger = self.source.ledger();
-            access::authorize(&ledger, &mut spec, false).map_err(|error| self.describe(error))?;
+            access::authorize(&ledger, &mut spec, access::Hints::None).map_err(|error| self.describe(error))?;
         }
 
         let lines = items.as_ref().map_or("", |items| &items.lines);
@@ -466,7 +466,7 @@ impl<S: Source> Decision<'_, S> {
         // Most steps keep little, so the store of the cluster must not narrow their nodes or queues.
         let of_cluster = if reads { ledger.settings().keep_in.clone() } else { None };
         let Some(store) = data::keep_in(&self.workflow.keep_in)?.or(of_cluster) else { return Ok(()) };
-        let access = access::Access { ledger: &ledger, suggests: false, planned: &access::Planned::new() };
+        let access = access::Access { ledger: &ledger, hints: access::Hints::None, planned: &access::Planned::new() };
         access.require_store(spec, &store).map_err(|error| summary(error.errors_under("")))
     }
 }

@@ -290,4 +290,21 @@ fields! {
     pub Trial(Box<trial::Trial>) as trial, since Trials, of [JobSpec];
     /// Of a step: its run is a trial.
     pub InTrial(()) as in_trial, since Trials, of [JobSpec];
+    /// Of a queue that its own admin has changed: the limits that the cluster's admin has set.
+    pub Ceiling(Box<pace::QueueLimits>) as ceiling, since QueueAdmins, of [QueueConfig];
+    /// Of a paused queue: its own admin has paused it, and may resume it.
+    pub PausedByQueueAdmin(()) as paused_by_queue_admin, since QueueAdmins, of [QueueRow];
+    /// Of an entry of the audit trail: the queues that it is about. Of a deleted channel: the queues that it was limited to.
+    pub Scope(Vec<QueuePattern>) as scope, since QueueAdmins, of [AuditEntry DocumentRow];
+    /// Of a run, and of the job of a workflow's schedule: the workflows of other teams that it may go on waiting for or following,
+    /// because an earlier version was allowed to.
+    pub GrantedLinks(Vec<String>) as granted_links, since TeamsApart, of [JobSpec NextRound];
+    /// Of a job: its unique key holds only in its queue.
+    pub UniqueInQueue(()) as unique_in_queue, since KeyScopes, of [JobSpec];
+    /// Of a skipped time: the job that has prevented it holds its unique key. If true, that job is in another queue.
+    pub KeyHeld(bool) as key_held, since KeyScopes, of [Firing];
+    /// Of a debounced job: for so many ms before its creation, the jobs that it has replaced were due.
+    pub DueFor(u64) as due_for, since WorkByKey, of [JobSpec];
+    /// Of a token: the name of the token or the person that has created it.
+    pub Creator(String) as creator, since People, of [Token];
 }

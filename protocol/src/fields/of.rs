@@ -19,6 +19,8 @@ holders! {
     Attempt, since layout 5;
     /// The values that a worker fetches before an attempt.
     AttemptInput, since layout 2;
+    /// An entry of the audit trail.
+    AuditEntry, since layout 6;
     /// The record that sets a document.
     DocumentChange, since layout 3;
     /// A stored document.

@@ -12,11 +12,12 @@ use serde::de::DeserializeOwned;
 pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("Attempt", "units output_at failed_on grown_lease usage"),
     ("AttemptInput", "limits waits_for confined"),
+    ("AuditEntry", "scope"),
     ("DocumentChange", "owner project"),
-    ("DocumentRow", "set_at set_stamp created_at owner project"),
+    ("DocumentRow", "set_at set_stamp created_at owner project scope"),
     ("DueSchedule", "time"),
     ("Finish", "usage"),
-    ("Firing", "time ended"),
+    ("Firing", "time ended key_held"),
     ("FiringLog", "health waiting last_successes"),
     ("JobCheckpoint", "sealed_text"),
     ("JobCheckpointRow", "sealed_text"),
@@ -26,12 +27,12 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
-         remaining_nodes last_success_time turn_since trial in_trial",
+         remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
     ("NodeRow", "deadline worker_only failure_streaks ephemeral"),
-    ("QueueConfig", "alert project deleted per_share user trusted service_slots"),
-    ("QueueRow", "set_at"),
+    ("QueueConfig", "alert project deleted per_share user trusted service_slots ceiling"),
+    ("QueueRow", "set_at paused_by_queue_admin"),
     ("Requires", "resources image task container confined failed_on excluded_nodes"),
     ("Retry", "from_start"),
     (
@@ -46,7 +47,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined \
          last_success_time",
     ),
-    ("Token", "queues worker_only grants person ephemeral"),
+    ("Token", "queues worker_only grants person ephemeral creator"),
     ("Webhook", "url_secret sealed secret_name"),
 ];
 

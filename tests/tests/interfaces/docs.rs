@@ -75,6 +75,7 @@ pages! {
     secrets: "docs/secrets.md",
     security: "docs/security.md",
     sign_on: "docs/sign-on.md",
+    teams: "docs/teams.md",
     isolation: "docs/isolation.md",
     webhooks_and_events: "docs/webhooks-and-events.md",
     workers: "docs/workers.md",

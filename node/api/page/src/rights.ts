@@ -1,7 +1,7 @@
 // What the user may do, so that the page offers nothing else. The node checks each request itself.
 
 import { signal } from "@preact/signals";
-import { requestJson, token } from "./api/client";
+import { followOtherTabs, requestJson, token } from "./api/client";
 import type { Approval, GrantSpec, Me } from "./api/types";
 
 /** Each role includes those before it. `work` allows nothing that the page does. */
@@ -22,6 +22,7 @@ export async function readMe(): Promise<void> {
 
 export function startRights(): void {
   token.subscribe(() => (me.value = null));
+  followOtherTabs();
 }
 
 function grantsWith(role: Role): GrantSpec[] {
@@ -37,6 +38,11 @@ function hasQueue(grant: GrantSpec, queue: string): boolean {
 export function may(role: Role, ...queues: string[]): boolean {
   const grants = grantsWith(role);
   return grants.length > 0 && queues.every((queue) => grants.some((grant) => hasQueue(grant, queue)));
+}
+
+/** Whether the user may change a secret, a connection or a channel with these queues. Without queues, it is everybody's. */
+export function mayManage(queues: string[]): boolean {
+  return queues.length === 0 ? mayEverywhere("admin") : may("admin", ...queues);
 }
 
 export function mayEverywhere(role: Role): boolean {
@@ -65,7 +71,7 @@ export function mayAnswer({ by, groups = [], not_by = [] }: Approval): boolean {
 
 export function mayOpen(view: string): boolean {
   if (view === "audit") return may("admin");
-  if (view === "settings") return mayEverywhere("read");
+  if (view === "settings") return may("read");
   return view !== "submit" || may("submit");
 }
 

@@ -9,12 +9,13 @@ import { CLIENT_SECRET, startProvider } from "./sign_on/provider.mjs";
 const RULES = [
   { group: "platform", grants: [{ role: "admin" }] },
   { group: "data", grants: [{ role: "submit", queues: ["etl"] }] },
+  { person: "di@example.com", grants: [{ role: "admin", queues: ["etl"] }] },
   { group: "staff", grants: [{ role: "read" }] },
 ];
 
 export async function signOn(given) {
   const world = await setUp(given);
-  for (const part of [rights, approvals, refusals, terminal, administration, outages]) {
+  for (const part of [rights, approvals, refusals, terminal, terminalWithBrowser, teamAdmin, administration, outages]) {
     await part(world);
     given.say(`${part.name}: passed`);
   }
@@ -48,7 +49,7 @@ function relais({ program, nodes }, args, input = "", env = {}) {
 }
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
-const tokenOf = (page) => page.evaluate(() => sessionStorage.getItem("relais.token"));
+const tokenOf = (page) => page.evaluate(() => localStorage.getItem("relais.person"));
 
 async function shows(page, selector, words) {
   try {
@@ -59,8 +60,8 @@ async function shows(page, selector, words) {
 }
 
 /** Opens an address in a browser that has no cookies yet. */
-async function open(world, address) {
-  const { context, seen } = await world.watched({ ignoreHTTPSErrors: true, origins: [world.provider.issuer] });
+async function open(world, address, otherOrigins = []) {
+  const { context, seen } = await world.watched({ ignoreHTTPSErrors: true, origins: [world.provider.issuer, ...otherOrigins] });
   world.seen.push(seen);
   context.setDefaultTimeout(LIMIT_MS);
   const page = await context.newPage();
@@ -105,6 +106,11 @@ async function rights(world) {
     assert.deepEqual(offered.filter((label) => !ofOutput.includes(label)), [], path);
   }
 
+  const newTab = await page.context().newPage();
+  await newTab.goto(world.node.url);
+  await shows(newTab, "#account", "ada@example.com");
+  await page.bringToFront();
+
   const token = await tokenOf(page);
   await page.click("#account");
   await shows(page, "dialog", "submit in etl; read in all queues");
@@ -114,6 +120,8 @@ async function rights(world) {
   await axe(page, "the dialog to sign in");
   await page.screenshot({ path: `${world.out}/sign-in.png` });
   await assert.rejects(ask(world.node, "/v1/me", { token }), /401/);
+  await button(newTab, "Sign in with your account").waitFor();
+  await newTab.close();
   await page.close();
 }
 
@@ -184,6 +192,41 @@ async function terminal(world) {
   await assert.rejects(relais(world, ["jobs"]), { code: 77 });
   await relais(world, ["login"], world.token);
   assert.match((await relais(world, ["whoami"])).stdout, /API token/);
+}
+
+async function terminalWithBrowser(world) {
+  await relais(world, ["logout"]);
+  const login = relais(world, ["login", "--browser"]);
+  let told = "";
+  login.child.stderr.on("data", (piece) => (told += piece));
+  const address = await until("the address of the provider", () => told.match(/open (\S+)\n/)?.[1]);
+  const command = `http://127.0.0.1:${new URL(address).searchParams.get("state").split(".port")[1]}`;
+
+  assert.equal((await fetch(`${command}/?code=foreign&state=foreign`)).status, 404);
+  const page = await open(world, address, [command]);
+  await enterName(page, "di");
+  await login;
+  await shows(page, "body", "You can close this tab");
+  await page.close();
+  assert.match((await relais(world, ["whoami"])).stdout, /di@example.com[^]*admin:etl/);
+
+  await relais(world, ["token", "create", "--role", "submit", "--name", "etl-ci"]);
+  assert.match((await world.asAdmin(["token", "revoke", "di@example.com"])).stderr, /etl-ci +submit +etl/);
+}
+
+async function teamAdmin(world) {
+  await world.send("PUT", "/v1/queues/etl", { concurrency: 8 });
+  const page = await openAs(world, "di", "/queues");
+  await button(page, "Edit limits of etl").click();
+  assert.equal(await button(page, "Edit limits of mail").count(), 0);
+  await page.locator("dialog input").first().fill("2");
+  await button(page, "Save").click();
+  await shows(page, "main", "ceiling: 8 at once");
+
+  await page.goto(`${world.node.url}settings?tab=tokens`);
+  await button(page, "Revoke etl-ci").waitFor();
+  assert.equal(await page.locator("main tbody tr").count(), 1);
+  await page.close();
 }
 
 async function administration(world) {

@@ -8,6 +8,7 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 // What the modules expect of a browser when they are loaded.
 globalThis.document = { baseURI: "http://node/" };
 globalThis.sessionStorage = { getItem: () => null };
+globalThis.localStorage = { getItem: () => null };
 globalThis.location = new URL("http://node/");
 const server = await createServer({ root, configFile: `${root}/vite.config.js`, logLevel: "error", server: { middlewareMode: true, hmr: false, ws: false }, appType: "custom", optimizeDeps: { noDiscovery: true } });
 

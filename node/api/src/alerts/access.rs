@@ -4,6 +4,7 @@ use crate::auth::check_permission;
 use crate::http::problem::Problem;
 use crate::http::request::Caller;
 use crate::http::route::Permission;
+use crate::queue_access;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_state::AlertState;
@@ -36,8 +37,8 @@ pub(super) fn may_see(ledger: &Ledger, caller: &Caller, state: &AlertState) -> b
         && state.facts.whole.and_then(|id| ledger.job(id)).is_none_or(|job| caller.may_use_job(&job.spec))
 }
 
-/// Only an admin may hide the trouble of the cluster itself.
+/// Only the cluster's admin may hide the trouble of the cluster itself.
 pub(super) fn check_role(caller: &Caller, subject: &Subject) -> Result<(), Problem> {
     let is_of_cluster = matches!(subject, Subject::Node(_) | Subject::Majority | Subject::Backup);
-    check_permission(caller, if is_of_cluster { Permission::Admin } else { Permission::Submit })
+    if is_of_cluster { queue_access::check_cluster_admin(caller) } else { check_permission(caller, Permission::Submit) }
 }

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use relais_protocol::definition::Definition;
 use relais_protocol::file::pieces_of;
-use relais_protocol::queue::QueueConfig;
+use relais_protocol::queue::{QueueConfig, covers};
 use relais_protocol::schedule::Schedule;
 use relais_workflow::Workflow;
 use serde::Serialize;
@@ -39,12 +39,13 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
     let (project, has_contents) =
         (request.query.one("project")?.map(str::to_owned), request.query.boolean("contents")?);
     read::refresh(api, false).await.require_current()?;
-    let backend = api.backend.clone();
+    let (backend, caller) = (api.backend.clone(), request.caller.clone());
     let export = move || -> HandlerResult {
         let is_wanted = |own: Option<&String>| project.is_none() || own == project.as_ref();
         let (mut export, ledger) = (Export { documents: Vec::new(), files: BTreeMap::new() }, backend.ledger());
         for (kind, of) in DOCUMENTS {
             let all = ledger.documents(of).filter(|(row, _)| is_wanted(row.fields.project()));
+            let all = all.filter(|(_, stored)| covers(&caller.details.queues, &stored.queues));
             export.documents.extend(
                 all.filter_map(|(row, stored)| document(kind, &row.id.name, &definitions::shown(stored).to_string())),
             );
@@ -52,12 +53,11 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
         let configured = ledger
             .queue_rows()
             .filter(|row| row.config != QueueConfig::default() && !row.config.is_deleted())
-            .filter(|row| is_wanted(row.config.fields.project()));
-        export.documents.extend(
-            configured
-                .filter_map(|row| document(Kind::Queue, row.name.as_str(), &queues::shown(&row.config).to_string())),
-        );
-        let schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+            .filter(|row| is_wanted(row.config.fields.project()) && caller.may_use(row.name.as_str()));
+        export.documents.extend(configured.filter_map(|row| {
+            document(Kind::Queue, row.name.as_str(), &queues::settings::shown(&row.config).to_string())
+        }));
+        let schedules = ledger.schedules().map(|(row, _)| &row.schedule).filter(|one| caller.may_use_job(&one.job));
         let schedules: Vec<Schedule> =
             schedules.filter(|schedule| is_wanted(schedule.fields.project())).cloned().collect();
         drop(ledger);

@@ -2,20 +2,22 @@
 
 use super::file_lists;
 use crate::definitions;
+use crate::definitions::rights::Rights;
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
-use crate::http::route::Permission;
+use crate::http::request::{Caller, Request};
 use crate::jobs::files::keep_list_if_same;
 use crate::jobs::hidden::{self, NotRestored};
+use crate::queues::change::Form;
 use crate::schedules::edit;
 use crate::schedules::view::{SettingsView, warnings_of};
-use crate::{Api, auth, queue_access, queues, services, workflows};
+use crate::{Api, isolation, queue_access, queues, services, workflows};
 use relais_core::ledger::Ledger;
 use relais_protocol::definition::Definition;
 use relais_protocol::document::{DOCUMENTS_MAX, DocumentChange, DocumentKind};
 use relais_protocol::fields::{FieldOf, Fields, Holder, field, of};
+use relais_protocol::guard::Premise;
 use relais_protocol::json_text::members::{self, Members};
-use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
+use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, QueueRow};
 use relais_protocol::record::{Record, Refusal};
 use relais_protocol::schedule::{DefinitionKind, SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::spec::QueueName;
@@ -27,6 +29,7 @@ use relais_spec::schedule::ValidSchedule;
 use relais_workflow::{ValidWorkflow, Workflow};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 /// The kinds of objects. Each can name those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,6 +84,8 @@ pub(super) struct Object {
     pub(super) after: Option<Json>,
     /// `None` if nothing changes.
     pub(super) record: Option<Record>,
+    /// What must still be true for the caller to make this change.
+    pub(super) premises: Vec<Premise>,
     pub(super) files: Vec<NewFile>,
     pub(super) warnings: Vec<Warning>,
     pub(super) workflow: Option<Workflow>,
@@ -93,6 +98,16 @@ impl Object {
         self.files.iter().any(|new| new.content.is_none() && !ledger.has_file(new.file.sha256, new.file.size))
     }
 
+    /// Says which change needs the right that the caller lacks. Objects that stay as they are need none.
+    fn refused(&self, problem: Problem) -> Problem {
+        let verb = match (&self.before, &self.after) {
+            (None, _) => "create",
+            (_, None) => "delete",
+            _ => "change",
+        };
+        problem.with_context(&format!("this would {verb} the {} `{}`, but ", self.kind.as_str(), self.name))
+    }
+
     fn new(kind: Kind, name: &str, before: Option<Json>, after: Option<Json>, record: Option<Record>) -> Self {
         Self {
             kind,
@@ -100,6 +115,7 @@ impl Object {
             before,
             after,
             record,
+            premises: Vec::new(),
             files: Vec::new(),
             warnings: Vec::new(),
             workflow: None,
@@ -111,6 +127,7 @@ impl Object {
 pub(super) struct Planner<'a> {
     api: &'a Api,
     request: &'a Request,
+    rights: Rights<'a>,
     project: Option<String>,
     planned: Planned,
 }
@@ -149,13 +166,10 @@ pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<Str
     Ok(members::write(&fields))
 }
 
-fn set_queue(queue: QueueName, config: QueueConfig) -> Record {
-    Record::Queue(Box::new(QueueChange { queue, act: QueueCommand::Set(config) }))
-}
-
 impl<'a> Planner<'a> {
-    pub(super) fn new(api: &'a Api, request: &'a Request, project: Option<String>) -> Self {
-        Self { api, request, project, planned: Planned::new() }
+    pub(super) async fn new(api: &'a Api, request: &'a Request, project: Option<String>) -> Result<Self, Problem> {
+        let rights = definitions::rights(api, &request.caller).await?;
+        Ok(Self { api, request, rights, project, planned: Planned::new() })
     }
 
     /// Returns the field with the project that an object gets. Without a project, it keeps the one that it has.
@@ -173,33 +187,54 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Only an admin may change queues, connections and channels. Any token may apply a file that leaves them as they are.
-    fn check_rights(&self, object: &Object) -> Result<(), Problem> {
-        let needs_admin = object.kind < Kind::Schedule && object.record.is_some();
-        if needs_admin { auth::check_permission(&self.request.caller, Permission::Admin) } else { Ok(()) }
-    }
-
+    /// Only a change needs rights. So a project can keep what an admin has applied once.
     pub(super) async fn plan(&mut self, kind: Kind, name: String, fields: Members<'_>) -> Result<Object, NotRestored> {
         let body = body_of(kind, &name, fields)?;
-        if kind < Kind::Schedule && self.request.caller.is_limited() {
-            return Err(queue_access::refused(&self.request.caller).into());
+        match kind {
+            Kind::Channel => Ok(self.document(kind, DocumentKind::Channel, &name, &body)?),
+            Kind::Connection => Ok(self.document(kind, DocumentKind::Connection, &name, &body)?),
+            Kind::Queue => Ok(self.queue(&name, &body)?),
+            Kind::Schedule | Kind::Workflow | Kind::Service => {
+                match self.work(&self.request.caller, kind, &name, &body).await {
+                    Err(NotRestored::Refused(problem)) if problem.status() == 403 => {
+                        self.unchanged_work(kind, &name, &body).await?.ok_or(NotRestored::Refused(problem))
+                    }
+                    planned => planned,
+                }
+            }
+        }
+    }
+
+    async fn work(&self, caller: &Caller, kind: Kind, name: &str, body: &str) -> Result<Object, NotRestored> {
+        match kind {
+            Kind::Workflow => Ok(self.workflow(caller, body)?),
+            Kind::Service => self.service(caller, name, body).await,
+            _ => self.schedule(caller, name, body).await,
+        }
+    }
+
+    /// Returns a schedule, a workflow or a service of the caller's queues if not even an admin would change it with this document.
+    async fn unchanged_work(&self, kind: Kind, name: &str, body: &str) -> Result<Option<Object>, NotRestored> {
+        let is_own = |name: ScheduleName| {
+            let ledger = self.api.backend.ledger();
+            ledger.schedule(&name).is_some_and(|(row, _)| self.request.caller.may_use_job(&row.schedule.job))
+        };
+        if !ScheduleName::parse(name).is_ok_and(is_own) {
+            return Ok(None);
         }
 
-        let object = match kind {
-            Kind::Channel => self.document(kind, DocumentKind::Channel, &name, &body)?,
-            Kind::Connection => self.document(kind, DocumentKind::Connection, &name, &body)?,
-            Kind::Queue => self.queue(&name, &body)?,
-            Kind::Schedule => self.schedule(&name, &body).await?,
-            Kind::Workflow => self.workflow(&body)?,
-            Kind::Service => self.service(&name, &body).await?,
-        };
-        self.check_rights(&object)?;
-        Ok(object)
+        let admin = Caller::unnamed(Ipv4Addr::LOCALHOST.into());
+        match self.work(&admin, kind, name, body).await {
+            // The warnings for an admin could name what the caller may not see.
+            Ok(Object { record: None, before, after, .. }) => Ok(Some(Object::new(kind, name, before, after, None))),
+            Ok(_) | Err(NotRestored::Refused(_)) => Ok(None),
+            Err(NotRestored::NoKeys) => Err(NotRestored::NoKeys),
+        }
     }
 
     fn document(&mut self, kind: Kind, of: DocumentKind, name: &str, body: &str) -> Result<Object, Problem> {
         let id = of.named(name);
-        let after = definitions::plan(self.api, &id, body.as_bytes())?;
+        let after = definitions::plan(self.api, &self.request.caller, &id, body.as_bytes())?;
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);
         let fields: Fields<of::DocumentChange> =
@@ -209,35 +244,69 @@ impl<'a> Planner<'a> {
         let change =
             DocumentChange { id: id.clone(), version: ledger.next_version(&id), content: Some(after.clone()), fields };
         let record = (before.as_ref() != Some(&now)).then(|| Record::DocumentChanged(Box::new(change)));
+
+        let mut object = Object::new(kind, name, before, Some(now), record);
+        if object.record.is_some() {
+            object.premises =
+                self.rights.check(&ledger, &id, Some(&after)).map_err(|problem| object.refused(problem))?;
+            object.warnings = definitions::open_secrets(&ledger, &self.request.caller, &id, &after);
+        }
         self.planned.insert(id, Some(after));
-        Ok(Object::new(kind, name, before, Some(now), record))
+        Ok(object)
     }
 
     fn queue(&self, name: &str, body: &str) -> Result<Object, Problem> {
+        let caller = &self.request.caller;
         let queue = QueueName::parse(name).map_err(|why| Problem::invalid_field("/queue", why))?;
-        let (mut config, ledger) =
-            (queues::config(relais_spec::json::read(body.as_bytes())?)?, self.api.backend.ledger());
-        let before =
-            ledger.queue_rows().find(|row| row.name == queue && !row.config.is_deleted()).map(|row| &row.config);
+        if !caller.may_use(name) {
+            return Err(queue_access::refused(caller));
+        }
+
+        let ledger = self.api.backend.ledger();
+        let before = ledger.queue_row(&queue).map(|row| &row.config).filter(|config| !config.is_deleted());
+        let (mut config, warnings) =
+            queues::change::plan(caller, &ledger.queue_config(&queue), body.as_bytes(), Form::Whole)?;
         config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
         config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
-        let view = |config: &QueueConfig| shown(&Json::of(&queues::shown(config)), &config.fields);
-        let (after, is_changed) = (view(&config), before != Some(&config));
-        Ok(Object::new(Kind::Queue, name, before.map(view), Some(after), is_changed.then(|| set_queue(queue, config))))
+
+        let view = |config: &QueueConfig| shown(&Json::of(&queues::settings::shown(config)), &config.fields);
+        let mut object =
+            Object { warnings, ..Object::new(Kind::Queue, name, before.map(view), Some(view(&config)), None) };
+        if object.before != object.after {
+            self.change_queue(&ledger, &mut object, queue, config)?;
+        }
+        Ok(object)
+    }
+
+    fn change_queue(
+        &self,
+        ledger: &Ledger,
+        object: &mut Object,
+        queue: QueueName,
+        config: QueueConfig,
+    ) -> Result<(), Problem> {
+        let allowed = queues::rights::check(ledger, &self.request.caller, &queue, &config);
+        object.premises = allowed.map_err(|problem| object.refused(problem))?;
+        if config.fields.user().is_none() {
+            object.warnings.extend(isolation::warning_for_tie(ledger, &queue, None));
+        }
+        object.record = Some(Record::Queue(Box::new(QueueChange { queue, act: QueueCommand::Set(config) })));
+        Ok(())
     }
 
     fn access<'l>(&'l self, ledger: &'l Ledger) -> Access<'l> {
-        Access { ledger, suggests: true, planned: &self.planned }
+        Access { ledger, hints: self.request.caller.hints(), planned: &self.planned }
     }
 
-    async fn schedule(&self, name: &str, body: &str) -> Result<Object, NotRestored> {
-        let (api, caller, of_job) =
-            (self.api, &self.request.caller, |problem: Problem| problem.with_pointer_prefix("/job"));
+    async fn schedule(&self, caller: &Caller, name: &str, body: &str) -> Result<Object, NotRestored> {
+        let (api, of_job) = (self.api, |problem: Problem| problem.with_pointer_prefix("/job"));
         let parsed = ScheduleName::parse(name).map_err(|why| Problem::invalid_field("/schedule", why))?;
         let before = api.backend.ledger().schedule(&parsed).map(|(row, _)| row.schedule.clone());
-        before.iter().try_for_each(|before| queue_access::check_run(caller, &before.job))?;
+        if before.as_ref().is_some_and(|before| !caller.may_use_job(&before.job)) {
+            return Err(queue_access::name_is_taken(name).into());
+        }
         crate::schedules::parse_name(api, name)?;
-        let whole = edit::with_hidden_values(api, self.request, body, before.as_ref()).await?;
+        let whole = edit::with_hidden_values(api, caller, body, before.as_ref()).await?;
         let checked = relais_spec::schedule::check(whole.as_bytes(), name, api.backend.now()).map_err(Problem::from)?;
         let ValidSchedule { set: ScheduleSet { mut schedule, .. }, files, warnings } = checked;
         queue_access::check_spec(api, caller, &schedule.job).map_err(of_job)?;
@@ -264,13 +333,13 @@ impl<'a> Planner<'a> {
         Ok(Object { files, warnings, ..self.of_schedule(before, schedule, None, is_same) })
     }
 
-    fn workflow(&self, body: &str) -> Result<Object, Problem> {
-        let checked = workflows::check(self.api, &self.request.caller, body.as_bytes(), None, &self.planned)?;
+    fn workflow(&self, caller: &Caller, body: &str) -> Result<Object, Problem> {
+        let checked = workflows::check(self.api, caller, body.as_bytes(), None, &self.planned)?;
         let ValidWorkflow { definition, mut schedule, text, files, warnings, .. } = checked;
-        let before = workflows::replaced(self.api, &self.request.caller, &schedule.name)?;
+        let before = workflows::replaced(self.api, caller, &schedule.name)?;
         schedule.fields.extend(self.project_for(Kind::Workflow, before.as_ref().map(|before| &before.fields))?);
         let is_same = before.as_ref().is_some_and(|before| {
-            let in_stored_form = self.in_stored_form(before, &schedule, &text);
+            let in_stored_form = self.in_stored_form(caller, before, &schedule, &text);
             workflows::links::is_unchanged(
                 &self.api.backend.ledger(),
                 before,
@@ -286,20 +355,19 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns a new workflow as it would be with the stored lists of files, if only their form differs. Version 0.7.0 had no sets.
-    fn in_stored_form(&self, before: &Schedule, new: &Schedule, text: &str) -> Option<Schedule> {
+    fn in_stored_form(&self, caller: &Caller, before: &Schedule, new: &Schedule, text: &str) -> Option<Schedule> {
         let Definition::Workflow { version, .. } = before.definition() else { return None };
         let stored = Workflow::stored_text(&self.api.backend.ledger(), version)?;
         if !file_lists::differ_only_in_form(str::from_utf8(&stored).ok()?, text) {
             return None;
         }
-        let checked = workflows::check(self.api, &self.request.caller, &stored, None, &self.planned).ok()?;
+        let checked = workflows::check(self.api, caller, &stored, None, &self.planned).ok()?;
         Some(Schedule { job: checked.schedule.job, ..new.clone() })
     }
 
-    async fn service(&self, name: &str, body: &str) -> Result<Object, NotRestored> {
+    async fn service(&self, caller: &Caller, name: &str, body: &str) -> Result<Object, NotRestored> {
         ScheduleName::parse_as(DefinitionKind::Service, name).map_err(|why| Problem::invalid_field("/service", why))?;
-        let (checked, before) =
-            services::edit::check(self.api, &self.request.caller, (name, body), &self.planned).await?;
+        let (checked, before) = services::edit::check(self.api, caller, (name, body), &self.planned).await?;
         let ValidSchedule { set: ScheduleSet { mut schedule, .. }, files, warnings } = checked;
         schedule.fields.extend(self.project_for(Kind::Service, before.as_ref().map(|before| &before.fields))?);
         let is_same = before.as_ref() == Some(&schedule);
@@ -315,40 +383,48 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the objects of the project that are not `named`. Those that are planned later can't name them any more.
-    pub(super) fn prune(&mut self, named: &BTreeSet<(Kind, String)>) -> Result<Vec<Object>, Problem> {
-        let (ledger, mut objects) = (self.api.backend.ledger(), Vec::new());
-        let is_named = |kind: Kind, name: &str| named.contains(&(kind.names(), name.to_owned()));
-        let is_pruned = |kind: Kind, name: &str, project: Option<&String>| {
-            project == self.project.as_ref() && !is_named(kind, name)
+    ///
+    /// Two teams can give their projects the same name, so objects that the caller can't see stay. The flag says if there are any.
+    pub(super) fn prune(&mut self, named: &BTreeSet<(Kind, String)>) -> Result<(Vec<Object>, bool), Problem> {
+        let (ledger, caller) = (self.api.backend.ledger(), &self.request.caller);
+        let mut has_hidden = false;
+        let mut pruned = |kind: Kind, name: &str, project: Option<&String>, is_visible: bool| {
+            let is_left_over = project == self.project.as_ref() && !named.contains(&(kind.names(), name.to_owned()));
+            has_hidden |= is_left_over && !is_visible;
+            (is_left_over && is_visible).then(|| Object::new(kind, name, Some(Json::default()), None, None))
         };
-        let mut add =
-            |kind, name: &str, record| objects.push(Object::new(kind, name, Some(Json::default()), None, Some(record)));
+
+        let mut objects = Vec::new();
         for schedule @ Schedule { name, job, fields, .. } in ledger.schedules().map(|(row, _)| &row.schedule) {
-            let kind = Kind::of(schedule);
-            if is_pruned(kind, name.as_str(), fields.project()) {
-                queue_access::check_run(&self.request.caller, job)?;
-                add(kind, name.as_str(), Record::ScheduleRemoved(name.clone()));
+            if let Some(object) = pruned(Kind::of(schedule), name.as_str(), fields.project(), caller.may_use_job(job)) {
+                objects.push(Object { record: Some(Record::ScheduleRemoved(name.clone())), ..object });
             }
         }
-        for row in
-            ledger.queue_rows().filter(|row| is_pruned(Kind::Queue, row.name.as_str(), row.config.fields.project()))
-        {
-            add(Kind::Queue, row.name.as_str(), set_queue(row.name.clone(), QueueConfig::default()));
+
+        for QueueRow { name, config, .. } in ledger.queue_rows() {
+            let is_visible = caller.may_use(name.as_str());
+            if let Some(mut object) = pruned(Kind::Queue, name.as_str(), config.fields.project(), is_visible) {
+                let rest = if caller.is_cluster_admin() { QueueConfig::default() } else { config.of_cluster_admin() };
+                self.change_queue(&ledger, &mut object, name.clone(), rest)?;
+                objects.push(object);
+            }
         }
+
+        let mut deleted = Vec::new();
         for (kind, of) in DOCUMENTS {
-            for (row, _) in ledger.documents(of).filter(|(row, _)| is_pruned(kind, &row.id.name, row.fields.project()))
-            {
-                let change = DocumentChange {
-                    id: row.id.clone(),
-                    version: row.version + 1,
-                    content: None,
-                    fields: Fields::default(),
-                };
-                add(kind, &row.id.name, Record::DocumentChanged(Box::new(change)));
-                self.planned.insert(row.id.clone(), None);
+            for (row, stored) in ledger.documents(of) {
+                let is_visible = stored.is_visible_to(&caller.details.queues);
+                let Some(object) = pruned(kind, &row.id.name, row.fields.project(), is_visible) else { continue };
+                let premises = self.rights.check(&ledger, &row.id, None).map_err(|problem| object.refused(problem))?;
+
+                let (id, version) = (row.id.clone(), row.version + 1);
+                let change = DocumentChange { id, version, content: None, fields: Fields::default() };
+                objects.push(Object { record: Some(Record::DocumentChanged(Box::new(change))), premises, ..object });
+                deleted.push((row.id.clone(), None));
             }
         }
-        objects.iter().try_for_each(|object| self.check_rights(object)).map(|()| objects)
+        self.planned.extend(deleted);
+        Ok((objects, has_hidden))
     }
 
     /// Refuses more objects than a cluster may have, and services that run with one that will not exist.

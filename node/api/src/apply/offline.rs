@@ -16,7 +16,7 @@ use relais_protocol::redaction::HIDDEN;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
-use relais_spec::access::{Access, Planned};
+use relais_spec::access::{Access, Hints, Planned};
 use relais_spec::project::Findings;
 use relais_spec::service::{RawService, pointer_in_service};
 use relais_spec::spelling::nearest;
@@ -86,7 +86,7 @@ fn with_hidden_values(body: &str) -> String {
 
 impl Checker {
     fn access(&self) -> Access<'_> {
-        Access { ledger: &self.ledger, suggests: false, planned: &self.planned }
+        Access { ledger: &self.ledger, hints: Hints::None, planned: &self.planned }
     }
 
     fn check(&mut self, document: Document<'_>) -> Result<(), Problem> {
@@ -97,7 +97,7 @@ impl Checker {
             Kind::Connection => self.settings(DocumentKind::Connection.named(&name), &body),
             Kind::Queue => {
                 let queue = QueueName::parse(&name).map_err(|why| Problem::invalid_field("/queue", why))?;
-                self.alert(queues::config(json::read(body.as_bytes())?)?.fields.alert(), &queue)
+                self.alert(queues::settings::config(json::read(body.as_bytes())?)?.fields.alert(), &queue)
             }
             Kind::Schedule => self.schedule(&name, &with_hidden_values(&body)),
             Kind::Service => self.service(&name, &with_hidden_values(&body)),

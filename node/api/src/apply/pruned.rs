@@ -1,10 +1,10 @@
 //! Finds who still uses the connections and channels that an `apply` prunes.
 
 use super::objects::{DOCUMENTS, Kind, Object};
+use crate::Api;
 use crate::definitions::{self, uses};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
-use crate::{Api, queue_access};
 use relais_protocol::document::DocumentKind;
 use relais_spec::Warning;
 use std::collections::BTreeSet;
@@ -19,9 +19,6 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
     if pruned.is_empty() {
         return Ok(Vec::new());
     }
-    if caller.is_limited() {
-        return Err(queue_access::refused(caller));
-    }
 
     let users = definitions::users(api).await?;
     // The objects of this request were checked with their documents, or are deleted, too.
@@ -35,6 +32,8 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
             continue;
         }
 
+        let visible = users.visible_to(&api.backend.ledger(), caller, &id);
+        left.retain(|user| visible.contains(user));
         let left = uses::in_words(&left);
         if id.kind == DocumentKind::Channel {
             let detail = format!("the {id} can't be pruned: it gets the alerts of {left}; change that first");

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use relais_protocol::audit::AuditRow;
 use relais_protocol::ids::AuditId;
+use relais_protocol::queue::{QueuePattern, covers};
 use relais_protocol::time::UnixMs;
 use serde::Serialize;
 use std::sync::Arc;
@@ -68,6 +69,8 @@ impl AuditView {
 /// The entries that a request selects.
 #[derive(Default)]
 struct AuditFilter {
+    /// The queues of the caller; none for all.
+    queues: Vec<QueuePattern>,
     token: Option<String>,
     /// In lower case.
     action: Option<String>,
@@ -86,6 +89,7 @@ impl AuditFilter {
             return Err(wrong(format!("`result` is `{other}`, but must be done or refused")));
         }
         Ok(Self {
+            queues: request.caller.details.queues.clone(),
             token: text("token")?,
             action: text("action")?.map(|action| action.to_ascii_lowercase()),
             target: text("target")?,
@@ -98,7 +102,8 @@ impl AuditFilter {
     fn selects(&self, row: &AuditRow) -> bool {
         let entry = &row.entry;
         let contains = |text: &str, part: &Option<String>| part.as_ref().is_none_or(|part| text.contains(part));
-        self.token.as_ref().is_none_or(|token| entry.token == *token)
+        covers(&self.queues, entry.fields.scope().map_or(&[], Vec::as_slice))
+            && self.token.as_ref().is_none_or(|token| entry.token == *token)
             && contains(&entry.action.to_ascii_lowercase(), &self.action)
             && contains(&entry.target, &self.target)
             && self.result.as_ref().is_none_or(|result| entry.result.as_str() == result)

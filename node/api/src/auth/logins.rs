@@ -1,11 +1,12 @@
 //! The rights of a login. A login is a token with a person's name and groups.
 //!
-//! Each request gets its grants from the rules as they are now. So a change of the rules also holds for a login that was made
-//! at the same moment, or on the other side of a split.
+//! Each request gets its grants from the rules and from the person's record as they are now. So a change of either also holds for
+//! a login that was made at the same moment, or on the other side of a split.
 
 use parking_lot::Mutex;
 use relais_core::ledger::Ledger;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::document::{DocumentId, DocumentKind};
+use relais_protocol::fields::field;
 use relais_protocol::token::{Grant, Person, SIGN_ON, Token};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -55,15 +56,44 @@ impl Policy {
     }
 
     /// Returns a login with its present grants. `None` if it has none, or is no login.
-    pub(crate) fn apply(&self, login: &Token) -> Option<Token> {
-        let grants = self.grants(&login.name, login.fields.person()?);
+    pub(crate) fn apply(&self, ledger: &Ledger, login: &Token) -> Option<Token> {
+        let Profile { name, person } = Profile::current(ledger, &login.name, login.fields.person()?);
+        let grants = self.grants(&name, &person);
         if grants.is_empty() {
             return None;
         }
-        let mut login = login.clone();
+
+        let mut login = Token { name, ..login.clone() };
+        login.fields.set(field::Person(Box::new(person)));
         login.set_grants(grants);
         Some(login)
     }
+}
+
+/// What the provider has said about a person.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Profile {
+    pub(crate) name: String,
+    pub(crate) person: Person,
+}
+
+impl Profile {
+    /// Returns the record of the person with this subject.
+    pub(crate) fn stored(ledger: &Ledger, subject: &str) -> Option<Self> {
+        serde_json::from_str(ledger.own_document(&record_id(subject))?).ok()
+    }
+
+    /// Returns the last answer of the provider. A person who has not signed in since version 0.7.0 has no record.
+    pub(crate) fn current(ledger: &Ledger, name: &str, of_login: &Person) -> Self {
+        Self::stored(ledger, &of_login.subject)
+            .unwrap_or_else(|| Self { name: name.to_owned(), person: of_login.clone() })
+    }
+}
+
+/// Returns the id of a person's record. A subject can be long, so the name is its hash.
+pub(crate) fn record_id(subject: &str) -> DocumentId {
+    let hex: String = super::hash_of(subject).iter().map(|byte| format!("{byte:02x}")).collect();
+    DocumentKind::Person.named(&hex)
 }
 
 /// The policy, and the text that it was parsed from.

@@ -4,6 +4,7 @@
 //! The node that answers does this, also for a forwarded request. It looks into its ledger after it has produced each
 //! piece of a response, so nothing that follows a revocation in the journal gets out.
 
+use super::logins::Profile;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{Body, HandlerResult, Response};
@@ -42,7 +43,8 @@ fn has_access(api: &Api, caller: &Caller) -> bool {
     let mut tokens = ledger.tokens().filter(|token| token.role != TokenRole::Join);
     let is_valid = |token: &Token| token.expires_at.is_none_or(|end| end > now);
     if let Some(person) = &caller.details.person {
-        let present = api.policy.read(&ledger).grants(&caller.name, person);
+        let Profile { name, person } = Profile::current(&ledger, &caller.name, person);
+        let present = api.policy.read(&ledger).grants(&name, &person);
         if !caller.details.grants.iter().all(|grant| present.contains(grant)) {
             return false;
         }

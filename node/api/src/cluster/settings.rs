@@ -60,7 +60,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
         let ledger = api.backend.ledger();
         let id = DocumentKind::Connection.named(&keep_in.connection);
         let (_, connection) =
-            ledger.document(&id).ok_or_else(|| Problem::invalid_field("/keep_in", missing(&ledger, &id)))?;
+            ledger.document(&id).ok_or_else(|| Problem::invalid_field("/keep_in", missing(&ledger, &id, &[])))?;
         check_store(connection)?;
     }
 
@@ -80,7 +80,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
 fn check_channels(api: &Api, names: &[String]) -> Result<(), Problem> {
     let ledger = api.backend.ledger();
     let unknown = names.iter().map(|name| DocumentKind::Channel.named(name)).find(|id| ledger.document(id).is_none());
-    unknown.map_or(Ok(()), |id| Err(Problem::invalid_field("/alert_to", missing(&ledger, &id))))
+    unknown.map_or(Ok(()), |id| Err(Problem::invalid_field("/alert_to", missing(&ledger, &id, &[]))))
 }
 
 /// Applies the changes to `settings`. Returns the keys of the changed settings.

@@ -1,14 +1,14 @@
 //! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
 
-use super::{Change, RawSettings, SettingsView, missing, uses};
+use super::{Change, RawSettings, SettingsView, uses};
 use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::document::{DocumentId, DocumentKind};
 use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
@@ -37,7 +37,7 @@ pub(crate) struct ChannelTest {
 /// `GET /v1/channels`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let channels = super::all_settings(api, DocumentKind::Channel).await?;
+    let channels = super::all_settings(api, &request.caller, DocumentKind::Channel).await?;
     Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
 }
 
@@ -55,30 +55,27 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
 /// `PUT /v1/channels/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let raw = read(&request.body, name)?;
-    let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
+    let change = Change::begin(api, &request.caller, DocumentKind::Channel.named(name)).await?;
     raw.store(api, change, None).await
 }
 
-/// `DELETE /v1/channels/{name}`. A channel that a rule names stays: its alerts would reach nobody.
-pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
-    read::refresh(api, false).await;
-    let id = DocumentKind::Channel.named(name);
-    let users = super::users(api).await?.of(&id);
-    if !users.is_empty() {
-        let detail = format!("the {id} gets the alerts of {}; change that first", uses::in_words(&users));
-        return Err(Problem::new(ProblemKind::Conflict, detail));
+/// A channel that a rule names can't be deleted: its alerts would reach nobody.
+pub(super) async fn check_unused(api: &Api, caller: &Caller, id: &DocumentId) -> Result<(), Problem> {
+    let users = super::users(api).await?;
+    if users.of(id).is_empty() {
+        return Ok(());
     }
-    super::delete(api, id).await
+    let named = uses::in_words(&users.visible_to(&api.backend.ledger(), caller, id));
+    Err(Problem::new(ProblemKind::Conflict, format!("the {id} gets the alerts of {named}; change that first")))
 }
 
 /// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't
 /// reach the receiver.
 pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> HandlerResult {
     json::read_optional::<EmptyBody>(&request.body)?;
-    let Change { id, before, .. } = Change::begin(api, DocumentKind::Channel.named(channel)).await?;
-    if before.is_none() {
-        return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &id)));
-    }
+    let Change { id, .. } = Change::begin(api, &request.caller, DocumentKind::Channel.named(channel)).await?;
+    super::find(&api.backend.ledger(), &request.caller, &id)?;
+
     let (at, text) = (api.backend.now(), "Alerts for this channel arrive here.".to_owned());
     let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text, ..Cause::default() });
     let alert = Alert { subject, event: AlertEvent::Test, since: at, count: 1, cause };

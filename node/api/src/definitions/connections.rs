@@ -22,7 +22,7 @@ pub(crate) struct ConnectionPage {
 /// `GET /v1/connections`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let connections = super::all_settings(api, DocumentKind::Connection).await?;
+    let connections = super::all_settings(api, &request.caller, DocumentKind::Connection).await?;
     Ok(Response::json(&ConnectionPage { connections })?.with_staleness(freshness.stale_ms))
 }
 
@@ -55,6 +55,6 @@ pub(super) fn read_for_cluster(api: &Api, body: &[u8]) -> Result<(RawSettings, O
 /// `PUT /v1/connections/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let (raw, nodes) = read_for_cluster(api, &request.body)?;
-    let change = Change::begin(api, DocumentKind::Connection.named(name)).await?;
+    let change = Change::begin(api, &request.caller, DocumentKind::Connection.named(name)).await?;
     raw.store(api, change, nodes).await
 }

@@ -1,15 +1,16 @@
 //! `/v1/secrets`: sets and lists secrets. No route returns a value.
 
-use super::{Change, DefinitionView, parse_queues};
+use super::{Change, DefinitionView, parse_queues, uses};
 use crate::commit::unexpected_reply;
 use crate::http::problem::Problem;
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::{Api, read, schema};
-use relais_protocol::document::DocumentKind;
+use crate::{Api, premises, read, schema};
+use relais_protocol::document::{DocumentId, DocumentKind};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
+use relais_spec::Warning;
 use relais_spec::json::Json;
 use relais_spec::json::{self, EmptyBody};
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,14 @@ pub(crate) struct RawSecret {
     nodes: Option<Labels>,
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct SecretScope {
+    /// The queues whose jobs may use it; empty for all.
+    #[schema(value_type = Vec<schema::QueuePattern>, max_items = 64)]
+    queues: Vec<String>,
+}
+
 #[derive(Serialize, ToSchema)]
 pub(crate) struct SecretPage {
     secrets: Vec<DefinitionView>,
@@ -47,9 +56,11 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let users = super::users(api).await?;
 
+    let (ledger, caller) = (api.backend.ledger(), &request.caller);
     let mut secrets = Vec::new();
-    for (row, secret) in api.backend.ledger().documents(DocumentKind::Secret) {
-        secrets.push(DefinitionView { used_by: users.of(&row.id), ..DefinitionView::of((row, secret)) });
+    for (row, secret) in super::visible(&ledger, caller, DocumentKind::Secret) {
+        let used_by = users.visible_to(&ledger, caller, &row.id);
+        secrets.push(DefinitionView { used_by, ..DefinitionView::of((row, secret), caller) });
     }
     Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
 }
@@ -73,11 +84,41 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     let value = check_value(raw.value).map_err(|why| Problem::invalid_field("/value", why))?;
     let queues = raw.queues.map(parse_queues).transpose()?;
     let nodes = raw.nodes.map(super::check_nodes).transpose()?;
-    let change = Change::begin(api, DocumentKind::Secret.named(name)).await?;
+    let change = Change::begin(api, &request.caller, DocumentKind::Secret.named(name)).await?;
     let seal = Call::Seal(SealedFor::Secret(name.to_owned(), change.version), vec![value]);
     let Reply::Sealed(sealed) = api.backend.ask_dispatcher(seal).await? else { return Err(unexpected_reply()) };
     let (status, view) = change.set(api, sealed.concat(), queues, nodes).await?;
     Response::json_with_status(status, &view)
+}
+
+/// `PATCH /v1/secrets/{name}`. The sealed value stays as it is, and so does the version that it is sealed for.
+pub(crate) async fn limit(api: &Api, request: &Request) -> HandlerResult {
+    let queues = parse_queues(json::read::<SecretScope>(&request.body)?.queues)?;
+    let caller = &request.caller;
+    let id = DocumentKind::Secret.named(&request.object);
+    let change = Change::begin(api, caller, id.clone()).await?;
+
+    let (version, sealed, same_value) = {
+        let ledger = api.backend.ledger();
+        let (row, secret) = super::find(&ledger, caller, &id)?;
+        (row.version, secret.text.clone(), ledger.same_document(id.clone()))
+    };
+    let stored = Change { version, ..change }.set(api, sealed, Some(queues), None);
+    let (_, view) = premises::with(vec![same_value], stored).await?;
+    Response::json(&DefinitionView { warnings: shut_out(api, caller, &id).await?, ..view })
+}
+
+/// Warns of the schedules, workflows and services that name a secret but may not use it.
+async fn shut_out(api: &Api, caller: &Caller, id: &DocumentId) -> Result<Vec<Warning>, Problem> {
+    let users = super::users(api).await?;
+    let mut users = users.visible_to(&api.backend.ledger(), caller, id);
+    users.retain(|user| api.uses.is_shut_out(&*api.backend, user, id));
+    if users.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let detail = format!("this shuts out {}; add their queues, or give them another secret", uses::in_words(&users));
+    Ok(vec![Warning::new("/queues", detail)])
 }
 
 /// `POST /v1/secrets:rotate-key`.

@@ -1,11 +1,13 @@
 //! Knows who uses a secret, a connection or a channel, and what a user lacks. Single jobs don't count as users.
 
 use crate::backend::Backend;
+use crate::http::request::Caller;
 use parking_lot::Mutex;
 use relais_core::ledger::{Ledger, ScheduleStatus};
 use relais_protocol::alert_rule::AlertRule;
-use relais_protocol::document::{Document, DocumentId, DocumentKind};
+use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::file::FileHash;
+use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::secret::references;
 use relais_protocol::spec::{JobSpec, QueueName};
@@ -28,6 +30,33 @@ pub(crate) struct User {
     pub(crate) name: String,
 }
 
+impl User {
+    /// Returns it if it is a connection or a channel.
+    pub(super) fn document<'a>(&self, ledger: &'a Ledger) -> Option<(&'a DocumentRow, &'a Document)> {
+        let kind =
+            [DocumentKind::Connection, DocumentKind::Channel].into_iter().find(|kind| kind.as_str() == self.kind)?;
+        ledger.document(&kind.named(&self.name))
+    }
+
+    /// Returns its job if it is a schedule, a workflow or a service.
+    pub(super) fn job<'a>(&self, ledger: &'a Ledger) -> Option<&'a JobSpec> {
+        let (row, _) = ledger.schedule(&ScheduleName::parse(&self.name).ok()?)?;
+        (row.schedule.kind().to_string() == self.kind).then_some(&row.schedule.job)
+    }
+
+    /// Returns whether it gets what it names, whatever queues that is limited to.
+    pub(super) fn ignores_queues(&self) -> bool {
+        ["channel", "setting"].contains(&self.kind.as_str())
+    }
+
+    pub(super) fn is_visible_to(&self, ledger: &Ledger, queues: &[QueuePattern]) -> bool {
+        queues.is_empty()
+            || self.kind == "queue" && selects(queues, &self.name)
+            || self.job(ledger).is_some_and(|job| job.is_open_to(queues))
+            || self.document(ledger).is_some_and(|(_, document)| document.is_visible_to(queues))
+    }
+}
+
 /// The users of everything that has some.
 #[derive(Default)]
 pub(crate) struct Users(BTreeMap<DocumentId, BTreeSet<User>>);
@@ -35,6 +64,13 @@ pub(crate) struct Users(BTreeMap<DocumentId, BTreeSet<User>>);
 impl Users {
     pub(crate) fn of(&self, id: &DocumentId) -> Vec<User> {
         self.0.get(id).into_iter().flatten().cloned().collect()
+    }
+
+    /// Leaves out those of other teams.
+    pub(crate) fn visible_to(&self, ledger: &Ledger, caller: &Caller, id: &DocumentId) -> Vec<User> {
+        let mut users = self.of(id);
+        users.retain(|user| user.is_visible_to(ledger, &caller.details.queues));
+        users
     }
 
     fn add(&mut self, kind: &str, name: &str, used: impl IntoIterator<Item = DocumentId>) {
@@ -48,6 +84,7 @@ impl Users {
 pub(crate) fn in_words(users: &[User]) -> String {
     let named: Vec<_> = users.iter().take(NAMED_MAX).map(|user| format!("the {} `{}`", user.kind, user.name)).collect();
     match users.len() - named.len() {
+        _ if users.is_empty() => "work that the token may not see".to_owned(),
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     }
@@ -120,7 +157,7 @@ impl Needs {
         for (id, queue) in self.with_secrets_of_connections(ledger).0 {
             match ledger.document(&id) {
                 None => lacks.push(format!("the {id}")),
-                Some((_, stored)) if stored.check_queue(&id, &queue).is_err() => {
+                Some((_, stored)) if !stored.is_open_to(&queue) => {
                     lacks.push(format!("access to the {id} from the queue `{queue}`"));
                 }
                 Some(_) => {}
@@ -185,6 +222,17 @@ impl Uses {
     pub(crate) fn lacks(&self, backend: &dyn Backend, name: &ScheduleName) -> Vec<String> {
         let needs = self.needs(backend, name).unwrap_or_default();
         needs.lacks(&backend.ledger())
+    }
+
+    /// Returns whether a schedule, a workflow or a service needs a definition in a queue that may not use it.
+    pub(super) fn is_shut_out(&self, backend: &dyn Backend, user: &User, id: &DocumentId) -> bool {
+        let name = ScheduleName::parse(&user.name).ok().filter(|_| user.job(&backend.ledger()).is_some());
+        let needs = name.and_then(|name| self.needs(backend, &name)).unwrap_or_default();
+
+        let ledger = backend.ledger();
+        let Some((_, definition)) = ledger.document(id) else { return false };
+        let needs = needs.with_secrets_of_connections(&ledger);
+        needs.0.iter().any(|(needed, queue)| needed == id && !definition.is_open_to(queue))
     }
 
     /// Finds all users. Whoever uses a connection also uses the secrets of that connection.

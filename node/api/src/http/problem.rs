@@ -186,6 +186,14 @@ impl Problem {
         self
     }
 
+    /// Puts a text in front of its own, unless that is about a field.
+    pub(crate) fn with_context(mut self, context: &str) -> Self {
+        if self.0.errors.is_empty() {
+            self.0.detail.insert_str(0, context);
+        }
+        self
+    }
+
     /// Changes the pointers of all field errors.
     pub(crate) fn map_pointers(self, change: fn(&str) -> String) -> Self {
         if self.0.errors.is_empty() {
@@ -353,7 +361,8 @@ impl From<DispatcherUnavailable> for Problem {
 
 /// Stands in a refusal for a job that the caller may not see. No job has this id.
 pub(crate) const FOREIGN_JOB: JobId = JobId(0);
-const KEY_IS_FOREIGN: &str = "a job of another queue already has this key, so no job was submitted; use another key";
+const KEY_IS_FOREIGN: &str = "a job of another queue already has this key, \
+                              so no job was submitted; use another key, or give a unique key `scope: queue`";
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
@@ -400,6 +409,10 @@ impl From<Refusal> for Problem {
                 "/unique/key",
                 format!("job {job} already has this unique key. Wait until it ends, cancel it, or use another key"),
             ),
+            Refusal::Replaced(job) => conflict(format!(
+                "the newer job {job} has the same debounce key, and this job must not run after it. Retry the newest job \
+                 instead, or clone this one"
+            )),
             Refusal::LeaseOver => {
                 conflict("the lease has ended. Stop working on the job and request another lease".to_owned())
             }

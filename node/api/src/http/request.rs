@@ -12,6 +12,7 @@ use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::{Grant, Person, TokenRole};
 use relais_protocol::trace::Trace;
+use relais_spec::access::Hints;
 use relais_workflow::Hook;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,6 +46,9 @@ pub(crate) struct CallerDetails {
     /// For a login: that the rules of sign-on are those from which its grants were taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) same_rules: Option<Box<Premise>>,
+    /// For a login: that the person's groups are those from which its grants were taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) same_person: Option<Box<Premise>>,
     /// Whether the caller has shown the secret of a data directory in place of a token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) owns_data_dir: bool,
@@ -127,6 +131,17 @@ impl Caller {
         true
     }
 
+    /// Returns the queues in which the caller is an admin, whatever the route is; none for the cluster's admin.
+    pub(crate) fn admin_queues(&self) -> Option<Vec<QueuePattern>> {
+        let grants = self.grants_with(Permission::Admin);
+        (!grants.is_empty()).then(|| Grant::queues_of(&grants))
+    }
+
+    /// Returns whether the caller is an admin whom no queues limit.
+    pub(crate) fn is_cluster_admin(&self) -> bool {
+        self.admin_queues().is_some_and(|queues| queues.is_empty())
+    }
+
     /// Returns whether the caller may describe a job of this kind in a queue.
     pub(crate) fn may_describe(&self, kind: &str, queue: &str) -> bool {
         self.grants_with(Permission::Submit).iter().any(|grant| grant.has_queue(queue) && grant.has_kind(kind))
@@ -140,6 +155,11 @@ impl Caller {
     /// Returns whether the caller may use the jobs of a queue.
     pub(crate) fn may_use(&self, queue: &str) -> bool {
         selects(&self.details.queues, queue)
+    }
+
+    /// Returns what an error may suggest to the caller.
+    pub(crate) fn hints(&self) -> Hints<'_> {
+        Hints::Within(&self.details.queues)
     }
 
     pub(crate) fn may_use_all(&self, queues: &[String]) -> bool {

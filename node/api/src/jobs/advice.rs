@@ -152,11 +152,11 @@ fn unusual_times(options: &JobOptions, now: UnixMs) -> Option<Warning> {
 }
 
 /// A warning about a request for a queue that does not exist.
-pub(crate) fn no_such_queue(ledger: &Ledger, name: &QueueName) -> Option<Warning> {
+pub(crate) fn no_such_queue(ledger: &Ledger, caller: &Caller, name: &QueueName) -> Option<Warning> {
     if ledger.has_queue(name) {
         return None;
     }
-    let known = nearest(name.as_str(), ledger.queue_names().map(QueueName::as_str));
+    let known = nearest(name.as_str(), ledger.queue_names().map(QueueName::as_str).filter(|name| caller.may_use(name)));
     let meant = known.map_or_else(String::new, |known| format!("; did you mean `{known}`?"));
     Some(Warning::new("/name", format!("there was no queue `{name}` before{meant}")))
 }

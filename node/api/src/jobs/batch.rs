@@ -12,14 +12,14 @@ use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_sealed;
 use crate::jobs::secrets::{self, Authorizer};
 use crate::jobs::submit::record;
-use crate::jobs::{dry_run, trace};
-use crate::{Api, forwarding, premises, queue_access};
+use crate::jobs::{dry_run, trace, unique_keys};
+use crate::{Api, forwarding, premises, queue_access, read};
 use actix_web::http::StatusCode;
 use notes::Notes;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
-use relais_protocol::spec::JobSpec;
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_spec::Warning;
 use relais_spec::access;
 use relais_spec::job::{self as spec, BatchReferences, NewFile, ValidSpec};
@@ -45,6 +45,8 @@ pub(crate) struct Batch {
     /// The items that use names of this batch (`ref`), with these names.
     pub(crate) references: Vec<(usize, BatchReferences)>,
     notes: Notes,
+    /// The items whose unique keys hold for all queues, with their own queues.
+    shared_keys: Vec<(usize, QueueName)>,
     /// The files of all jobs.
     pub(crate) files: Vec<NewFile>,
 }
@@ -84,11 +86,13 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     if atomic {
         return submit_atomic(api, batch).await;
     }
+    let records = std::mem::take(&mut batch.records);
     let outcomes = if batch.references.is_empty() {
-        propose(api, batch.records, &batch.files).await?
+        propose(api, records, &batch.files).await?
     } else {
-        references::propose(api, batch.records, &batch.files).await?
+        references::propose(api, records, &batch.files).await?
     };
+    batch.warn_of_other_queues(api, &outcomes).await;
     Ok(response(api, &batch.items, &batch.notes, outcomes))
 }
 
@@ -105,7 +109,8 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) 
     Err(Problem::new(ProblemKind::Internal, detail))
 }
 
-/// Returns `None` if a job names a secret, a connection or a channel, and this node has no ledger to look it up.
+/// Returns `None` if a job names a secret, a connection or a channel, or shares its unique key with other queues, and this
+/// node has no ledger to look that up.
 async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<Batch>, Problem> {
     let items = items(&request.body, request.ndjson, jobs_max)?;
     let (records, indexes) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
@@ -119,6 +124,7 @@ async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<B
                 authorizer.check(api, &request.caller, &mut valid.spec).await.map(|()| valid)
             }
             Ok(valid) if access::names_any(&valid.spec) => return Ok(None),
+            Ok(valid) if unique_keys::queue_with_shared_key(&valid.spec).is_some() => return Ok(None),
             other => other,
         };
         batch.push(api, request, valid);
@@ -212,10 +218,29 @@ impl Batch {
                 }
                 trace::store(&mut valid.spec, request.trace.as_ref());
                 self.files.append(&mut valid.files);
+                self.shared_keys
+                    .extend(unique_keys::queue_with_shared_key(&valid.spec).map(|queue| (self.items.len(), queue)));
                 self.items.push(Ok(self.records.len()));
                 self.records.push(record(api.backend.new_job_id(), valid, &request.caller.name));
             }
             Err(problem) => self.items.push(Err(self.notes.bounded(problem))),
+        }
+    }
+
+    /// Warns of the items that were answered with the job of another queue.
+    async fn warn_of_other_queues(&mut self, api: &Api, outcomes: &[Outcome]) {
+        let holder_of = |item: usize| match outcomes.get(*self.items[item].as_ref().ok()?)? {
+            Outcome::Submitted { id, deduplicated: true, .. } => Some(*id),
+            _ => None,
+        };
+        let held: Vec<_> =
+            self.shared_keys.iter().filter_map(|(item, queue)| Some((*item, queue, holder_of(*item)?))).collect();
+
+        if !held.is_empty() {
+            read::refresh(api, false).await;
+        }
+        for (item, queue, holder) in held {
+            self.notes.warn(item, &mut Vec::from_iter(unique_keys::warning_now(api, queue, holder)));
         }
     }
 
@@ -235,7 +260,7 @@ impl Batch {
 
 /// Commits all jobs in one journal entry. Only applying the entry shows whether an idempotency key was already used
 /// with another body. In that case the new jobs are cancelled.
-async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
+async fn submit_atomic(api: &Api, mut batch: Batch) -> HandlerResult {
     check_items(&batch.items)?;
     let bytes: usize = batch.records.iter().map(codec::encoded_len).sum();
     if bytes > BATCH_BYTES_MAX {
@@ -245,7 +270,7 @@ async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
         ));
     }
     check_keys(&batch)?;
-    let outcomes = propose(api, batch.records, &batch.files).await?;
+    let outcomes = propose(api, std::mem::take(&mut batch.records), &batch.files).await?;
     let refused = outcomes.iter().enumerate().find_map(|(index, outcome)| match outcome {
         Outcome::Refused(refusal) => Some((item_of(&batch.items, index), refusal.clone())),
         _ => None,
@@ -254,6 +279,7 @@ async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
         cancel_submitted(api, &outcomes).await?;
         return Err(Problem::from(refusal).in_atomic_batch(index));
     }
+    batch.warn_of_other_queues(api, &outcomes).await;
     Ok(response(api, &batch.items, &batch.notes, outcomes))
 }
 

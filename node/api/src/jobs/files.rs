@@ -60,7 +60,8 @@ pub(crate) fn keep_list_if_same(stored: &JobSpec, new: &mut JobSpec) {
 pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Problem> {
     for spec in records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up) {
         for field in spec.fields.iter() {
-            check_feature(api, field.feature(), &format!("/{}", field.name()))?;
+            let path = if field.name() == "unique_in_queue" { "unique/scope" } else { field.name() };
+            check_feature(api, field.feature(), &format!("/{path}"))?;
         }
         for field in spec.options().requires.fields.iter() {
             let pointer = match field.name() {

@@ -1,7 +1,7 @@
 //! Puts the hidden values of a stored job back where a new spec says `(left out)`: for a clone, and for a changed
 //! schedule.
 //!
-//! Whoever decides what a job does, or where, can make it print its values. So only an admin, who can download all keys
+//! Whoever decides what a job does, or where, can make it print its values. So only the cluster's admin, who can download all keys
 //! anyway, may change that and keep them.
 
 use crate::http::problem::{Problem, ProblemKind};
@@ -14,7 +14,6 @@ use relais_protocol::json_text::{self, Token};
 use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, replaced, without_passwords};
 use relais_protocol::secret::{Plaintext, SealedFor, with_opened};
 use relais_protocol::spec::JobSpec;
-use relais_protocol::token::TokenRole;
 use relais_spec::job::placeholder_in;
 use serde_json::Value;
 use std::collections::{HashMap, VecDeque};
@@ -47,10 +46,10 @@ pub(crate) enum Reuse {
 impl Reuse {
     /// `may_repeat` says whether the caller could run the stored job again as it is.
     pub(crate) fn of(caller: &Caller, may_repeat: bool) -> Self {
-        match caller.role {
-            TokenRole::Admin => Self::Any,
-            _ if may_repeat => Self::SameWork,
-            _ => Self::None,
+        match may_repeat {
+            _ if caller.is_cluster_admin() => Self::Any,
+            true => Self::SameWork,
+            false => Self::None,
         }
     }
 
@@ -70,7 +69,8 @@ impl Reuse {
                 None => return Ok(()),
             },
         };
-        let detail = format!("has a hidden value that only an admin may keep, because {why}; send the real value");
+        let detail =
+            format!("has a hidden value that only the cluster's admin may keep, because {why}; send the real value");
         Err(Problem::of_field(ProblemKind::Forbidden, format!("/{path}"), detail))
     }
 }

@@ -36,8 +36,8 @@ impl Authorizer {
             Some(freshness) => freshness,
             None => *self.freshness.insert(read::refresh(api, false).await),
         };
-        let suggests = self.unknown_names < UNKNOWN_NAMES_MAX;
-        let authorized = access::authorize(&api.backend.ledger(), spec, suggests);
+        let hints = if self.unknown_names < UNKNOWN_NAMES_MAX { caller.hints() } else { access::Hints::None };
+        let authorized = access::authorize(&api.backend.ledger(), spec, hints);
         match authorized {
             Err(error @ SpecError::Fields(Cause::Missing, _)) => {
                 self.unknown_names += 1;

@@ -7,7 +7,7 @@ use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::secrets::Authorizer;
 use crate::jobs::view::JobView;
-use crate::jobs::{dry_run, groups, progress, trace};
+use crate::jobs::{dry_run, groups, progress, trace, unique_keys};
 use crate::read::{self, current_job};
 use crate::schema::{self, Id};
 use crate::{Api, queue_access};
@@ -80,8 +80,12 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warni
         return groups::submit(api, request, valid, array, warnings).await;
     }
     let files = std::mem::take(&mut valid.files);
+    let keyed_queue = unique_keys::queue_with_shared_key(&valid.spec);
     let record = record(request.job_id(api), valid, &request.caller.name);
     let outcome = outcome(commit_with_files(api, vec![record], &files).await?)?;
+    if let Some(queue) = keyed_queue.filter(|_| outcome.deduplicated) {
+        warnings.extend(unique_keys::warning(api, &queue, outcome.id, outcome.index).await);
+    }
     let response = match wait {
         Some(wait) => respond_at_end(api, &outcome, wait, warnings).await?,
         None => respond_now(api, &outcome, request.minimal, warnings).await?,

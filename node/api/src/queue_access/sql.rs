@@ -1,5 +1,6 @@
 //! Who may send SQL through a connection. A copy can only read and load, so the right to copy is not enough.
 
+use super::why_not_managed;
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
@@ -7,29 +8,36 @@ use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
 use relais_protocol::spec::JobSpec;
-use relais_protocol::token::TokenRole;
 use relais_spec::job::sql;
 
-/// Checks an authorized job. An administrator may send SQL, who could change the connection anyway.
+/// Checks an authorized job. Whoever manages a connection may send SQL, since they could change the connection anyway.
 pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
     // The payload is stored as text, so no record tells that a worker of 0.7.0 would fail it.
     if spec.with_follow_up().filter_map(sql::of).any(|sql| sql.time_zone.is_some()) {
         let allowed = api.backend.ledger().check_feature(Feature::SqlTimeZones, api.backend.now());
         allowed.map_err(|detail| Problem::of_field(ProblemKind::Conflict, "/payload/time_zone", detail))?;
     }
-    if caller.role == TokenRole::Admin && !caller.is_limited() {
+    if caller.is_cluster_admin() {
         return Ok(());
     }
 
     for name in spec.with_follow_up().filter_map(sql::of).map(|sql| sql.connection) {
         let ledger = api.backend.ledger();
         let stored = ledger.document(&DocumentKind::Connection.named(&name));
+        let is_managed = |queues: &[_]| {
+            stored
+                .is_some_and(|(_, stored)| why_not_managed(&ledger, queues, DocumentKind::Connection, stored).is_none())
+        };
+        if caller.admin_queues().is_some_and(|queues| is_managed(&queues)) {
+            continue;
+        }
+
         let connection =
             stored.and_then(|(_, stored)| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
         if connection.is_none_or(|connection| connection.sql != Some(true)) {
             let detail = format!(
                 "only an admin may send SQL through the connection `{name}`; to allow it for all who may use the \
-                 connection, an admin adds `sql=true` to its settings"
+                 connection, its admin adds `sql=true` to its settings"
             );
             return Err(Problem::of_field(ProblemKind::Forbidden, String::new(), detail));
         }

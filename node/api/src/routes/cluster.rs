@@ -220,12 +220,12 @@ fn rescue() -> Vec<Operation> {
 
 fn tokens() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/tokens", "listTokens", "List all tokens").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::list(api, request).boxed()).query(&[CONSISTENCY]).response(
+        operation("GET", "/v1/tokens", "listTokens", "List all tokens").served(Permission::Admin, QueueAccess::Filtered, |api, request| tokens::list(api, request).boxed()).query(&[CONSISTENCY]).response(
             200,
             json(schema_of::<TokenPage<'_>>()),
             "All tokens, without their secrets.",
         ),
-        operation("POST", "/v1/tokens", "makeToken", "Create a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::create(api, request).boxed())
+        operation("POST", "/v1/tokens", "makeToken", "Create a token").served(Permission::Admin, QueueAccess::Filtered, |api, request| tokens::create(api, request).boxed())
             .details(
                 "The secret appears only in this response. Once the first token exists, every request needs a token.",
             )
@@ -233,9 +233,9 @@ fn tokens() -> Vec<Operation> {
             .response(201, json(schema_of::<TokenView<'_>>()), "The token with its secret.")
             .response_headers(&["Location"])
             .problems(&[409]),
-        operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::revoke(api, &request.object).boxed())
+        operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Filtered, |api, request| tokens::revoke(api, request).boxed())
             .no_content("The token is no longer valid."),
-        operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Refused, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
+        operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Filtered, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
             .details(
                 "Has an entry for each request that changed something, except submits and leases, and for requests that \
                  the token did not allow.",

@@ -3,7 +3,7 @@
 use crate::definitions::DefinitionView;
 use crate::definitions::channels::{ChannelPage, ChannelTest};
 use crate::definitions::connections::ConnectionPage;
-use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
+use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage, SecretScope};
 use crate::definitions::{self, channels, connections, secrets};
 use crate::http::route::{Permission, QueueAccess};
 use crate::routes::operation::Content::Json;
@@ -22,11 +22,11 @@ pub(crate) fn operations() -> Vec<Operation> {
 fn for_jobs() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/secrets", "listSecrets", "List all secrets")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| secrets::list(api, request).boxed())
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| secrets::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<SecretPage>()), "The secrets, without their values."),
         operation("PUT", "/v1/secrets/{name}", "setSecret", "Create a secret, or change its value")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 secrets::set(api, request, &request.object).boxed()
             })
             // A value of 64 KiB, with every character escaped.
@@ -35,9 +35,18 @@ fn for_jobs() -> Vec<Operation> {
             .response(201, Json(schema_of::<DefinitionView>()), "The secret is created.")
             .response(200, Json(schema_of::<DefinitionView>()), "Attempts that start from now on get the new value.")
             .problems(&[409]),
+        operation("PATCH", "/v1/secrets/{name}", "limitSecret", "Change the queues of a secret, and keep its value")
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| secrets::limit(api, request).boxed())
+            .request_body(schema_of::<SecretScope>())
+            .response(
+                200,
+                Json(schema_of::<DefinitionView>()),
+                "Attempts that start from now on need one of these queues.",
+            )
+            .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, DocumentKind::Secret.named(&request.object)).boxed()
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
+                definitions::delete(api, request, DocumentKind::Secret).boxed()
             })
             .no_content("The secret is deleted. Attempts that need it fail.")
             .problems(&[409]),
@@ -47,17 +56,17 @@ fn for_jobs() -> Vec<Operation> {
             .response(200, Json(schema_of::<KeyRotation>()), "The new key is in use.")
             .problems(&[409]),
         operation("GET", "/v1/connections", "listConnections", "List all connections")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| connections::list(api, request).boxed())
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| connections::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<ConnectionPage>()), "The connections."),
         operation("GET", "/v1/connections/{name}", "showConnection", "Show a connection")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| {
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| {
                 definitions::show(api, request, DocumentKind::Connection).boxed()
             })
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<Connection>()), "The connection."),
         operation("PUT", "/v1/connections/{name}", "setConnection", "Create or replace a connection")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 connections::set(api, request, &request.object).boxed()
             })
             .details("If `queues` or `nodes` is omitted, the connection keeps them. `[]` and `{}` open it to all.")
@@ -66,8 +75,8 @@ fn for_jobs() -> Vec<Operation> {
             .response(200, Json(schema_of::<Connection>()), "The connection is replaced.")
             .problems(&[409]),
         operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, DocumentKind::Connection.named(&request.object)).boxed()
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
+                definitions::delete(api, request, DocumentKind::Connection).boxed()
             })
             .no_content("The connection is deleted. Attempts that need it fail.")
             .problems(&[409]),
@@ -77,17 +86,17 @@ fn for_jobs() -> Vec<Operation> {
 fn for_alerts() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/channels", "listChannels", "List all channels")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| channels::list(api, request).boxed())
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| channels::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<ChannelPage>()), "The channels."),
         operation("GET", "/v1/channels/{name}", "showChannel", "Show a channel")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| {
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| {
                 definitions::show(api, request, DocumentKind::Channel).boxed()
             })
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<Channel>()), "The channel."),
         operation("PUT", "/v1/channels/{name}", "setChannel", "Create or replace a channel")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 channels::set(api, request, &request.object).boxed()
             })
             .details("Only work in its `queues` may name it. If they are omitted, the channel keeps them. `[]` opens it to all.")
@@ -96,11 +105,13 @@ fn for_alerts() -> Vec<Operation> {
             .response(200, Json(schema_of::<Channel>()), "The channel is replaced.")
             .problems(&[409]),
         operation("DELETE", "/v1/channels/{name}", "deleteChannel", "Delete a channel that no rule names")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| channels::delete(api, &request.object).boxed())
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
+                definitions::delete(api, request, DocumentKind::Channel).boxed()
+            })
             .no_content("The channel is deleted.")
             .problems(&[409]),
         operation("POST", "/v1/channels/{name}:test", "testChannel", "Send a message to a channel")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 channels::test(api, request, &request.object).boxed()
             })
             .optional_request_body(schema_of::<EmptyBody>())

@@ -9,7 +9,9 @@ use crate::leases::reports::{
     self, HeartbeatResponse, LeaseAction, LeaseEnded, RawComplete, RawFail, RawHeartbeat, RawRelease,
 };
 use crate::leases::{LeaseView, RawLeaseRequest};
-use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
+use crate::queues::change::Form;
+use crate::queues::settings::RawQueue;
+use crate::queues::{PurgedView, QueuePage, QueueRow};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, LEASE_KEY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
@@ -51,27 +53,37 @@ fn queues() -> Vec<Operation> {
             .query(&[CONSISTENCY])
             .response(200, row(), "The queue."),
         operation("PUT", "/v1/queues/{name}", "setQueue", "Configure a queue")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                queues::set(api, request, &request.object).boxed()
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| {
+                queues::set(api, request, Form::Whole).boxed()
             })
-            .details("Replaces the whole configuration: omitted fields get their defaults.")
+            .details(
+                "Replaces the whole configuration: omitted fields get their defaults. For the queue's own admin, they get \
+                 the values that the cluster's admin has set.",
+            )
             .request_body(schema_of::<RawQueue>())
-            .response(200, row(), "The queue."),
+            .response(200, row(), "The queue.")
+            .problems(&[409]),
+        operation("PATCH", "/v1/queues/{name}", "changeQueue", "Change some settings of a queue")
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| queues::set(api, request, Form::Changes).boxed())
+            .details("Omitted fields keep their values. `null` removes a setting.")
+            .request_body(schema_of::<RawQueue>())
+            .response(200, row(), "The queue.")
+            .problems(&[409]),
         operation("DELETE", "/v1/queues/{name}", "removeQueue", "Delete a queue that has no jobs")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                queues::delete(api, &request.object).boxed()
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| {
+                queues::delete(api, request).boxed()
             })
             .no_content("The queue is deleted. A job that names it creates it again, with the default settings.")
             .problems(&[409]),
         operation("POST", "/v1/queues/{name}:pause", "pauseQueue", "Pause a queue, so that no more of its jobs start")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::pause(api, request, &request.object, true).boxed()
             })
             .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:resume", "resumeQueue", "Resume a paused queue")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::pause(api, request, &request.object, false).boxed()
             })
             .idempotent()
@@ -79,7 +91,7 @@ fn queues() -> Vec<Operation> {
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs of a queue that have not started")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::purge(api, request, &request.object).boxed()
             })
             .idempotent()

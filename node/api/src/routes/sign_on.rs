@@ -34,11 +34,11 @@ fn of_admins() -> Vec<Operation> {
             .no_content("All logins have ended. Requests still need a token.")
             .problems(&[404]),
         operation("GET", "/v1/logins", "listLogins", "List the open logins")
-            .served(Permission::Admin, QueueAccess::Refused, |api, _| logins::list(api).boxed())
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| logins::list(api, &request.caller).boxed())
             .response(200, Json(schema_of::<LoginPage>()), "The logins, without their secrets."),
         operation("DELETE", "/v1/logins/{name}", "revokeLogins", "End all logins of a person")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                logins::revoke(api, &request.object).boxed()
+            .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
+                logins::revoke(api, &request.caller, &request.object).boxed()
             })
             .no_content("The logins have ended."),
     ]

@@ -193,7 +193,7 @@ fn of_projects() -> Vec<Operation> {
             .response(200, Json(schema_of::<Applied>()), "What has happened to each object.")
             .problems(&[409]),
         operation("GET", "/v1/export", "export", "Return all objects as documents")
-            .served(Permission::Submit, QueueAccess::Refused, |api, request| export::export(api, request).boxed())
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| export::export(api, request).boxed())
             .query(&EXPORT)
             .response(200, Json(schema_of::<Export>()), "The documents."),
     ]

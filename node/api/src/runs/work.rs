@@ -48,11 +48,8 @@ impl Work<'_> {
 
         let candidates: Vec<(JobId, UnixMs)> = {
             let ledger = api.backend.ledger();
-            let own = ledger
-                .runs(None)
-                .chain(ledger.summarized_runs())
-                .filter(|(_, run)| run.is_stored && run.workflow == self.schedule.name.as_str());
-            let covering = own.filter(|(_, run)| near.contains(&run.time) && self.is_covered_in(run.state));
+            let own = ledger.runs_for(self.schedule.name.as_str(), near);
+            let covering = own.filter(|(_, run)| self.is_covered_in(run.state));
             covering.map(|(id, run)| (id, run.time)).collect()
         };
 

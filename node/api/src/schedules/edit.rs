@@ -9,7 +9,7 @@ use super::view::SettingsView;
 use super::{parse_name, result};
 use crate::commit::{check_feature, only_outcome, wait_until_applied};
 use crate::http::problem::{FieldError, Problem};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
@@ -84,7 +84,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
     // Otherwise the text stays as it is, so that a field that is there twice is an error.
     let body = if given.len() < count { members::write(&given) } else { body.to_owned() };
-    let whole = match with_hidden_values(api, request, &body, before.as_ref()).await {
+    let whole = match with_hidden_values(api, &request.caller, &body, before.as_ref()).await {
         Ok(whole) => whole,
         Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
         Err(NotRestored::Refused(problem)) => return Err(of_job(problem)),
@@ -92,7 +92,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     let ValidSchedule { mut set, files, warnings } = spec::check(whole.as_bytes(), name, api.backend.now())?;
     queue_access::check_spec(api, &request.caller, &set.schedule.job).map_err(of_job)?;
     Authorizer::default().check(api, &request.caller, &mut set.schedule.job).await.map_err(of_job)?;
-    check_fields(api, &set.schedule)?;
+    check_fields(api, &request.caller, &set.schedule)?;
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {
         set.schedule.fields.extend(before.fields.project().cloned().map(field::Project));
@@ -109,13 +109,13 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
 }
 
 /// Refuses what some nodes don't know yet, and channels that the schedule may not use.
-fn check_fields(api: &Api, schedule: &Schedule) -> Result<(), Problem> {
+fn check_fields(api: &Api, caller: &Caller, schedule: &Schedule) -> Result<(), Problem> {
     for field in schedule.fields.iter() {
         let parent = if field.name() == "array" { "/job" } else { "" };
         check_feature(api, field.feature(), &format!("{parent}/{}", field.name()))?;
     }
     let Some(rule) = schedule.fields.alert() else { return Ok(()) };
-    Ok(authorize_alert(&api.backend.ledger(), rule, &schedule.job.queue)?)
+    Ok(authorize_alert(&api.backend.ledger(), rule, &schedule.job.queue, caller.hints())?)
 }
 
 /// Returns the warnings that a submit of the job would get, and that about the schedule's own rule.
@@ -177,7 +177,7 @@ fn resets_warning(before: &Schedule, after: &Schedule, body: &str) -> Option<War
 /// Returns a body with the stored values of the schedule in place of `(left out)`.
 pub(crate) async fn with_hidden_values(
     api: &Api,
-    request: &Request,
+    caller: &Caller,
     body: &str,
     before: Option<&Schedule>,
 ) -> Result<String, NotRestored> {
@@ -185,6 +185,6 @@ pub(crate) async fn with_hidden_values(
     let Some((job, before)) = job.zip(before) else { return Ok(body.to_owned()) };
     let shown = serde_json::to_string(&JobTemplateView::of_schedule(before)).unwrap_or_default();
     // Who may change a schedule may also trigger it.
-    let restored = hidden::restore(api, job, &shown, &before.job, Reuse::of(&request.caller, true)).await?;
+    let restored = hidden::restore(api, job, &shown, &before.job, Reuse::of(caller, true)).await?;
     Ok(replaced(body, [(job, with_stored_numbers(restored, &before.job))]))
 }

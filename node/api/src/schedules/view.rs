@@ -16,6 +16,7 @@ use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use relais_spec::schedule::Times;
 use serde::Serialize;
+use std::cmp::Reverse;
 use utoipa::ToSchema;
 
 /// The number of runs that a schedule shows.
@@ -199,14 +200,16 @@ pub(crate) struct RunView {
 impl RunView {
     /// Returns the last runs of a workflow that have had their turn, also those of backfills, which its log does not list.
     pub(crate) fn last_of_workflow(ledger: &Ledger, name: &str) -> Vec<Self> {
-        let has_had_turn =
-            |(_, run): &(_, &RunEntry)| run.is_stored && run.workflow == name && run.state != StateName::Blocked;
+        let all = ledger.runs_for(name, UnixMs(0)..=UnixMs(u64::MAX));
+        let mut runs: Vec<_> = all.filter(|(_, run)| run.state != StateName::Blocked).collect();
+        runs.sort_unstable_by_key(|(id, _)| Reverse(*id));
+
         let view = |(id, run): (_, &RunEntry)| {
             let duration_ms =
                 ledger.job(id).and_then(|job| Some(job.finished_at?.since(job.attempts.last()?.started_at)));
             Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms }
         };
-        ledger.runs(None).filter(has_had_turn).take(RUNS_SHOWN).map(view).collect()
+        runs.into_iter().take(RUNS_SHOWN).map(view).collect()
     }
 }
 
@@ -244,8 +247,15 @@ struct FiringView<'a> {
     duration_ms: Option<u64>,
     /// The submitted job or group.
     job: Option<Id>,
-    /// The earlier job that was still running.
+    /// The earlier job that was still running, or the job of the same queue that had its unique key.
     running: Option<Id>,
+    /// Why the time was skipped.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    /// `true` if it was skipped because another job had its unique key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    key_held: bool,
     /// The number of missed times; this is the latest of them.
     missed: Option<u64>,
     /// `true` if a user triggered the schedule; `triggered_by` is the name of the user's token.
@@ -369,12 +379,13 @@ impl<'a> FiringsView<'a> {
 }
 
 fn firing(one: &Firing, state: Option<StateName>) -> FiringView<'_> {
-    let (outcome, job, running, missed) = match one.outcome {
-        FiringOutcome::Job(job) => ("fired", Some(Id(job)), None, None),
-        FiringOutcome::Skipped(running) => ("skipped", None, Some(Id(running)), None),
-        FiringOutcome::Missed(count) => ("missed", None, None, Some(count)),
-        FiringOutcome::Refused => ("refused", None, None, None),
+    let (outcome, job, missed) = match one.outcome {
+        FiringOutcome::Job(job) => ("fired", Some(Id(job)), None),
+        FiringOutcome::Skipped(_) => ("skipped", None, None),
+        FiringOutcome::Missed(count) => ("missed", None, Some(count)),
+        FiringOutcome::Refused => ("refused", None, None),
     };
+    let (running, reason) = one.skipped_for().unzip();
     let by = one.by_hand.as_deref();
     FiringView {
         slot: Time(one.scheduled_at),
@@ -384,7 +395,9 @@ fn firing(one: &Firing, state: Option<StateName>) -> FiringView<'_> {
         state: state.map_or(if job.is_some() { "unknown" } else { outcome }, StateName::as_str),
         duration_ms: one.fields.ended().and_then(|end| Some(end.finished_at.since(end.started_at?))),
         job,
-        running,
+        running: running.flatten().map(Id),
+        reason,
+        key_held: one.fields.key_held().is_some(),
         missed,
         triggered: by.is_some(),
         triggered_by: by.and_then(non_empty),

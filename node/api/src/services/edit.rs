@@ -83,7 +83,9 @@ fn replaced(api: &Api, caller: &Caller, name: &str) -> Result<Option<Schedule>, 
     let stored =
         ScheduleName::parse(name).ok().and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.clone()));
     let Some(before) = stored else { return Ok(None) };
-    queue_access::check_run(caller, &before.job)?;
+    if !caller.may_use_job(&before.job) {
+        return Err(queue_access::name_is_taken(name));
+    }
     if before.kind() != DefinitionKind::Service {
         let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
         return Err(Problem::new(ProblemKind::Conflict, detail));
@@ -130,7 +132,7 @@ pub(crate) async fn check(
     queue_access::check_spec(api, caller, &schedule.job)?;
     {
         let ledger = api.backend.ledger();
-        let access = Access { ledger: &ledger, suggests: true, planned };
+        let access = Access { ledger: &ledger, hints: caller.hints(), planned };
         access.check(&mut schedule.job).map_err(|error| of_service(error.into()))?;
         let rule = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
         rule.transpose().map_err(Problem::from)?;

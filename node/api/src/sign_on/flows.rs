@@ -1,9 +1,9 @@
 //! The steps of a login in the browser and on the command line. They need no token.
 
-use super::logins::{self, Proven};
+use super::logins;
 use super::settings::{Settings, Stored};
-use super::{not_set_up, person, provider, refused};
-use crate::auth::logins::stored_text;
+use super::{not_set_up, person, provider, refused, terminal};
+use crate::auth::logins::{Profile, stored_text};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -18,18 +18,26 @@ use utoipa::ToSchema;
 
 /// The default of RFC 8628.
 const POLL_INTERVAL_S: u32 = 5;
+/// For a provider that does not say how long its codes last.
+const CODE_LIFETIME_S: u32 = 600;
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct LoginOffer {
     /// Whether people can sign in.
     sign_on: bool,
+    /// Whether `relais login` can use a browser on its own machine.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    browser: bool,
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct LoginStart {
-    /// One of the `redirect_uris` of the settings.
-    redirect_uri: String,
+    /// One of the `redirect_uris` of the settings. With `local_port`, the default is the first of them.
+    redirect_uri: Option<String>,
+    /// For a program on the browser's machine: the node sends the browser on to this port of 127.0.0.1.
+    #[schema(minimum = 1024, maximum = 65535)]
+    local_port: Option<u16>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -38,6 +46,8 @@ pub(crate) struct StartedLogin {
     url: String,
     /// The secret that the browser keeps until it is back.
     verifier: String,
+    /// Where the provider sends the browser. The last step must name it again.
+    redirect_uri: String,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -77,21 +87,26 @@ pub(crate) struct PendingLogin {
 /// `GET /v1/login`.
 pub(crate) async fn offer(api: &Api) -> HandlerResult {
     read::refresh(api, false).await;
-    let sign_on = stored_text(&api.backend.ledger()).is_some_and(|text| !text.is_empty());
-    Response::json(&LoginOffer { sign_on })
+    let ledger = api.backend.ledger();
+    let sign_on = stored_text(&ledger).is_some_and(|text| !text.is_empty());
+    let browser = Stored::read(&ledger).is_some_and(|stored| !stored.settings.redirect_uris.is_empty());
+    Response::json(&LoginOffer { sign_on, browser })
 }
 
 /// `POST /v1/login:start`.
 pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     let body: LoginStart = json::read(&request.body)?;
     let settings = admit(api, request).await?.settings;
-    check_redirect(&settings, &body.redirect_uri)?;
+    let default_uri = body.local_port.and(settings.redirect_uris.first().cloned());
+    let redirect_uri = body.redirect_uri.or(default_uri).unwrap_or_default();
+    check_redirect(&settings, &redirect_uri)?;
 
     let provider = provider::find(api, &settings).await?;
     let verifier = Verifier::new([api.backend.random(), api.backend.random()]);
     let client_id = settings.page_client().client_id;
-    let url = provider.authorization_url(&client_id, &settings.scope(), &body.redirect_uri, &verifier);
-    Response::json(&StartedLogin { url, verifier: verifier.secret().to_owned() })
+    let state = terminal::state_with_port(verifier.state(), body.local_port)?;
+    let url = provider.authorization_url(&client_id, &settings.scope(), &redirect_uri, &verifier, &state);
+    Response::json(&StartedLogin { url, verifier: verifier.secret().to_owned(), redirect_uri })
 }
 
 /// `POST /v1/login`.
@@ -100,7 +115,8 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
     let stored = admit(api, request).await?;
     check_redirect(&stored.settings, &body.redirect_uri)?;
 
-    let verifier = Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == body.state);
+    let verifier =
+        Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == terminal::split(&body.state).0);
     let verifier =
         verifier.ok_or_else(|| refused("the state belongs to no login of this browser tab; sign in again"))?;
     if body.iss.as_ref().is_some_and(|issuer| *issuer != stored.settings.issuer) {
@@ -112,8 +128,8 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
     };
     let provider = provider::find(api, &stored.settings).await?;
     let tokens = provider.redeem(&client, &body.code, &body.redirect_uri, &verifier).await?;
-    let proven = prove(api, &stored, &provider, &client, &tokens).await?;
-    logins::create(api, request, &stored, proven, verifier.secret()).await
+    let profile = prove(api, &stored, &provider, &client, &tokens).await?;
+    logins::create(api, request, &stored, profile, verifier.secret()).await
 }
 
 /// `POST /v1/login/device:start`.
@@ -124,12 +140,13 @@ pub(crate) async fn start_device(api: &Api, request: &Request) -> HandlerResult 
     };
 
     let provider = provider::find(api, &settings).await?;
-    let code = provider.device_code(&client, &settings.scope()).await?;
+    let verifier = Verifier::new([api.backend.random(), api.backend.random()]);
+    let code = provider.device_code(&client, &settings.scope(), &verifier).await?;
     Response::json(&DeviceLogin {
         device_code: code.device_code,
         user_code: code.user_code,
         url: code.verification_uri_complete.unwrap_or(code.verification_uri),
-        expires_in_seconds: code.expires_in,
+        expires_in_seconds: code.expires_in.unwrap_or(CODE_LIFETIME_S),
         interval_seconds: code.interval.unwrap_or(POLL_INTERVAL_S).max(1),
     })
 }
@@ -148,8 +165,8 @@ pub(crate) async fn poll_device(api: &Api, request: &Request) -> HandlerResult {
         Poll::Pending => return Response::json_with_status(StatusCode::ACCEPTED, &PendingLogin { slow_down: false }),
         Poll::SlowDown => return Response::json_with_status(StatusCode::ACCEPTED, &PendingLogin { slow_down: true }),
     };
-    let proven = prove(api, &stored, &provider, &client, &tokens).await?;
-    logins::create(api, request, &stored, proven, &body.device_code).await
+    let profile = prove(api, &stored, &provider, &client, &tokens).await?;
+    logins::create(api, request, &stored, profile, &body.device_code).await
 }
 
 /// Returns the current settings, if the node takes another step of a login now.
@@ -171,18 +188,25 @@ fn check_redirect(settings: &Settings, uri: &str) -> Result<(), Problem> {
     Err(Problem::invalid_field("/redirect_uri", detail))
 }
 
+/// Returns a person for whom the provider vouches, and whom a rule lets in.
 async fn prove(
     api: &Api,
     stored: &Stored,
     provider: &Provider,
     client: &Client,
     tokens: &Tokens,
-) -> Result<Proven, Problem> {
+) -> Result<Profile, Problem> {
     let wanted = person::wanted_claims(&stored.settings);
     let now = Duration::from_millis(api.backend.now().0);
     let identity = provider.identify(&client.id, tokens, &wanted, now).await?;
 
-    let name = person::name(&identity, &stored.settings)?;
-    let person = person::read(&identity, &name, stored)?;
-    Ok(Proven { name, person })
+    let person = person::read(&identity, stored);
+    let admitted = person::name(&identity, &stored.settings).and_then(|name| {
+        let profile = Profile { name, person: person.clone() };
+        person::check_access(&identity, &profile, stored).map(|()| profile)
+    });
+    if admitted.is_err() {
+        logins::shut_out(api, person).await?;
+    }
+    admitted
 }

@@ -3,10 +3,10 @@
 use super::refused;
 use super::settings::Stored;
 use crate::auth::hash_of;
-use crate::auth::logins::is_login;
+use crate::auth::logins::{Profile, is_login, record_id};
 use crate::commit::{commit_all, commit_and_wait, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::Time;
 use crate::tokens::grants::GrantSpec;
@@ -14,25 +14,25 @@ use crate::tokens::{id_text, new_secret};
 use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::CACHE_CONTROL;
+use relais_core::ledger::Ledger;
+use relais_protocol::document::DocumentChange;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
+use relais_protocol::queue::covers;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Grant, Person, Token, TokenRole};
 use serde::Serialize;
+use serde_json::json;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// Each tab of a browser can have a login. One more ends the oldest.
+/// Each browser and each terminal can have a login. One more ends the oldest.
 const LOGINS_OF_PERSON_MAX: usize = 50;
 /// The expired logins that a new one removes.
 const REMOVED_MAX: usize = 200;
 const USED_TWICE: &str = "this code was already used; sign in again";
-
-/// A person for whom the provider vouches, and whom a rule lets in.
-pub(super) struct Proven {
-    pub(super) name: String,
-    pub(super) person: Person,
-}
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Login)]
@@ -81,8 +81,28 @@ fn has_expired(token: &Token, now: UnixMs) -> bool {
     token.expires_at.is_some_and(|end| end <= now)
 }
 
+fn person_of(token: &Token) -> Option<&Person> {
+    token.fields.person().map(Box::as_ref)
+}
+
 fn subject_of(token: &Token) -> Option<&str> {
-    token.fields.person().map(|person| person.subject.as_str())
+    person_of(token).map(|person| person.subject.as_str())
+}
+
+fn logins_of<'a>(ledger: &'a Ledger, subject: &'a str) -> impl Iterator<Item = &'a Token> {
+    ledger.tokens().filter(move |token| subject_of(token) == Some(subject))
+}
+
+fn revocation(login: &Token) -> Record {
+    Record::TokenRevoked { id: login.id }
+}
+
+/// The admin of some queues manages the people of its team: those who can't change anything in other queues.
+fn manages(caller: &Caller, grants: &[Grant]) -> bool {
+    let own = caller.admin_queues().unwrap_or_default();
+    let is_own = |grant: &Grant| covers(&own, &grant.queues);
+    own.is_empty()
+        || grants.iter().any(is_own) && grants.iter().all(|grant| is_own(grant) || grant.role == TokenRole::Read)
 }
 
 /// Stores a login, and responds with its secret.
@@ -93,30 +113,35 @@ pub(super) async fn create(
     api: &Api,
     request: &Request,
     stored: &Stored,
-    proven: Proven,
+    profile: Profile,
     flow_secret: &str,
 ) -> HandlerResult {
-    let grants = stored.policy.grants(&proven.name, &proven.person);
+    let grants = stored.policy.grants(&profile.name, &profile.person);
     let secret = new_secret(&*api.backend);
     let flow_hash = hash_of(&format!("login.{flow_secret}"));
     let now = api.backend.now();
     let mut login = Token {
         id: u64::from_be_bytes(std::array::from_fn(|index| flow_hash[index])),
-        name: proven.name,
+        name: profile.name.clone(),
         role: TokenRole::Read,
         hash: hash_of(&secret),
         created_at: now,
         expires_at: Some(now.plus(stored.ttl_ms)),
         fields: Default::default(),
     };
-    login.fields.set(field::Person(Box::new(proven.person)));
+    login.fields.set(field::Person(Box::new(profile.person.clone())));
     login.set_grants(grants);
 
-    check_unique(api, &login)?;
-    let removals = removals(api, &login);
-    if !removals.is_empty() {
-        commit_all(api, removals).await?;
+    // A code that is sent again must not bring back the groups of an earlier answer.
+    if api.backend.ledger().has_ever_had_token(login.id) {
+        return Err(refused(USED_TWICE));
     }
+    let mut records = removals(api, &login);
+    records.extend(news_of(api, &profile));
+    if !records.is_empty() {
+        commit_all(api, records).await?;
+    }
+    check_name(api, &login)?;
 
     let mut caller = request.caller.clone();
     caller.name.clone_from(&login.name);
@@ -138,13 +163,46 @@ async fn store(api: &Api, login: Token, secret: String) -> HandlerResult {
     Ok(Response::json_with_status(StatusCode::CREATED, &view)?.with_header(CACHE_CONTROL, "no-store"))
 }
 
-/// Refuses a login whose flow has already made one, or whose name somebody else is using.
-fn check_unique(api: &Api, login: &Token) -> Result<(), Problem> {
+/// Returns the records that make the provider's last answer count for all logins of a person.
+fn news_of(api: &Api, profile: &Profile) -> Vec<Record> {
+    let has_records = api.is_sure_to_have(Feature::People);
     let ledger = api.backend.ledger();
-    if ledger.tokens().any(|token| token.id == login.id) {
-        return Err(refused(USED_TWICE));
+    let subject = &profile.person.subject;
+
+    if !has_records {
+        // A node of version 0.7.0 goes by the groups in each login.
+        let is_outdated = |login: &&Token| login.name != profile.name || person_of(login) != Some(&profile.person);
+        return logins_of(&ledger, subject).filter(is_outdated).map(revocation).collect();
+    }
+    if Profile::stored(&ledger, subject).as_ref() == Some(profile) {
+        return Vec::new();
+    }
+    let change = DocumentChange::put(record_id(subject), json!(profile).to_string(), None);
+    vec![Record::DocumentChanged(Box::new(change))]
+}
+
+/// Ends the logins of a person whom the provider's last answer no longer lets in. A stranger leaves nothing in the journal.
+pub(super) async fn shut_out(api: &Api, person: Person) -> Result<(), Problem> {
+    let (mut records, known) = {
+        let ledger = api.backend.ledger();
+        let ended: Vec<Record> = logins_of(&ledger, &person.subject).map(revocation).collect();
+        (ended, Profile::stored(&ledger, &person.subject))
+    };
+    // The other side of a split may have more logins. No rule matches a record without a name and groups.
+    if known.is_some() {
+        let person = Person { groups: Vec::new(), ..person };
+        records.extend(news_of(api, &Profile { name: String::new(), person }));
     }
 
+    if !records.is_empty() {
+        wait_until_applied(api, commit_all(api, records).await?.index).await;
+    }
+    Ok(())
+}
+
+/// Refuses a login whose name somebody else is using.
+fn check_name(api: &Api, login: &Token) -> Result<(), Problem> {
+    let ledger = api.backend.ledger();
     let valid = ledger.tokens().filter(|token| token.role != TokenRole::Join && !has_expired(token, login.created_at));
     let mut namesakes = valid.filter(|token| token.name.eq_ignore_ascii_case(&login.name));
     match namesakes.find(|token| subject_of(token) != subject_of(login)) {
@@ -167,27 +225,28 @@ fn removals(api: &Api, new: &Token) -> Vec<Record> {
     open.retain(|login| subject_of(login) == subject_of(new));
     open.sort_by_key(|login| Reverse(login.created_at));
     let surplus = open.into_iter().skip(LOGINS_OF_PERSON_MAX - 1);
-    surplus.chain(expired).map(|login| Record::TokenRevoked { id: login.id }).collect()
+    surplus.chain(expired).map(revocation).collect()
 }
 
 /// `GET /v1/logins`.
-pub(crate) async fn list(api: &Api) -> HandlerResult {
+pub(crate) async fn list(api: &Api, caller: &Caller) -> HandlerResult {
     read::refresh(api, false).await;
     let now = api.backend.now();
     let ledger = api.backend.ledger();
     let policy = api.policy.read(&ledger);
-    let mut open: Vec<Token> = ledger.tokens().filter(|token| !has_expired(token, now)).cloned().collect();
+    let open = ledger.tokens().filter(|token| !has_expired(token, now));
+    let mut open: Vec<Token> = open.filter_map(|token| policy.apply(&ledger, token)).collect();
     drop(ledger);
 
     open.sort_by_key(|login| login.created_at);
-    let logins = open.iter().filter_map(|token| policy.apply(token)).map(|login| view(&login)).collect();
+    let logins = open.iter().filter(|login| manages(caller, &login.grants())).map(view).collect();
     Response::json(&LoginPage { logins })
 }
 
 /// `DELETE /v1/logins/{name}`.
-pub(crate) async fn revoke(api: &Api, name: &str) -> HandlerResult {
+pub(crate) async fn revoke(api: &Api, caller: &Caller, name: &str) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
-    let records = revocations(api, name);
+    let records = revocations(api, caller, name)?;
 
     if !records.is_empty() {
         let committed = commit_all(api, records).await?;
@@ -202,13 +261,19 @@ pub(crate) async fn revoke(api: &Api, name: &str) -> HandlerResult {
 }
 
 /// Includes the logins that the person has made under an earlier name.
-fn revocations(api: &Api, name: &str) -> Vec<Record> {
+fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Problem> {
     let ledger = api.backend.ledger();
     let named = ledger.tokens().filter(|token| token.name.eq_ignore_ascii_case(name));
-    let subjects: Vec<&str> = named.filter_map(subject_of).collect();
+    let subjects: BTreeSet<&str> = named.filter_map(subject_of).collect();
+    let logins: Vec<&Token> = subjects.into_iter().flat_map(|subject| logins_of(&ledger, subject)).collect();
 
-    let logins = ledger.tokens().filter(|token| subject_of(token).is_some_and(|subject| subjects.contains(&subject)));
-    logins.map(|login| Record::TokenRevoked { id: login.id }).collect()
+    let policy = api.policy.read(&ledger);
+    let mut present = logins.iter().filter_map(|login| policy.apply(&ledger, login));
+    if present.any(|login| !manages(caller, &login.grants())) {
+        let detail = format!("{name} has rights in other queues, so only the cluster's admin may end their logins");
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    Ok(logins.into_iter().map(revocation).collect())
 }
 
 /// `DELETE /v1/login`.

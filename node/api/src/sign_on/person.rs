@@ -2,7 +2,7 @@
 
 use super::refused;
 use super::settings::{Settings, Stored};
-use crate::auth::logins::Who;
+use crate::auth::logins::{Profile, Who};
 use crate::http::problem::Problem;
 use relais_oidc::Identity;
 use relais_protocol::spec::NAME_CHARS_MAX;
@@ -14,10 +14,14 @@ const EMAIL: &str = "email";
 /// The groups are in the journal, and travel with each forwarded request.
 const GROUPS_BYTES_MAX: usize = 32 << 10;
 
+fn needs_verified_email(settings: &Settings) -> bool {
+    settings.name_claim() == EMAIL && !settings.trusts_unverified_email()
+}
+
 /// Returns the claims that [`name`] and [`read`] look at.
 pub(super) fn wanted_claims(settings: &Settings) -> Vec<&str> {
     let mut wanted = vec![settings.name_claim(), settings.groups_claim()];
-    if settings.name_claim() == EMAIL {
+    if needs_verified_email(settings) {
         wanted.push("email_verified");
     }
     wanted
@@ -27,9 +31,9 @@ pub(super) fn wanted_claims(settings: &Settings) -> Vec<&str> {
 /// names under which schedules and services submit.
 pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, Problem> {
     let claim = settings.name_claim();
-    let given = if claim == EMAIL {
-        let detail =
-            "the provider sent no verified e-mail address; verify yours there, or ask an admin to set `name_claim`";
+    let given = if needs_verified_email(settings) {
+        let detail = "the provider sent no verified e-mail address; verify yours there. If the provider verifies none, an \
+                      admin sets `trust_unverified_email: true` or another `name_claim`";
         identity.verified_email().ok_or_else(|| refused(detail))?
     } else {
         let detail = format!("the provider sent no claim `{claim}`; ask an admin to check `name_claim` and `scopes`");
@@ -52,11 +56,13 @@ pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, P
     Ok(name)
 }
 
-/// Returns the subject and the groups of a person whom some rule lets in.
-pub(super) fn read(identity: &Identity, name: &str, stored: &Stored) -> Result<Person, Problem> {
+/// Returns the subject and the groups of a person.
+pub(super) fn read(identity: &Identity, stored: &Stored) -> Person {
     let claim = stored.settings.groups_claim();
     let mut groups: Vec<String> = match identity.claim(claim) {
         Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        // Zitadel sends each role with the organizations that have given it.
+        Some(Value::Object(roles)) => roles.keys().cloned().collect(),
         Some(Value::String(only)) => vec![only.clone()],
         _ => Vec::new(),
     };
@@ -68,12 +74,18 @@ pub(super) fn read(identity: &Identity, name: &str, stored: &Stored) -> Result<P
         groups.retain(|group| rules.iter().any(|rule| matches!(&rule.who, Who::Group(named) if named == group)));
     }
 
-    let person = Person { subject: stored.policy.subject(identity.subject()), groups };
-    if stored.policy.grants(name, &person).is_empty() {
+    Person { subject: stored.policy.subject(identity.subject()), groups }
+}
+
+/// Refuses a person whom no rule lets in.
+pub(super) fn check_access(identity: &Identity, profile: &Profile, stored: &Stored) -> Result<(), Problem> {
+    let Profile { name, person } = profile;
+    if stored.policy.grants(name, person).is_empty() {
         tracing::warn!(person = name, "a person has signed in, but no rule gives them access");
-        return Err(refused(format!("no rule gives {name} access: {}", why_no_rule(identity, claim, &person.groups))));
+        let why = why_no_rule(identity, stored.settings.groups_claim(), &person.groups);
+        return Err(refused(format!("no rule gives {name} access: {why}")));
     }
-    Ok(person)
+    Ok(())
 }
 
 fn why_no_rule(identity: &Identity, claim: &str, groups: &[String]) -> String {
@@ -83,6 +95,11 @@ fn why_no_rule(identity: &Identity, claim: &str, groups: &[String]) -> String {
         return "you are in too many groups, so the provider sent none; ask its admin to send only the groups that are \
                 assigned to this application, or to use app roles"
             .to_owned();
+    }
+    if let Some(refusal) = identity.refusal_of_user_info().filter(|_| groups.is_empty()) {
+        return format!(
+            "the ID token has no claim `{claim}`, and {refusal}; ask an admin to add the claim to the ID token"
+        );
     }
     if groups.is_empty() {
         return format!(

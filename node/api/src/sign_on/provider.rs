@@ -117,15 +117,16 @@ fn describe(error: Error) -> String {
 }
 
 impl From<Error> for Problem {
+    /// Also logs the error. Only the person sees the response, and only an admin can mend the settings.
     fn from(error: Error) -> Self {
-        match error {
-            Error::Refused { .. } | Error::Invalid(_) => {
-                refused(format!("{error}; sign in again, and if that fails too, show this message to an admin"))
-            }
-            Error::Unreachable(_) | Error::Unusable(_) => Self::new(
-                ProblemKind::ProviderFailed,
-                format!("{}; try again later, or use an API token", describe(error)),
-            ),
+        let may_pass = matches!(error, Error::Unreachable(_) | Error::Unusable(_));
+        let cause = describe(error);
+        tracing::warn!(cause, "a login has failed at the provider of sign-on");
+
+        if may_pass {
+            Self::new(ProblemKind::ProviderFailed, format!("{cause}; try again later, or use an API token"))
+        } else {
+            refused(format!("{cause}; sign in again, and if that fails too, show this message to an admin"))
         }
     }
 }

@@ -39,6 +39,9 @@ pub(crate) struct Settings {
     /// The claim that names a person. Default: `email`, which must be verified.
     #[serde(skip_serializing_if = "Option::is_none")]
     name_claim: Option<String>,
+    /// Accept an e-mail address that the provider has not verified. Only safe if people can't edit their own address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) trust_unverified_email: Option<bool>,
     /// The claim with a person's groups. Default: `groups`.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups_claim: Option<String>,
@@ -140,6 +143,10 @@ impl Settings {
         self.name_claim.as_deref().unwrap_or("email")
     }
 
+    pub(super) fn trusts_unverified_email(&self) -> bool {
+        self.trust_unverified_email == Some(true)
+    }
+
     pub(super) fn groups_claim(&self) -> &str {
         self.groups_claim.as_deref().unwrap_or("groups")
     }
@@ -167,6 +174,7 @@ impl Settings {
             && self.client_id == other.client_id
             && self.name_claim() == other.name_claim()
             && self.groups_claim() == other.groups_claim()
+            && self.trusts_unverified_email() == other.trusts_unverified_email()
     }
 }
 

@@ -3,14 +3,15 @@
 use super::settings::{Settings, Stored};
 use super::{not_set_up, provider};
 use crate::auth::logins::is_login;
-use crate::commit::{commit_all, wait_until_applied};
+use crate::commit::{check_feature, commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::token::{SIGN_ON, Token, TokenRole};
+use relais_protocol::token::{Grant, SIGN_ON, Token, TokenRole};
 use relais_spec::access::missing;
 use relais_spec::json;
 use serde::Serialize;
@@ -37,6 +38,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let new = settings.check()?;
     read::refresh(api, false).await.require_current()?;
     check_secrets(&api.backend.ledger(), &new.settings)?;
+    check_features(api, &new)?;
 
     // The rules must stay changeable while the provider is down.
     let old = Stored::read(&api.backend.ledger()).map(|old| old.settings);
@@ -46,7 +48,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
 
     let keeps_logins = old.is_some_and(|old| old.identifies_like(&new.settings));
     let text = serde_json::to_string(&new).map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-    let mut records = revocations(api, |login| !keeps_logins || new.policy.apply(login).is_none());
+    let mut records = revocations(api, |ledger, login| !keeps_logins || new.policy.apply(ledger, login).is_none());
     // A new rule also holds for the logins that exist, whose stored grants don't show it.
     let grants = new.policy.rules.iter().flat_map(|rule| &rule.grants);
     records.extend(api.backend.ledger().note_limited_queues(grants));
@@ -60,7 +62,7 @@ pub(crate) async fn remove(api: &Api) -> HandlerResult {
     let is_on = Stored::read(&api.backend.ledger()).is_some();
 
     if is_on {
-        let ended = revocations(api, |_| true);
+        let ended = revocations(api, |_, _| true);
         store(api, String::new(), ended).await?;
     } else if audit::changes_made(api).is_some() {
         audit::nothing_changed();
@@ -70,9 +72,9 @@ pub(crate) async fn remove(api: &Api) -> HandlerResult {
     Ok(Response::no_content())
 }
 
-fn revocations(api: &Api, ends: impl Fn(&Token) -> bool) -> Vec<Record> {
+fn revocations(api: &Api, ends: impl Fn(&Ledger, &Token) -> bool) -> Vec<Record> {
     let ledger = api.backend.ledger();
-    let ended = ledger.tokens().filter(|token| is_login(token) && ends(token));
+    let ended = ledger.tokens().filter(|token| is_login(token) && ends(&ledger, token));
     ended.map(|login| Record::TokenRevoked { id: login.id }).collect()
 }
 
@@ -89,9 +91,20 @@ async fn store(api: &Api, text: String, mut records: Vec<Record>) -> Result<(), 
     Ok(())
 }
 
+/// A node of version 0.7.0 would take the admin of some queues for that of the cluster, and can't read the newer setting.
+fn check_features(api: &Api, new: &Stored) -> Result<(), Problem> {
+    if new.policy.rules.iter().flat_map(|rule| &rule.grants).any(Grant::is_queue_admin) {
+        check_feature(api, Feature::QueueAdmins, "/rules")?;
+    }
+    if new.settings.trust_unverified_email.is_some() {
+        check_feature(api, Feature::People, "/trust_unverified_email")?;
+    }
+    Ok(())
+}
+
 fn check_secrets(ledger: &Ledger, settings: &Settings) -> Result<(), Problem> {
     match settings.secrets().into_iter().find(|(_, id)| ledger.document(id).is_none()) {
-        Some((pointer, id)) => Err(Problem::invalid_field(pointer, missing(ledger, &id))),
+        Some((pointer, id)) => Err(Problem::invalid_field(pointer, missing(ledger, &id, &[]))),
         None => Ok(()),
     }
 }
@@ -104,7 +117,7 @@ fn respond(api: &Api, settings: Settings) -> HandlerResult {
 fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let api_tokens = || ledger.tokens().filter(|token| token.role != TokenRole::Join && !is_login(token));
-    if api_tokens().all(|token| token.role != TokenRole::Admin) {
+    if api_tokens().all(|token| !token.is_cluster_admin()) {
         let warning = "every request needs a login or an API token, and there is no admin token for a time when the \
                        provider is down; run `relais token create --role admin` on the machine of a node";
         warnings.push(warning.to_owned());
@@ -120,9 +133,10 @@ fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     }
     for (_, id) in settings.secrets() {
         match ledger.document(&id) {
-            None => warnings.push(missing(ledger, &id)),
+            None => warnings.push(missing(ledger, &id, &[])),
             Some((_, secret)) if secret.queues.is_empty() => warnings.push(format!(
-                "the jobs of all queues can read the {id}; set it again with `--queue sign-on`, or another unused queue"
+                "the jobs of all queues can read the {id}; run `relais secrets limit {} --queue sign-on`",
+                id.name
             )),
             Some(_) => {}
         }

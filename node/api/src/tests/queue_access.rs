@@ -264,10 +264,9 @@ fn hex(token: &str) -> String {
 }
 
 #[actix_web::test]
-async fn only_submit_and_read_tokens_can_be_limited() {
+async fn only_api_tokens_can_be_limited_and_only_to_valid_queues() {
     let server = TestServer::with_slots(0);
     for (body, pointer) in [
-        (r#"{"role":"admin","queues":["etl"]}"#, "/queues"),
         (r#"{"kind":"join","queues":["etl"]}"#, "/queues"),
         (r#"{"role":"read","queues":[]}"#, "/queues"),
         (r#"{"role":"read","queues":["etl","*a"]}"#, "/queues/1"),

@@ -3,7 +3,10 @@
 mod approvals;
 mod expected;
 mod grants;
+mod queue_admins;
+mod random_admin;
 mod routes;
+mod teams;
 
 use super::audit::with;
 use super::harness::{TestResponse, TestServer};

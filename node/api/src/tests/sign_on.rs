@@ -1,6 +1,7 @@
 //! A cluster with sign-on, and the steps of a login, for the tests in the modules below.
 
 mod logins;
+mod people;
 mod provider;
 mod refusals;
 

@@ -62,11 +62,6 @@ impl GrantSpec {
     pub(crate) fn check(&self) -> Result<Grant, Problem> {
         let role = TokenRole::OF_API.into_iter().find(|role| role.as_str() == self.role);
         let role = role.ok_or_else(|| Problem::invalid_field("/role", "must be admin, submit, run, read or work"))?;
-        if role == TokenRole::Admin && self.queues.is_some() {
-            let detail =
-                "can only limit tokens with the role submit, run, read or work; remove it, or use one of these roles";
-            return Err(Problem::invalid_field("/queues", detail));
-        }
         if !matches!(role, TokenRole::Submit | TokenRole::Work) && self.kinds.is_some() {
             return Err(Problem::invalid_field("/kinds", "can only limit the role submit or work; remove it"));
         }

@@ -40,16 +40,40 @@ pub(super) fn require_feature(api: &Api, new: &ValidWorkflow) -> Result<(), Prob
     }
 }
 
-/// Refuses links to workflows of other queues, and notes the limits of the caller, because those workflows can change later.
+/// Refuses new links to workflows of other queues, and notes the limits of the caller, because those workflows can change later.
 pub(super) fn authorize(ledger: &Ledger, caller: &Caller, new: &Workflow, run: &mut JobSpec) -> Result<(), Problem> {
     set_author(run, &caller.details.queues);
+
+    let mut granted = BTreeSet::new();
     for mention in mentions(new).into_iter().filter(|mention| mention.other != new.name) {
-        if ledger.workflow(&mention.other).is_some_and(|other| !ledger.may_link(run, &other.job)) {
-            let detail = format!("`{}` uses a queue that the token does not have; use another token", mention.other);
+        let Some(other) = ledger.workflow(&mention.other).filter(|other| !ledger.may_link(run, &other.job)) else {
+            continue;
+        };
+        if !may_keep_link(ledger, caller, &new.name, run, other) {
+            let detail = format!(
+                "`{}` uses a queue that the token does not have; apply this link with a token that has the queues of both",
+                mention.other
+            );
             return Err(Problem::of_field(ProblemKind::Forbidden, mention.pointer, detail));
         }
+        granted.insert(mention.other);
     }
+
+    run.fields.extend((!granted.is_empty()).then(|| field::GrantedLinks(granted.into_iter().collect())));
     Ok(())
+}
+
+/// A team may edit its workflow and keep waiting for, or following, what the stored version does. A call is different: its
+/// step chooses the parameters of the other team's run.
+fn may_keep_link(ledger: &Ledger, caller: &Caller, name: &str, new: &JobSpec, other: &Schedule) -> bool {
+    let Some(stored) = ledger.workflow(name).map(|stored| &stored.job) else { return false };
+    let Some((old_links, new_links)) = stored.fields.links().zip(new.fields.links()) else { return false };
+
+    let is_in = |names: &[String]| names.iter().any(|name| name == other.name.as_str());
+    let is_same_use = !is_in(&new_links.calls)
+        && (is_in(&old_links.waits_for) || !is_in(&new_links.waits_for))
+        && (is_in(&old_links.follows) || !is_in(&new_links.follows));
+    is_same_use && !ledger.waits_reach_queues() && caller.may_use_job(stored) && ledger.may_link(stored, &other.job)
 }
 
 /// Refuses a new workflow that would take the place of one that another team's workflow names.
@@ -68,6 +92,8 @@ pub(crate) fn is_unchanged(ledger: &Ledger, before: &Schedule, new: &Schedule) -
         && links.all().filter_map(|name| ledger.workflow(name)).all(|other| ledger.may_link(&before.job, &other.job))
     {
         set_author(&mut new.job, &links.author_queues);
+        new.job.fields.remove::<field::GrantedLinks>();
+        new.job.fields.extend(before.job.fields.granted_links().cloned().map(field::GrantedLinks));
     }
     *before == new
 }
@@ -121,7 +147,9 @@ pub(crate) fn check(
 ) -> Result<Vec<Warning>, Problem> {
     let changed = new.iter().map(|new| new.definition.name.as_str()).chain(pruned.iter().copied()).collect();
     let mut stored = neighbours(api, new, &changed);
-    stored.retain(|(run, _)| caller.may_use_job(run));
+    // A workflow of another team that a new definition still names has passed `authorize`.
+    let named: BTreeSet<String> = new.iter().flat_map(|new| mentions(new.definition)).map(|one| one.other).collect();
+    stored.retain(|(run, definition)| caller.may_use_job(run) || named.contains(&definition.name));
     let all: Vec<&Workflow> =
         new.iter().map(|new| new.definition).chain(stored.iter().map(|(_, old)| &**old)).collect();
     let place_of = |name: &str| new.iter().find(|new| new.definition.name == name).map(|new| new.pointer.as_str());

@@ -1,11 +1,12 @@
 //! Checks of the cluster. They only use the API.
 
 use crate::args::ClientOptions;
-use crate::doctor::credentials::{check_certificates, check_open_nodes, check_tokens};
+use crate::doctor::credentials::{check_certificates, check_ends_of_tokens, check_open_nodes, check_tokens};
 use crate::doctor::nodes::check_nodes;
 use crate::doctor::{DAY_MS, Finding, Level, connections, isolation, schedules};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
+use crate::token::grants::is_cluster_admin;
 use relais_client::url::Address;
 use relais_client::{Client, Request, Response, types};
 use relais_protocol::time::UnixMs;
@@ -54,6 +55,12 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     Ok(findings)
 }
 
+/// The admin of some queues sees only the tokens of those queues.
+async fn is_limited_to_queues(client: &Client) -> bool {
+    let me = client.send(&Request::get("/v1/me")).await.and_then(|response| response.json::<types::Me>());
+    me.is_ok_and(|me| me.grants.iter().any(|grant| grant.role == "admin") && !me.grants.iter().any(is_cluster_admin))
+}
+
 async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let warnings = match read::<types::Cluster>(client, "/v1/cluster").await {
@@ -78,7 +85,11 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
         Err(failure) => findings.push(Finding::bad("certificates", failure.to_string(), "try again")),
     }
     findings.extend(connections::check(client, data_dir).await);
+    findings.extend(connections::check_secrets(client).await);
     match client.send(&Request::get("/v1/tokens")).await {
+        Ok(response) if is_limited_to_queues(client).await => {
+            findings.push(check_ends_of_tokens(&response.rows("tokens")?, response.date));
+        }
         Ok(response) => {
             let tokens: Vec<types::Token> = response.rows("tokens")?;
             let has_sign_on = response.json::<types::TokenPage>()?.sign_on;

@@ -1,7 +1,7 @@
-//! Finds connections that share a disk with the journal of this machine's node.
+//! Finds connections that share a disk with the journal of this machine's node, and passwords that are open to all queues.
 
 use crate::doctor::Finding;
-use relais_client::{Client, Request};
+use relais_client::{Client, Request, types};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -27,4 +27,25 @@ pub(super) async fn check(client: &Client, data_dir: &Path) -> Vec<Finding> {
         })
     };
     response.rows::<Value>("connections").into_iter().flatten().filter_map(warning).collect()
+}
+
+/// Returns a warning for each secret that more queues can read than may use its connection or its channel.
+pub(super) async fn check_secrets(client: &Client) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for kind in ["connection", "channel"] {
+        let plural = format!("{kind}s");
+        let listed = client.send(&Request::get(format!("/v1/{plural}"))).await;
+        let definitions: Vec<types::Definition> = match listed.and_then(|response| response.rows(&plural)) {
+            Ok(definitions) => definitions,
+            Err(failure) => return vec![Finding::unanswered(format!("secrets of {plural}"), failure)],
+        };
+
+        for definition in &definitions {
+            for warning in &definition.warnings {
+                let (cause, next_step) = warning.detail.rsplit_once(". ").unwrap_or((&warning.detail, ""));
+                findings.push(Finding::warning(format!("{kind} {}", definition.name), cause, next_step));
+            }
+        }
+    }
+    findings
 }

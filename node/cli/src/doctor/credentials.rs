@@ -2,6 +2,7 @@
 
 use crate::cluster::describe_rotation;
 use crate::doctor::{DAY_MS, Finding};
+use crate::token::grants::is_cluster_admin;
 use crate::token::state;
 use relais_client::types;
 use relais_client::url::Address;
@@ -16,15 +17,31 @@ const AUTHORITY_DAYS: u64 = 180;
 
 /// Checks whether tokens end soon, and whether there is an admin token.
 pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
-    let tokens: Vec<&types::Token> = tokens.iter().filter(|token| token.kind != "join").collect();
-    if tokens.is_empty() {
+    if tokens.iter().all(|token| token.kind == "join") {
         return Finding::good(
             "tokens",
             "there is no API token: everyone on the nodes' machines may do everything; create one before you put a \
              proxy in front of a node",
         );
     }
-    let valid: Vec<&types::Token> = tokens.into_iter().filter(|token| state(token, now) == "valid").collect();
+
+    let is_of_cluster_admin = |token: &types::Token| match &token.grants[..] {
+        [] => token.role.as_deref() == Some("admin") && token.queues.is_none(),
+        grants => grants.iter().any(is_cluster_admin),
+    };
+    if !tokens.iter().any(|token| is_of_cluster_admin(token) && state(token, now) == "valid") {
+        return Finding::warning(
+            "tokens",
+            "there is no valid admin token for the whole cluster",
+            "create one on the machine of a node: `relais token create --role admin`",
+        );
+    }
+    check_ends_of_tokens(tokens, now)
+}
+
+pub(super) fn check_ends_of_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
+    let valid: Vec<&types::Token> =
+        tokens.iter().filter(|token| token.kind != "join" && state(token, now) == "valid").collect();
     let ends_soon = |token: &&&types::Token| {
         let end = token.expires_at.as_deref().and_then(|text| UnixMs::parse_rfc3339(text).ok());
         end.zip(now).is_some_and(|(end, now)| end.since(now) < TOKEN_DAYS * DAY_MS)
@@ -34,13 +51,6 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
         format!("`{name}` ends at {}", at.unwrap_or_default())
     };
     let ending: Vec<String> = valid.iter().filter(ends_soon).map(end).collect();
-    if !valid.iter().any(|token| token.role.as_deref() == Some("admin")) {
-        return Finding::warning(
-            "tokens",
-            "there is no valid admin token",
-            "create one on the machine of a node: `relais token create --role admin`",
-        );
-    }
     if ending.is_empty() {
         return Finding::good("tokens", format!("{} valid API tokens", valid.len()));
     }
@@ -139,6 +149,7 @@ mod tests {
         assert_eq!(check(json!([{"kind": "join", "expires_at": "2026-11-22T11:00:00Z"}])).level, Level::Good);
         assert_eq!(check(json!([admin, {"kind": "api", "role": "read"}])).level, Level::Good);
         assert!(check(json!([{"kind": "api", "role": "read"}])).detail.contains("no valid admin token"));
+        assert_eq!(check(json!([{"kind": "api", "role": "admin", "queues": ["etl"]}])).level, Level::Warning);
         let soon = check(json!([admin, {"kind": "api", "name": "ci", "expires_at": "2026-11-24T10:00:00Z"}]));
         assert!(soon.level == Level::Warning && soon.detail.contains("`ci` ends at 2026-11-24"), "{soon:?}");
         let expired = json!({"kind": "api", "role": "admin", "expires_at": "2026-11-20T10:00:00Z"});

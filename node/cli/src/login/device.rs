@@ -9,15 +9,13 @@ use tokio::time::{Instant, sleep};
 /// What RFC 8628 adds to the interval when the provider asks for fewer polls.
 const SLOWER: Duration = Duration::from_secs(5);
 
-/// Returns whether the cluster has sign-on. Version 0.6.0 does not know the question.
-pub(super) async fn is_offered(client: &Client) -> bool {
-    let answer = client.send(&Request::get("/v1/login")).await;
-    answer.and_then(|response| response.json::<types::LoginOffer>()).is_ok_and(|offer| offer.sign_on)
+/// Asks the provider for a code. Many companies block this.
+pub(super) async fn start(client: &Client) -> Result<types::DeviceLogin, Error> {
+    client.send(&Request::post("/v1/login/device:start", "{}")).await?.json()
 }
 
-/// Waits until the person has signed in, and returns the token.
-pub(super) async fn sign_in(client: &Client) -> Result<String, Failure> {
-    let started: types::DeviceLogin = client.send(&Request::post("/v1/login/device:start", "{}")).await?.json()?;
+/// Waits until the person has signed in.
+pub(super) async fn finish(client: &Client, started: types::DeviceLogin) -> Result<types::Login, Failure> {
     tell!("To sign in, open {}", one_line(&started.url));
     tell!("and enter or confirm the code {}", one_line(&started.user_code));
 
@@ -32,12 +30,7 @@ pub(super) async fn sign_in(client: &Client) -> Result<String, Failure> {
                     interval += SLOWER;
                 }
             }
-            Ok(response) => {
-                let login: types::Login = response.json()?;
-                let end = login.expires_at.unwrap_or_default();
-                tell!("signed in as {} until {}", one_line(&login.name), one_line(&end));
-                return Ok(login.token.unwrap_or_default());
-            }
+            Ok(response) => return Ok(response.json()?),
             Err(error) if may_pass(&error) => tell!("relais: still waiting: {}", one_line(&error.to_string())),
             Err(error) => return Err(error.into()),
         }
@@ -46,7 +39,7 @@ pub(super) async fn sign_in(client: &Client) -> Result<String, Failure> {
 }
 
 /// The code outlives a failover, and a short outage of the provider.
-fn may_pass(error: &Error) -> bool {
+pub(super) fn may_pass(error: &Error) -> bool {
     match error {
         Error::Refused(problem) => [429, 502, 503, 504].contains(&problem.status),
         Error::Unreachable(_) | Error::OutcomeUnknown { .. } => true,

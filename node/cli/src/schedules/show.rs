@@ -2,7 +2,7 @@
 
 use crate::definitions::lacking;
 use crate::failure::Failure;
-use crate::output::humanize::{format_ms, joined_or, relative_time};
+use crate::output::humanize::{format_ms, joined_or, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
@@ -41,7 +41,9 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         "failing" if schedule.consecutive_failures == 0 => "a failure is not mended yet".to_owned(),
         "failing" => "its last run has failed".to_owned(),
         "late" => "no run has succeeded in time".to_owned(),
-        "skipping" => "its times are skipped, because an earlier run has not ended".to_owned(),
+        "skipping" => {
+            "its times are skipped, because an earlier run has not ended, or another job has its unique key".to_owned()
+        }
         "missed" => "its last time was missed, because no node could submit the job".to_owned(),
         "waiting" => "its runs wait, and further ones are added".to_owned(),
         "cancelled" => "its last run was cancelled".to_owned(),
@@ -61,7 +63,9 @@ fn duration(ms: Option<u64>) -> String {
 fn job_or_reason(run: &Firing) -> String {
     match (run.outcome.as_str(), &run.job, &run.running, run.missed) {
         ("fired", Some(job), _, _) => job.clone(),
+        ("skipped", _, Some(running), _) if run.key_held => format!("skipped: job {running} had its unique key"),
         ("skipped", _, Some(running), _) => format!("skipped: job {running} had not ended"),
+        ("skipped", ..) => format!("skipped: {}", or_dash(run.reason.as_deref())),
         ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),
         (other, ..) => other.to_owned(),
     }

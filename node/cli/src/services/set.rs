@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 /// The options of a job that an instance can't have.
 const ONLY_OF_JOBS: &str = "priority timeout retries initial-interval backoff-coefficient maximum-interval jitter \
-    non-retryable on-lost max-lost concurrency unique unique-for on-conflict placement delay at expires-at \
+    non-retryable on-lost max-lost concurrency unique unique-for unique-scope on-conflict placement delay at expires-at \
     background name metadata notify array inputs max-failures share debounce debounce-delay debounce-max-wait";
 
 fn for_service(option: clap::Arg) -> clap::Arg {

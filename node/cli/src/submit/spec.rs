@@ -61,6 +61,9 @@ pub(crate) struct JobOptions {
     /// How long the job holds its --unique key [default: until it has ended]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "unique")]
     unique_for: Option<String>,
+    /// Which jobs count for the --unique key: those of all queues, or of the same queue [default: cluster]
+    #[arg(long, value_name = "SCOPE", value_parser = ["cluster", "queue"], requires = "unique")]
+    unique_scope: Option<String>,
     /// Take turns with the other shares of the queue, such as other tenants
     #[arg(long, value_name = "NAME")]
     share: Option<String>,
@@ -261,6 +264,7 @@ impl JobOptions {
         if let Some(key) = &self.unique {
             let mut unique = Map::from_iter([("key".to_owned(), json!(key))]);
             put(&mut unique, "for", self.unique_for.as_deref());
+            put(&mut unique, "scope", self.unique_scope.as_deref());
             put(&mut unique, "on_conflict", self.on_conflict.as_deref());
             job.insert("unique".to_owned(), Value::Object(unique));
         }

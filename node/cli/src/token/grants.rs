@@ -30,3 +30,7 @@ pub(super) fn limits_of(token: &Token) -> String {
     }
     token.queues.as_ref().map_or_else(|| "-".to_owned(), |queues| queues.join(", "))
 }
+
+pub(crate) fn is_cluster_admin(grant: &GrantSpec) -> bool {
+    grant.role == "admin" && grant.queues.is_none()
+}

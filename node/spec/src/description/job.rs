@@ -182,6 +182,11 @@ fn of_turns() -> Vec<Field> {
         Field::new("key", key(), "The key.").required(),
         Field::new("for", duration(), "The job holds the key so long; by default until it ends."),
         Field::new("on_conflict", like::<schema::OnConflict>(), "What happens if another job holds the key."),
+        Field::new(
+            "scope",
+            like::<schema::UniqueScope>(),
+            "Whether the key holds for all queues, or for the job's own.",
+        ),
     ])
     .named("UniqueSpec", "A key that only one job may have at a time.");
 
@@ -196,7 +201,7 @@ fn of_turns() -> Vec<Field> {
         Field::new("delay", duration(), "The job waits so long for a newer one.").required(),
         Field::new("max_wait", duration(), "So long after the first of them, the last one is queued in any case."),
     ])
-    .named("DebounceSpec", "Until a job has begun, a new job with the same key, queue and share replaces it.");
+    .named("DebounceSpec", "A new job with the same key, queue and share replaces the earlier ones.");
 
     vec![
         Field::new("unique", unique, "Prevents a second job for the same work.")

@@ -201,6 +201,8 @@ pub(crate) struct RawUnique<'a> {
     pub(crate) window: Option<Text<'a>>,
     #[serde(borrow)]
     pub(crate) on_conflict: Option<Text<'a>>,
+    #[serde(borrow)]
+    pub(crate) scope: Option<Text<'a>>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -60,6 +60,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         .with_optional(grace(&raw, errors))
         .with_optional(needs_every_node.then_some(field::NeedsEveryNode(())))
         .with_optional(raw.share.as_ref().and_then(|name| key(Some(name), "/share", errors)).map(field::Share))
+        .with_optional(raw.unique.as_ref().and_then(|unique| unique_scope(&unique.0, errors)))
         .with_optional(debounce(&raw, has_parents, errors))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
     let options = JobOptions {
@@ -338,6 +339,11 @@ pub(crate) fn unique(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<Un
         push(errors, "/unique/for", "must be longer than 0; to hold the key until the job ends, omit it");
     }
     Some(Unique { key: key(raw.key.as_ref(), "/unique/key", errors)?, for_ms, on_conflict })
+}
+
+fn unique_scope(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<field::UniqueInQueue> {
+    let is_in_queue = one_of(raw.scope.as_deref(), "/unique/scope", &[("cluster", false), ("queue", true)], errors);
+    is_in_queue.then_some(field::UniqueInQueue(()))
 }
 
 fn debounce(job: &RawSpec<'_>, has_parents: bool, errors: &mut FieldErrors) -> Option<field::Debounce> {

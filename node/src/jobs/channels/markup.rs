@@ -7,6 +7,8 @@ pub(crate) const SUMMARY_BYTES: usize = 1_024;
 /// Slack refuses a longer header, or a longer text in a section.
 pub(crate) const SLACK_HEADER_CHARS: usize = 150;
 pub(crate) const SLACK_TEXT_CHARS: usize = 3_000;
+/// Teams posts no message above "approximately 28 KB", but its webhook accepts one. The rest is room for the card's frame.
+pub(crate) const TEAMS_BODY_BYTES: usize = 24_000;
 pub(crate) const LINK_TEXT: &str = "Open in Relais";
 
 /// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
@@ -32,6 +34,15 @@ pub(crate) fn teams_line(text: &str, mut style: Value) -> Value {
     // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
     style["text"] = text.replace('<', "<\u{200b}").into();
     json!({"type": "RichTextBlock", "inlines": [style]})
+}
+
+/// Returns how many of the first `lines` fit into `room` bytes of a card.
+pub(crate) fn teams_lines_that_fit(lines: &[Value], room: usize) -> usize {
+    let sizes = lines.iter().scan(0, |size, line| {
+        *size += line.to_string().len() + ",".len();
+        Some(*size)
+    });
+    sizes.take_while(|size| *size <= room).count()
 }
 
 pub(crate) fn teams_card(body: &[Value], link: &str) -> Value {

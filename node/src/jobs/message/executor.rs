@@ -29,6 +29,10 @@ const UPLOAD_LIMIT: Duration = Duration::from_secs(300);
 const ATTACHED_BYTES_MAX: u64 = 32 << 20;
 /// The longest pause that a receiver can ask for, in ms.
 const ASKED_PAUSE_MS_MAX: u64 = 60_000;
+/// Nobody reads more parts in a chat.
+const PARTS_MAX: usize = 10;
+/// Slack takes one message a second, and Teams posts cards that arrive together in any order.
+const PAUSE_BETWEEN_PARTS: Duration = Duration::from_secs(1);
 
 type Failure = (ErrorKind, String);
 
@@ -38,6 +42,17 @@ struct Progress {
     delivered: BTreeSet<String>,
     /// By channel: the addresses that lack a mail which others have.
     missed: BTreeMap<String, Vec<String>>,
+    /// By channel: how many parts of a long message it has got.
+    #[serde(default)]
+    parts: BTreeMap<String, usize>,
+}
+
+impl Progress {
+    fn save(&self, task: &Task) {
+        if let Some(save) = &task.input.save_checkpoint {
+            save(json!(self).to_string());
+        }
+    }
 }
 
 /// Sends the messages of steps.
@@ -79,9 +94,7 @@ impl MessageExecutor {
             let id = format!("message_{}_{name}", task.job);
             let letter =
                 Letter { id, at: (self.clock)(), message: &input.message, sender: &input.sender, files: &files };
-            let limit = if files.is_empty() { ANSWER_LIMIT } else { UPLOAD_LIMIT };
-            let sent = tokio::time::timeout(limit, self.send(&input, name, &letter, &progress)).await;
-            match sent.unwrap_or_else(|_| Err(because(format!("it has not answered within {} s", limit.as_secs())))) {
+            match self.send(task, &input, name, &letter, &mut progress).await {
                 Ok(()) => drop(progress.delivered.insert(name.clone())),
                 Err(undelivered) => {
                     if let Remedy::RetryOnly { missed, .. } = &undelivered.remedy {
@@ -90,9 +103,7 @@ impl MessageExecutor {
                     failures.push((name.as_str(), undelivered));
                 }
             }
-            if let Some(save) = &task.input.save_checkpoint {
-                save(json!(progress).to_string());
-            }
+            progress.save(task);
         }
 
         if failures.is_empty() {
@@ -137,10 +148,11 @@ impl MessageExecutor {
 
     async fn send(
         &self,
+        task: &Task,
         input: &MessageTask,
         name: &str,
         letter: &Letter<'_>,
-        progress: &Progress,
+        progress: &mut Progress,
     ) -> Result<(), Undelivered> {
         let channel = Channel::parse(&input.channels[name])
             .map_err(|_| because("this version can't read the settings of the channel; set it again"))?;
@@ -148,11 +160,11 @@ impl MessageExecutor {
         let value_of =
             |secret: &str| input.secrets.get(secret).map_or("", |value| value.trim_end_matches(['\r', '\n']));
 
-        let (address, signed_by, body) = match channel {
+        let (address, signed_by, parts) = match channel {
             Channel::Slack(secret) => (Address::Secret(secret), None, letter.slack()),
             Channel::Teams(secret) => (Address::Secret(secret), None, letter.teams()),
-            Channel::Webhook { url, secret } => (url, secret, letter.webhook()),
-            Channel::PagerDuty { url, routing_key } => (url, None, letter.pagerduty(value_of(&routing_key))),
+            Channel::Webhook { url, secret } => (url, secret, vec![letter.webhook()]),
+            Channel::PagerDuty { url, routing_key } => (url, None, vec![letter.pagerduty(value_of(&routing_key))]),
             Channel::Email(settings) => {
                 let mut to: Vec<_> = settings.to.iter().map(|mailbox| mailbox.email.clone()).collect();
                 if let Some(missed) = progress.missed.get(name) {
@@ -161,17 +173,41 @@ impl MessageExecutor {
                 let login =
                     settings.login.clone().map(|(user, secret)| Credentials::new(user, value_of(&secret).to_owned()));
                 let mail = letter.mail(&settings).map_err(because)?.formatted();
-                return smtp::send(&settings, login, &to, &mail).await;
+                let limit = if letter.files.is_empty() { ANSWER_LIMIT } else { UPLOAD_LIMIT };
+                return within(limit, smtp::send(&settings, login, &to, &mail)).await;
             }
         };
+
+        if parts.len() > PARTS_MAX {
+            let reason = format!(
+                "the text needs {} messages there, and {PARTS_MAX} are the most; shorten it, or send it by email",
+                parts.len()
+            );
+            return Err(Undelivered { reason, remedy: Remedy::Shorten });
+        }
 
         let url = match address {
             Address::Url(url) => url,
             Address::Secret(secret) => url_in(&secret, value_of(&secret))?,
         };
         let key = signed_by.map(|secret| key_in(&secret, value_of(&secret))).transpose()?;
-        Post { url, key, id: &letter.id, body }.send(&self.client, letter.at).await
+        let sent_before = progress.parts.get(name).copied().unwrap_or(0);
+        for (index, body) in parts.into_iter().enumerate().skip(sent_before) {
+            if index > sent_before {
+                progress.parts.insert(name.to_owned(), index);
+                progress.save(task);
+                tokio::time::sleep(PAUSE_BETWEEN_PARTS).await;
+            }
+            let post = Post { url: url.clone(), key: key.clone(), id: &letter.id, body };
+            within(ANSWER_LIMIT, post.send(&self.client, letter.at)).await?;
+        }
+        Ok(())
     }
+}
+
+async fn within(limit: Duration, sending: impl Future<Output = Result<(), Undelivered>>) -> Result<(), Undelivered> {
+    let sent = tokio::time::timeout(limit, sending).await;
+    sent.unwrap_or_else(|_| Err(because(format!("it has not answered within {} s", limit.as_secs()))))
 }
 
 /// Returns the files to attach. A mail without its report would look like a success, so each pattern must match.

@@ -2,8 +2,8 @@
 
 use super::task::Sender;
 use crate::jobs::channels::markup::{
-    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, SUMMARY_BYTES, printable, slack_block, slack_pieces, teams_card,
-    teams_line,
+    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, SUMMARY_BYTES, TEAMS_BODY_BYTES, printable, slack_block,
+    slack_pieces, teams_card, teams_line, teams_lines_that_fit,
 };
 use lettre::Message;
 use lettre::message::header::{ContentTransferEncoding, ContentType};
@@ -15,6 +15,10 @@ use serde_json::{Value, json};
 
 /// Without a subject, a mail gets so many characters of its first line.
 const HEADLINE_CHARS: usize = 100;
+/// Slack allows 50 blocks, but refuses a message whose blocks have more than about 13,000 characters together.
+const SLACK_SECTIONS: usize = 4;
+/// A longer line is broken, so that it fits into a card however it is escaped.
+const TEAMS_LINE_CHARS: usize = 3_000;
 
 /// A message for one channel.
 pub(super) struct Letter<'a> {
@@ -42,28 +46,65 @@ impl Letter<'_> {
             .unwrap_or_else(|| self.text().trim().chars().take_while(|c| *c != '\n').take(HEADLINE_CHARS).collect())
     }
 
-    /// A long text is spread over several sections, so that nothing is cut off.
-    pub(super) fn slack(&self) -> Value {
-        let start = |text: &str, limit| slack_pieces(text.chars(), limit).concat();
-        let header = self.subject().map(|subject| slack_block("header", start(&subject, SLACK_HEADER_CHARS)));
-        let mut blocks: Vec<Value> = header.into_iter().collect();
-
-        let text = self.text();
-        let chars: Vec<char> = text.trim().chars().collect();
-        let mut rest = &chars[..];
-        while !rest.is_empty() {
-            let pieces = slack_pieces(rest.iter().copied(), SLACK_TEXT_CHARS);
-            rest = &rest[pieces.len()..];
-            blocks.push(slack_block("section", pieces.concat()));
+    /// Returns the title of the part with this index. A message in several parts numbers them.
+    fn title(&self, index: usize, parts: usize) -> Option<String> {
+        if parts == 1 {
+            return self.subject();
         }
-        json!({"text": start(&text, SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
+        let subject: String = self.subject().as_deref().unwrap_or("Part").chars().take(HEADLINE_CHARS).collect();
+        Some(format!("{subject} ({} of {parts})", index + 1))
     }
 
-    pub(super) fn teams(&self) -> Value {
-        let header = self.subject().map(|subject| teams_line(&subject, json!({"weight": "Bolder", "size": "Medium"})));
-        let mut body: Vec<Value> = header.into_iter().collect();
-        body.extend(self.text().lines().filter(|line| !line.trim().is_empty()).map(|line| teams_line(line, json!({}))));
-        teams_card(&body, &self.sender.url)
+    /// Returns as many messages as the text needs, so that nothing is cut off.
+    pub(super) fn slack(&self) -> Vec<Value> {
+        let text = self.text();
+        let chars: Vec<char> = text.trim().chars().collect();
+        let (mut rest, mut sections) = (&chars[..], Vec::new());
+        while !rest.is_empty() {
+            let mut pieces = slack_pieces(rest.iter().copied(), SLACK_TEXT_CHARS);
+            let last_line_end = pieces.iter().rposition(|piece| piece == "\n").filter(|at| *at > pieces.len() / 2);
+            if let Some(at) = last_line_end.filter(|_| pieces.len() < rest.len()) {
+                pieces.truncate(at + 1);
+            }
+            rest = &rest[pieces.len()..];
+            sections.push(slack_block("section", pieces.concat()));
+        }
+
+        let start = |text: &str, limit| slack_pieces(text.chars(), limit).concat();
+        let parts = sections.len().div_ceil(SLACK_SECTIONS).max(1);
+        let part = |index| {
+            let title = self.title(index, parts);
+            let header = title.as_ref().map(|title| slack_block("header", start(title, SLACK_HEADER_CHARS)));
+            let own = sections.iter().skip(index * SLACK_SECTIONS).take(SLACK_SECTIONS).cloned();
+            let blocks: Vec<Value> = header.into_iter().chain(own).collect();
+            let notification = title.as_ref().filter(|_| parts > 1).unwrap_or(&text);
+            json!({"text": start(notification, SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
+        };
+        (0..parts).map(part).collect()
+    }
+
+    /// Returns as many cards as the text needs.
+    pub(super) fn teams(&self) -> Vec<Value> {
+        let mut lines = Vec::new();
+        for line in self.text().lines().filter(|line| !line.trim().is_empty()) {
+            let chars: Vec<char> = line.chars().collect();
+            lines.extend(chars.chunks(TEAMS_LINE_CHARS).map(|piece| teams_line(&String::from_iter(piece), json!({}))));
+        }
+
+        let room = TEAMS_BODY_BYTES.saturating_sub(self.subject().map_or(0, |subject| subject.len()));
+        let (mut rest, mut bodies) = (&lines[..], Vec::new());
+        while !rest.is_empty() || bodies.is_empty() {
+            let (body, after) = rest.split_at(teams_lines_that_fit(rest, room).max(1).min(rest.len()));
+            bodies.push(body);
+            rest = after;
+        }
+
+        let card = |(index, body): (usize, &&[Value])| {
+            let title = self.title(index, bodies.len());
+            let header = title.map(|title| teams_line(&title, json!({"weight": "Bolder", "size": "Medium"})));
+            teams_card(&[header.as_slice(), body].concat(), &self.sender.url)
+        };
+        bodies.iter().enumerate().map(card).collect()
     }
 
     /// Receivers rely on these fields, so none may go or change its meaning.
@@ -144,6 +185,24 @@ mod tests {
     use relais_spec::channel::Channel;
 
     #[test]
+    fn a_long_text_goes_in_numbered_parts_that_each_chat_takes() {
+        let orders: String = (0..800).map(|number| format!("order {number:03}: not yet shipped\n")).collect();
+        let text = orders + &"\u{1f600}".repeat(7_000);
+        let message = MessagePayload { to: Vec::new(), text, subject: Some("Late".into()), attach: Vec::new() };
+        let sender = Sender { cluster: "c".into(), workflow: None, run: None, step: None, url: String::new() };
+        let letter = Letter { id: "m".into(), at: UnixMs(0), message: &message, sender: &sender, files: &[] };
+
+        assert!(letter.teams().iter().all(|card| card.to_string().len() < 28_000));
+        assert!(letter.slack().iter().all(|part| part["blocks"].to_string().chars().count() < 13_000));
+        for parts in [letter.teams(), letter.slack().iter().map(|part| part["blocks"].clone()).collect()] {
+            let all = json!(parts).to_string();
+            assert!(parts[1].to_string().contains(&format!("Late (2 of {})", parts.len())));
+            assert!((0..800).all(|number| all.matches(&format!("order {number:03}: not yet shipped")).count() == 1));
+            assert_eq!(all.matches('\u{1f600}').count(), 7_000);
+        }
+    }
+
+    #[test]
     fn the_text_of_a_step_stays_text_and_arrives_whole() {
         let hostile = "<!here> <at>all</at>\r\nBcc: spy@example.org";
         let text = format!("{hostile}{}the end", "&".repeat(2_000));
@@ -152,9 +211,9 @@ mod tests {
         let files = ["eu/a.csv", "us/a.csv"].map(|path| (path.to_owned(), b"1\n2".to_vec()));
         let letter = Letter { id: "m".into(), at: UnixMs(0), message: &message, sender: &sender, files: &files };
 
-        let slack = letter.slack()["blocks"].to_string();
+        let slack = letter.slack()[0]["blocks"].to_string();
         assert!(!slack.contains('<') && slack.contains("the end") && slack.matches("&amp;").count() == 2_000);
-        assert!(!letter.teams().to_string().contains("<at>"));
+        assert!(!letter.teams()[0].to_string().contains("<at>"));
 
         let settings = json!({"type": "email", "host": "smtp", "from": "a@example.org", "to": "b@example.org"});
         let Ok(Channel::Email(settings)) = Channel::parse(settings.as_object().unwrap()) else {

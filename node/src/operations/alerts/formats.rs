@@ -2,7 +2,8 @@
 
 use super::notice::{Entry, Notice};
 use crate::jobs::channels::markup::{
-    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, slack_block, slack_pieces, teams_card, teams_line,
+    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, TEAMS_BODY_BYTES, slack_block, slack_pieces, teams_card,
+    teams_line, teams_lines_that_fit,
 };
 use lettre::Message;
 use lettre::message::header::ContentType;
@@ -36,13 +37,23 @@ pub(super) fn teams(notice: &Notice) -> Value {
 
     let mut body = vec![teams_line(&notice.title(), json!({"weight": "Bolder", "size": "Medium", "color": colour}))];
     body.extend(notice.details().lines().map(|line| teams_line(line, json!({}))));
-    for line in notice.output().lines().filter(|line| !line.trim().is_empty()) {
+
+    // The last lines of the output say most, and the other alerts need room too.
+    let mut output = Vec::new();
+    for line in notice.output().lines().rev().filter(|line| !line.trim().is_empty()) {
         let mut line = teams_line(line, json!({"fontType": "Monospace", "size": "Small"}));
         line["spacing"] = "None".into();
-        body.push(line);
+        output.push(line);
     }
+    output.truncate(teams_lines_that_fit(&output, TEAMS_BODY_BYTES / 4));
+    body.extend(output.into_iter().rev());
     body.extend(notice.others().iter().flat_map(|text| text.lines()).map(|line| teams_line(line, json!({}))));
 
+    let shown = teams_lines_that_fit(&body, TEAMS_BODY_BYTES);
+    if shown < body.len() {
+        body.truncate(shown);
+        body.push(teams_line("The rest does not fit into a card. The link shows all.", json!({"italic": true})));
+    }
     teams_card(&body, &notice.link)
 }
 
@@ -157,6 +168,12 @@ mod tests {
             assert!((0..20).all(has) && text.contains("777"), "{text}");
         }
         assert!(teams(&summary).to_string().len() < 28_000);
+    }
+
+    #[test]
+    fn a_card_stays_small_enough_for_teams_and_has_the_end_of_the_output() {
+        let card = teams(&notice("load", &(".\n".repeat(700) + "last"))).to_string();
+        assert!(card.len() < 28_000 && card.contains("last"), "{} bytes", card.len());
     }
 
     #[test]

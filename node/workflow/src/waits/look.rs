@@ -161,7 +161,7 @@ struct OpenWait<'a, S> {
 }
 
 impl<S: Source> OpenWait<'_, S> {
-    /// Whoever reaches this run must be allowed to use the other workflow, and so must the author of this one.
+    /// The author of this workflow must be allowed to use the other one. For a child, so must everybody who reaches this run.
     fn authorize(&self, other: &JobSpec) -> Result<(), String> {
         let name = other_workflow(self.wait);
         let ledger = self.source.ledger();
@@ -172,7 +172,8 @@ impl<S: Source> OpenWait<'_, S> {
             ));
         }
 
-        if !ledger.reached_queues(other).iter().all(|queue| self.has_queue(queue)) {
+        let reaches_queues = self.wait.child_id().is_some() || ledger.waits_reach_queues();
+        if reaches_queues && !ledger.reached_queues(other).iter().all(|queue| self.has_queue(queue)) {
             return Err(format!("`{name}` has got another queue since this run began; continue this run"));
         }
         Ok(())
@@ -197,8 +198,11 @@ impl<S: Source> OpenWait<'_, S> {
         let (standing, awaited) = standing(&self.source.ledger(), self.versions, self.wait)?;
         if let Standing::Succeeded(_, id) = standing {
             // Retention may have deleted that run, and an old version may have had other queues.
-            let readable =
-                self.source.ledger().job(id).filter(|run| run.spec.queues().all(|queue| self.has_queue(queue)));
+            let ledger = self.source.ledger();
+            let linked = ledger.reached_queues(&other);
+            let may_read = |queue: &str| self.has_queue(queue) || linked.iter().any(|one| one == queue);
+            let readable = ledger.job(id).filter(|run| run.spec.queues().all(may_read));
+            drop(ledger);
             return match readable {
                 Some(run) => self.success_with_result_of(&run),
                 None => Ok(Look::success(self.wait, &Json::default())),

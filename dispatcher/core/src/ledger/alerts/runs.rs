@@ -87,7 +87,8 @@ impl Ledger {
             target.to = others;
         }
 
-        let is_stored = self.target_of_definition(&run.schedule, WorkKind::Run).is_some();
+        let is_stored =
+            self.target_of_definition(&run.schedule, WorkKind::Run).is_some() && !self.is_of_former_owner(run);
         if is_stored || (self.alerts_by_work() && !target.to.is_empty()) {
             self.alert_on_failed_nodes_of_steps(run.id, &target.to);
             if !self.alert_on_failed_nodes(run.id, &target.to) {

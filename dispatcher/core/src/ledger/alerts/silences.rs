@@ -5,6 +5,7 @@ use crate::ledger::Ledger;
 use relais_protocol::alert::{Subject, from_text, to_text};
 use relais_protocol::alert_state::AlertState;
 use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::record::Outcome;
 use relais_protocol::silence::Silence;
 use relais_protocol::time::UnixMs;
@@ -48,6 +49,13 @@ impl Ledger {
         ));
         self.release_held_alerts();
         Outcome::Done
+    }
+
+    /// The next definition with the same name may be another team's.
+    pub(in crate::ledger) fn lift_silence_of_deleted(&mut self, target: Subject) {
+        if self.entry_has(Feature::TeamsApart) && self.document(&DocumentKind::Silence.named(&target.key())).is_some() {
+            self.set_silence(&Silence { target, until: UnixMs(0), by: String::new(), note: String::new() });
+        }
     }
 
     /// Makes the alerts due whose silence was lifted or shortened.

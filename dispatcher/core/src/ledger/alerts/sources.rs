@@ -1,7 +1,7 @@
 //! Decides what counts as trouble of a job, a group, an approval, a service, a node or the cluster.
 
 use super::causes::cause_of;
-use super::work::{Target, is_member, subject_of, whole_of};
+use super::work::{Target, is_member, subject_of, whole_of, work_by_keys, work_of_job};
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
@@ -42,8 +42,17 @@ impl Ledger {
             && !is_spoken_for(spec)
         {
             let start = start_at(spec.options().start, self.now()).max(self.now());
-            spec.set_late_at(start.plus(ms));
+            let due_for_ms = spec.fields.due_for().copied().unwrap_or(0);
+            if due_for_ms < ms || !self.is_reported_as_late(spec) {
+                spec.set_late_at(start.plus(ms.saturating_sub(due_for_ms)));
+            }
         }
+    }
+
+    /// Returns whether a job that this debounced one replaces has become late.
+    fn is_reported_as_late(&self, spec: &JobSpec) -> bool {
+        let (work, _) = work_by_keys(spec);
+        self.open_alert_of(&Subject::Queue(spec.queue.to_string()), &work).is_some()
     }
 
     pub(super) fn job_became_late(&mut self, id: JobId) {
@@ -76,7 +85,9 @@ impl Ledger {
 
     /// Follows the end of a job. A group or a schedule speaks for its jobs.
     pub(in crate::ledger) fn alert_on_end(&mut self, job: &Job) {
-        if job.state.name() == StateName::Cancelled && !is_member(job) {
+        // The work of a debounced job goes on in the job that replaces it.
+        let is_passed_on = job.replaced_by.is_some() && self.is_debounced_work(&job.spec);
+        if job.state.name() == StateName::Cancelled && !is_member(job) && !is_passed_on {
             self.close_if_only_late(&job.spec, |ledger| ledger.target_of_job(job));
         }
         if is_spoken_for(&job.spec) || is_member(job) {
@@ -112,6 +123,10 @@ impl Ledger {
         }
     }
 
+    fn is_debounced_work(&self, spec: &JobSpec) -> bool {
+        spec.fields.debounce().is_some() && self.entry_has(Feature::WorkByKey)
+    }
+
     /// A quick test that spares the end of most jobs the search for its alert.
     fn may_have_alert(&self, spec: &JobSpec) -> bool {
         if self.alerts.states.is_empty() {
@@ -131,7 +146,7 @@ impl Ledger {
         if let Some(state) = self.open_alert_of(&target.subject, &target.work)
             && state.alert.event == AlertEvent::Late
             && state.alert.count == 1
-            && target.facts.whole.is_some_and(|id| state.facts.whole == Some(id))
+            && (target.facts.whole.is_some_and(|id| state.facts.whole == Some(id)) || self.is_debounced_work(spec))
         {
             self.close_alert(state, ClosedBy::Lapse, "it was cancelled or rejected");
         }
@@ -167,6 +182,21 @@ impl Ledger {
             // Nobody continues a scan, so its facts name no job. Its recovery still says which scan has succeeded.
             success.facts.whole.get_or_insert(id);
             self.mend(&success);
+            self.mend_alert_without_keys(spec, success);
+        }
+    }
+
+    /// The rules of 0.7.0 have opened alerts whatever the share and the debounce key were. The failed job still knows them.
+    fn mend_alert_without_keys(&mut self, spec: &JobSpec, success: Target) {
+        let has_keys = spec.fields.share().is_some() || spec.fields.debounce().is_some();
+        if !has_keys || success.work.kind != WorkKind::Job || !self.entry_has(Feature::WorkByKey) {
+            return;
+        }
+
+        let (work, _) = work_of_job(spec);
+        let failed = self.open_alert_of(&success.subject, &work).and_then(|state| self.job(state.alert.cause.job?));
+        if failed.is_some_and(|failed| work_by_keys(&failed.spec).0 == success.work) {
+            self.mend(&Target { work, ..success });
         }
     }
 

@@ -5,6 +5,7 @@ use crate::ledger::jobs::program::program_name;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::alert_state::{Facts, Work, WorkKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -71,8 +72,22 @@ fn in_words(params: &BTreeMap<String, Value>) -> Option<String> {
     (!all.is_empty()).then(|| format!("{all:.PARAMS_CHARS$}"))
 }
 
+/// Like [`work_of_job`], but tells the shares apart, and takes the jobs of one debounce key as the same work.
+pub(super) fn work_by_keys(spec: &JobSpec) -> (Work, String) {
+    let (mut work, mut name) = work_of_job(spec);
+    if let Some(debounce) = spec.fields.debounce() {
+        work = Work::identified(WorkKind::Job, &format!("debounce\n{}", debounce.key));
+        name = format!("{name} (key {:.VALUE_CHARS$})", debounce.key);
+    }
+    if let Some(share) = spec.fields.share() {
+        work = Work::identified(WorkKind::Job, &format!("share\n{share}\n{}", work.identity));
+        name = format!("{name} (share {share:.VALUE_CHARS$})");
+    }
+    (work, name)
+}
+
 /// Returns the work of a job that no definition has made, and its name for people.
-fn work_of_job(spec: &JobSpec) -> (Work, String) {
+pub(super) fn work_of_job(spec: &JobSpec) -> (Work, String) {
     let name = Some(&spec.name).filter(|name| !name.is_empty()).or(spec.options().requires.fields.task());
     if let Some(name) = name {
         return (Work::identified(WorkKind::Job, name), name.clone());
@@ -143,7 +158,9 @@ impl Ledger {
 
     /// `job` is that of the run itself. A run that is an array has none.
     pub(super) fn target_of_run(&self, run: &Run, job: Option<&Job>) -> Target {
-        let mut target = self.target_of_definition(&run.schedule, WorkKind::ScheduledRuns).unwrap_or_else(|| {
+        let is_of_former_owner = self.is_of_former_owner(run);
+        let stored = self.target_of_definition(&run.schedule, WorkKind::ScheduledRuns).filter(|_| !is_of_former_owner);
+        let mut target = stored.unwrap_or_else(|| {
             let is_workflow = job.is_some_and(|job| job.role().workflow_run().is_some());
             let subject = if is_workflow { Subject::Workflow } else { Subject::Schedule };
             let to = job.map(|job| self.channels_for(None, &job.spec)).unwrap_or_default();
@@ -166,7 +183,11 @@ impl Ledger {
         let created_at = job.map(|job| job.created_at).or_else(|| group().map(|row| row.created_at));
         let has_own_time = !target.is_scheduled && !is_from_outside && created_at.is_some_and(|at| at != run.time);
 
-        if is_from_outside && params.is_empty() {
+        if is_of_former_owner {
+            // It must neither open nor resolve the alerts of the definition that has its name now.
+            (target.is_scheduled, target.has_usual_input) = (false, false);
+            target.work = Work::identified(WorkKind::Run, &run.id.to_string());
+        } else if is_from_outside && params.is_empty() {
             // Nothing says that another delivery is the same work.
             target.work = Work::identified(WorkKind::Run, &run.id.to_string());
         } else if has_own_time || !target.has_usual_input {
@@ -208,7 +229,7 @@ impl Ledger {
         };
 
         of_definition.unwrap_or_else(|| {
-            let (work, name) = work_of_job(spec);
+            let (work, name) = if self.entry_has(Feature::WorkByKey) { work_by_keys(spec) } else { work_of_job(spec) };
             let facts =
                 Facts { name: Some(name), queue: Some(spec.queue.to_string()), whole: Some(id), ..Facts::default() };
             Target { facts, ..Target::new(subject_of(spec, id), work, self.channels_for(None, spec)) }

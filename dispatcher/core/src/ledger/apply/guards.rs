@@ -5,6 +5,7 @@ use relais_protocol::audit::AuditResult;
 use relais_protocol::document::DocumentId;
 use relais_protocol::guard::{Guard, Premise, SeenRuns};
 use relais_protocol::ids::JobId;
+use relais_protocol::queue::covers;
 use relais_protocol::record::Refusal;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
@@ -22,7 +23,10 @@ impl Ledger {
                 Premise::SameRuns(_) => return Err(Refusal::PremiseChanged),
                 _ if self.has_made_change(guard) => {}
                 Premise::TokenValid(_) | Premise::NoTokenNeeded => return Err(Refusal::AccessEnded),
-                Premise::SameDocument(..) | Premise::WithinQueues(..) => return Err(Refusal::PremiseChanged),
+                Premise::SameDocument(..)
+                | Premise::WithinQueues(..)
+                | Premise::DocumentWithin(..)
+                | Premise::SameQueueSettings(..) => return Err(Refusal::PremiseChanged),
             }
         }
         Ok(())
@@ -40,6 +44,10 @@ impl Ledger {
             Premise::WithinQueues(name, queues) => {
                 self.schedule(name).is_none_or(|(row, _)| row.schedule.job.is_open_to(queues))
             }
+            Premise::DocumentWithin(id, queues) => {
+                self.document(id).is_none_or(|(_, document)| covers(queues, &document.queues))
+            }
+            Premise::SameQueueSettings(queue, settings) => self.queue_config(queue).of_cluster_admin() == **settings,
             Premise::SameRuns(seen) => {
                 self.seen_runs(&seen.workflow, seen.first..=seen.last, seen.own.clone()).hash == seen.hash
             }

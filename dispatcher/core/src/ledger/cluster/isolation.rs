@@ -58,10 +58,10 @@ impl Isolation {
     }
 }
 
-/// Returns the queues in which a token that is no admin can make nodes do something. The pattern `*` stands for all.
+/// Returns the queues in which a token that is not the cluster's admin can make nodes do something. The pattern `*` stands for all.
 #[must_use]
 pub fn queues_to_isolate(token: &Token) -> BTreeSet<QueuePattern> {
-    if token.role == TokenRole::Admin {
+    if token.is_cluster_admin() {
         return BTreeSet::new();
     }
     queues_of(token.grants().iter())
@@ -80,7 +80,7 @@ fn queues_of<'a>(grants: impl Iterator<Item = &'a Grant>) -> BTreeSet<QueuePatte
 
 fn reaches_nodes(grant: &Grant) -> bool {
     let is_harmless = !grant.kinds.is_empty() && grant.kinds.iter().all(|kind| !JobKind::named(kind).reaches_node());
-    matches!(grant.role, TokenRole::Submit | TokenRole::Run) && !is_harmless
+    grant.is_queue_admin() || matches!(grant.role, TokenRole::Submit | TokenRole::Run) && !is_harmless
 }
 
 impl Ledger {

@@ -27,6 +27,12 @@ impl Ledger {
         self.tokens().any(|token| token.role != TokenRole::Join) || has_sign_on()
     }
 
+    /// Returns whether a token with this id exists or was revoked.
+    #[must_use]
+    pub fn has_ever_had_token(&self, id: u64) -> bool {
+        self.cluster.tokens.contains_key(&id) || self.tombstones.has_token(id)
+    }
+
     pub(in crate::ledger) fn is_token_valid(&self, id: u64) -> bool {
         self.cluster.tokens.get(&id).is_some_and(|row| row.token.expires_at.is_none_or(|end| end > self.now()))
     }

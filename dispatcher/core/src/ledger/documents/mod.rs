@@ -23,6 +23,7 @@ use relais_protocol::file::FileHash;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Reseal};
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::secret::{CurrentKey, PlacedRef, references};
@@ -55,6 +56,13 @@ impl Ledger {
     pub fn document(&self, id: &DocumentId) -> Option<(&DocumentRow, &Document)> {
         let row = self.documents.rows.get(id)?;
         Some((row, row.content.as_ref()?))
+    }
+
+    /// Returns the queues that a deleted channel was limited to; none for all, or if they are unknown.
+    #[must_use]
+    pub fn queues_of_deleted_channel(&self, name: &str) -> Option<&[QueuePattern]> {
+        let row = self.documents.rows.get(&DocumentKind::Channel.named(name)).filter(|row| row.content.is_none())?;
+        Some(row.fields.scope().map_or(&[], Vec::as_slice))
     }
 
     /// Returns the text of a document that the cluster writes itself.
@@ -124,6 +132,12 @@ impl Ledger {
             }
             if self.entry_has(Feature::AddedFields) && known.is_none() {
                 fields.set(field::CreatedAt(updated_at));
+            }
+
+            // Jobs may still name a deleted channel, and another team must not get their alerts by taking its name.
+            if self.entry_has(Feature::QueueAdmins) && id.kind == DocumentKind::Channel {
+                let deleted = known.and_then(|known| known.content.as_ref()).filter(|_| content.is_none());
+                fields.extend(deleted.map(|channel| field::Scope(channel.queues.clone())));
             }
             self.store_document(DocumentRow { id, version, content, updated_at, last_use, changed, fields });
         }

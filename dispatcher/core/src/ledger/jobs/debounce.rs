@@ -1,16 +1,21 @@
-//! A job with `debounce` replaces the earlier one with its key, unless that has begun.
+//! A job with `debounce` replaces the earlier ones with its key. Together they are one piece of work, so the new job takes over
+//! their place in the queue and their failed attempts.
 //!
-//! After a split, each side may have such a job. Both then run, unless the next submit replaces them.
+//! An attempt that runs is not stopped, but its job gets no further one. After a split, each side may have such a job. Both then
+//! run, unless the next submit replaces them.
 
 use crate::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, Job};
+use relais_protocol::job::{Cancel, ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
 use relais_protocol::spec::{JobSpec, StartTime};
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 
-/// The jobs that can still be replaced, each after its queue, its share and its key.
+/// The jobs that could still run, if need be by a retry, each after its queue, its share and its key.
 #[derive(Debug, Default)]
 pub(super) struct Replaceable(BTreeSet<(String, JobId)>);
 
@@ -22,7 +27,7 @@ fn key_of(spec: &JobSpec) -> Option<String> {
 
 impl Replaceable {
     pub(super) fn add(&mut self, job: &Job) {
-        if job.attempts.is_empty() && !job.state.is_terminal() {
+        if job.replaced_by.is_none() && job.state != JobState::Succeeded {
             self.0.extend(key_of(&job.spec).map(|key| (key, job.id)));
         }
     }
@@ -32,29 +37,86 @@ impl Replaceable {
             self.0.remove(&(key, job.id));
         }
     }
+
+    fn with_key_of(&self, spec: &JobSpec) -> Vec<JobId> {
+        let Some(key) = key_of(spec) else { return Vec::new() };
+        self.0.range((key.clone(), JobId(0))..=(key, JobId(u128::MAX))).map(|(_, id)| *id).collect()
+    }
+}
+
+fn cancel_for(new: JobId, now: UnixMs) -> Cancel {
+    Cancel { at: now, reason: format!("replaced by job {new}, which has its debounce key") }
 }
 
 impl Ledger {
-    /// Cancels the jobs that an accepted submit replaces, and gives it its start time.
-    pub(super) fn debounce(&mut self, submit: &mut Submit) {
-        let Some((key, mut debounce)) = key_of(&submit.spec).zip(submit.spec.fields.debounce().cloned()) else {
-            return;
-        };
+    /// Replaces the earlier jobs with the key of an accepted submit, and gives it its start time. Returns the failed attempts that
+    /// it takes over. Without them, work that keeps changing could fail for ever without an alert.
+    pub(super) fn debounce(&mut self, submit: &mut Submit) -> u16 {
+        let Some(mut debounce) = submit.spec.fields.debounce().cloned() else { return 0 };
         let now = self.now();
+        let is_one_work = self.entry_has(Feature::WorkByKey);
 
-        let earlier = self.jobs.replaceable.0.range((key.clone(), JobId(0))..=(key, JobId(u128::MAX)));
-        for id in earlier.map(|(_, id)| *id).collect::<Vec<_>>() {
+        let mut failures = 0;
+        let mut due_since = None;
+        for id in self.jobs.replaceable.with_key_of(&submit.spec) {
             let Some(mut old) = self.take_job(id) else { continue };
-            let waited_before = old.spec.fields.debounce().map_or(0, |old| old.waited_ms);
-            debounce.waited_ms = debounce.waited_ms.max(waited_before + now.since(old.created_at));
+            let has_begun = !old.attempts.is_empty() || old.state.is_terminal();
+            if has_begun && !is_one_work {
+                self.jobs.put_back(old);
+                continue;
+            }
 
             old.replaced_by = Some(submit.id);
-            old.cancel =
-                Some(Cancel { at: now, reason: format!("replaced by job {}, which has its debounce key", submit.id) });
+            if old.state.is_terminal() || matches!(old.state, JobState::Running { .. }) {
+                self.jobs.replaceable.remove(&old);
+                self.jobs.put(Job { changed: self.stamp(), ..old });
+                continue;
+            }
+
+            if !has_begun {
+                let waited_before = old.spec.fields.debounce().map_or(0, |old| old.waited_ms);
+                debounce.waited_ms = debounce.waited_ms.max(waited_before + now.since(old.created_at));
+            }
+            if old.state == JobState::Queued {
+                due_since = due_since.into_iter().chain(old.debounced_until()).min();
+            }
+            failures = failures.max(old.failures);
+            old.cancel = Some(cancel_for(submit.id, now));
             self.end_cancelled(old);
         }
 
-        submit.spec.options.get_or_insert_default().start = StartTime::After(debounce.due_at(now).since(now));
+        let mut wait_ms = debounce.due_at(now).since(now);
+        if let Some(since) = due_since.filter(|_| is_one_work) {
+            submit.spec.fields.set(field::DueFor(now.since(since)));
+            wait_ms = 0;
+        }
+        submit.spec.options.get_or_insert_default().start = StartTime::After(wait_ms);
         submit.spec.fields.set(field::Debounce(debounce));
+        failures
+    }
+
+    /// Returns the newer job that has replaced a debounced one, which therefore must not run again.
+    pub(super) fn successor_of(&self, job: &Job) -> Option<JobId> {
+        job.replaced_by.filter(|_| job.spec.fields.debounce().is_some() && self.entry_has(Feature::WorkByKey))
+    }
+
+    /// Returns `state`, or `Cancelled` if the job would wait for another attempt although it was replaced.
+    pub(super) fn end_if_replaced(&mut self, job: &mut Job, state: JobState) -> JobState {
+        let waits = matches!(state, JobState::Queued | JobState::Retrying { .. });
+        let Some(new) = self.successor_of(job).filter(|_| waits) else { return state };
+
+        for id in self.jobs.replaceable.with_key_of(&job.spec) {
+            let Some(newest) = self.take_job(id) else { continue };
+            if newest.state.is_terminal() || newest.failures >= job.failures {
+                self.jobs.put_back(newest);
+            } else {
+                self.jobs.put(Job { failures: job.failures, changed: self.stamp(), ..newest });
+            }
+        }
+
+        let cancel = cancel_for(new, self.now());
+        job.error = Some(JobError { kind: ErrorKind::Cancelled, message: format!("cancelled: {}", cancel.reason) });
+        job.cancel = Some(cancel);
+        JobState::Cancelled
     }
 }

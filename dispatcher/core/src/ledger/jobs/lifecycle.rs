@@ -78,10 +78,11 @@ impl Ledger {
             Err(answer) => return answer,
         };
         self.store_idempotency_key(&submit.spec, submit.id, submit.body_hash);
-        self.debounce(&mut submit);
+        let failures = self.debounce(&mut submit);
         self.set_late_at(&mut submit.spec);
         self.add_reached_queues(&mut submit.spec);
         let mut job = self.new_job(position, submit);
+        job.failures = failures;
         if known.is_some() {
             job = self.replace_discarded(job);
         }
@@ -166,7 +167,7 @@ impl Ledger {
     pub(in crate::ledger) fn retry(&mut self, id: JobId) -> Outcome {
         let Some(job) = self.take_job(id) else { return self.missing_job(id) };
         let refusal = match job.role().repeat() {
-            Repeat::Retry => None,
+            Repeat::Retry => self.successor_of(&job).filter(|_| job.state.is_terminal()).map(Refusal::Replaced),
             Repeat::Continue => Some(Refusal::PartOfRun(id)),
             Repeat::WithRun(run) => Some(Refusal::PartOfRun(run)),
             Repeat::ByService(name) => Some(Refusal::PartOfService(name.to_owned())),
@@ -289,6 +290,7 @@ impl Ledger {
     /// The job must have left the indexes.
     pub(super) fn remove_rows_of(&mut self, job: &Job) {
         self.jobs.index.job_deleted(job.id);
+        self.jobs.replaceable.remove(job);
         self.workflows.job_deleted(job.id);
         self.jobs.table.delete(job.id);
         self.delete_job_checkpoint(job.id);
@@ -303,6 +305,7 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn enter_state(&mut self, mut job: Job, state: JobState) {
+        let state = self.end_if_replaced(&mut job, state);
         let state = self.fail_if_out_of_attempts(&mut job, state);
         let state = self.end_if_node_is_absent(&mut job, state);
         let state = self.fail_if_node_is_removed(&mut job, state);

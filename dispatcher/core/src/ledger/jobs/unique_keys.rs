@@ -14,7 +14,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, Job};
 use relais_protocol::merge::Merged;
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::spec::OnConflict;
+use relais_protocol::spec::{JobSpec, OnConflict, Unique};
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,17 @@ pub(in crate::ledger) struct UniqueRow {
     job: JobId,
     /// The time at which the key expires. `None`: when the job ends.
     ends_at: Option<UnixMs>,
+}
+
+/// Returns the name under which the key of a job is stored. Keys have no control characters, so the scopes can't collide.
+fn stored_key(spec: &JobSpec) -> Option<String> {
+    let key = &spec.options().unique.as_ref()?.key;
+    Some(if spec.fields.unique_in_queue().is_some() { format!("{}\n{key}", spec.queue) } else { key.clone() })
+}
+
+/// Returns the unique key of a job with its stored name.
+fn key_of(spec: &JobSpec) -> Option<(&Unique, String)> {
+    spec.options().unique.as_ref().zip(stored_key(spec))
 }
 
 fn row_key(key: &str) -> Vec<u8> {
@@ -55,8 +66,8 @@ impl Ledger {
     /// Checks the unique key of a submit. Returns the job that it replaces, if any. The error is the answer to a submit
     /// that creates no job.
     pub(super) fn unique_conflict(&self, submit: &Submit) -> Result<Option<JobId>, Outcome> {
-        let Some(unique) = &submit.spec.options().unique else { return Ok(None) };
-        let Some(holder) = self.unique_holder(&unique.key) else { return Ok(None) };
+        let Some((unique, key)) = key_of(&submit.spec) else { return Ok(None) };
+        let Some(holder) = self.unique_holder(&key) else { return Ok(None) };
         match unique.on_conflict {
             OnConflict::Replace => Ok(Some(holder.id)),
             OnConflict::Reject => Err(Outcome::Refused(Refusal::UniqueHeld(holder.id))),
@@ -64,6 +75,11 @@ impl Ledger {
                 Err(Outcome::Submitted { id: holder.id, deduplicated: true, state: holder.state.name() })
             }
         }
+    }
+
+    /// Returns the job that holds the unique key of this spec.
+    pub(in crate::ledger) fn holder_of_key(&self, spec: &JobSpec) -> Option<Job> {
+        self.unique_holder(&stored_key(spec)?)
     }
 
     /// Returns the current holder of `key`.
@@ -80,14 +96,14 @@ impl Ledger {
 
     /// Makes `job` the holder of its unique key.
     pub(super) fn acquire_unique_key(&mut self, job: &Job) {
-        let Some(unique) = &job.spec.options().unique else { return };
+        let Some((unique, key)) = key_of(&job.spec) else { return };
         let row = UniqueRow { job: job.id, ends_at: ends_at(job, unique.for_ms) };
         if row.ends_at.is_some_and(|end| end <= self.now()) {
             return;
         }
-        self.overlay.write(row_key(&unique.key), Some(codec::encode(codec::FORMAT, &row)));
+        self.overlay.write(row_key(&key), Some(codec::encode(codec::FORMAT, &row)));
         if let Some(end) = row.ends_at {
-            self.overlay.write(expiry_key(end, &unique.key), Some(Vec::new()));
+            self.overlay.write(expiry_key(end, &key), Some(Vec::new()));
         }
     }
 
@@ -100,19 +116,19 @@ impl Ledger {
 
     /// Frees the key of `job` if the job holds it.
     pub(super) fn remove_unique_key(&mut self, job: &Job) {
-        let Some(unique) = &job.spec.options().unique else { return };
-        if let Some(row) = self.unique_row(&unique.key).filter(|row| row.job == job.id) {
-            self.overlay.write(row_key(&unique.key), None);
+        let Some(key) = stored_key(&job.spec) else { return };
+        if let Some(row) = self.unique_row(&key).filter(|row| row.job == job.id) {
+            self.overlay.write(row_key(&key), None);
             if let Some(end) = row.ends_at {
-                self.overlay.write(expiry_key(end, &unique.key), None);
+                self.overlay.write(expiry_key(end, &key), None);
             }
         }
     }
 
     /// Updates the expiry of the key after a correction of the job's times. `wrong` is the job before the correction.
     pub(super) fn correct_unique_key(&mut self, wrong: &Job, job: &Job) {
-        let Some(unique) = &job.spec.options().unique else { return };
-        if self.unique_row(&unique.key).is_some_and(|row| row.job == job.id) {
+        let Some(key) = stored_key(&job.spec) else { return };
+        if self.unique_row(&key).is_some_and(|row| row.job == job.id) {
             self.remove_unique_key(wrong);
             self.acquire_unique_key(job);
         }
@@ -120,9 +136,9 @@ impl Ledger {
 
     /// Returns the other job that holds the key that `job` needs for a retry.
     pub(super) fn conflicting_key_holder(&self, job: &Job) -> Option<JobId> {
-        let unique = job.spec.options().unique.as_ref()?;
+        let (unique, key) = key_of(&job.spec)?;
         let needs_it = ends_at(job, unique.for_ms).is_none_or(|end| end > self.now());
-        let holder = self.unique_holder(&unique.key).filter(|holder| needs_it && holder.id != job.id)?;
+        let holder = self.unique_holder(&key).filter(|holder| needs_it && holder.id != job.id)?;
         Some(holder.id)
     }
 
@@ -148,15 +164,15 @@ impl Ledger {
     /// Gives a merged job its unique key, or marks the key as contested if another job holds it.
     pub(super) fn take_or_contest_unique(&mut self, id: JobId) {
         let Some(job) = self.jobs.read(&self.overlay, id) else { return };
-        let Some(unique) = &job.spec.options().unique else { return };
+        let Some(key) = stored_key(&job.spec) else { return };
         if !claims(&job, self.now()) {
             self.remove_unique_key(&job);
             return;
         }
-        match self.unique_holder(&unique.key) {
+        match self.unique_holder(&key) {
             Some(holder) if holder.id != id => {
-                let key = [&id.0.to_be_bytes(), unique.key.as_bytes()].concat();
-                self.overlay.write(tables::key(tables::CONTESTED_UNIQUE_KEY, &key), Some(Vec::new()));
+                let contest = [&id.0.to_be_bytes(), key.as_bytes()].concat();
+                self.overlay.write(tables::key(tables::CONTESTED_UNIQUE_KEY, &contest), Some(Vec::new()));
             }
             _ => self.acquire_unique_key(&job),
         }
@@ -180,7 +196,7 @@ impl Ledger {
     }
 
     fn resolve_unique_conflict(&mut self, job: Job, merged: &mut Merged) {
-        let Some(key) = job.spec.options().unique.as_ref().map(|unique| unique.key.clone()) else { return };
+        let Some(key) = stored_key(&job.spec) else { return };
         if !claims(&job, self.now()) {
             return;
         }
@@ -228,8 +244,8 @@ impl Ledger {
         if !claims(job, now) || self.is_merge_pending() {
             return None;
         }
-        let key = &job.spec.options().unique.as_ref()?.key;
-        let holder = self.unique_holder(key).map(|holder| holder.id);
+        let key = stored_key(&job.spec)?;
+        let holder = self.unique_holder(&key).map(|holder| holder.id);
         (holder != Some(job.id)).then(|| {
             let state: StateName = job.state.name();
             format!(

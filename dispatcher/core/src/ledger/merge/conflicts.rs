@@ -45,8 +45,16 @@ impl Ledger {
         }
         merged.conflicts += 1;
         let (action, result) = ("mergeConflict".to_owned(), AuditResult::Done);
-        let entry =
-            AuditEntry { id, token: String::new(), token_id: None, address: String::new(), action, target, result };
+        let entry = AuditEntry {
+            id,
+            token: String::new(),
+            token_id: None,
+            address: String::new(),
+            action,
+            target,
+            result,
+            fields: Fields::default(),
+        };
         self.add_audit_entry(AuditRecord { entry, part: 0, records: 0, others: 1 }, &[]);
     }
 }

@@ -119,7 +119,13 @@ impl Ledger {
             }
             QueueCommand::Pause(on) => self.set_queue(&name, |row| {
                 row.config.fields.remove::<field::Deleted>();
+                row.fields.remove::<field::PausedByQueueAdmin>();
                 row.paused = on;
+            }),
+            QueueCommand::PauseByQueueAdmin => self.set_queue(&name, |row| {
+                row.config.fields.remove::<field::Deleted>();
+                row.fields.extend((!row.paused).then_some(field::PausedByQueueAdmin(())));
+                row.paused = true;
             }),
             QueueCommand::Purge { upto } => Outcome::Purged(self.purge(&name, upto.unwrap_or(position))),
         }
@@ -250,6 +256,18 @@ impl Ledger {
     /// Returns the configurations of all queues, by name.
     pub fn queue_rows(&self) -> impl Iterator<Item = &QueueRow> {
         self.queues.queues().filter_map(|(_, queue)| queue.row.as_deref())
+    }
+
+    /// Returns the row of a queue, if it was ever configured or paused.
+    #[must_use]
+    pub fn queue_row(&self, name: &QueueName) -> Option<&QueueRow> {
+        self.queues.queue(name)?.row.as_deref()
+    }
+
+    /// Returns the configuration of a queue, which need not exist.
+    #[must_use]
+    pub fn queue_config(&self, name: &QueueName) -> QueueConfig {
+        self.queue_row(name).map(|row| row.config.clone()).filter(|config| !config.is_deleted()).unwrap_or_default()
     }
 
     /// Returns all queues that have jobs or a configuration, by name.

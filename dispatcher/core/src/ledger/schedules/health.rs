@@ -83,8 +83,9 @@ impl Ledger {
             Some(FiringOutcome::Job(id)) => {
                 (self.state_of_work(*id).map(|state| format!("its job is {}", state.as_str())), Some(*id))
             }
-            Some(FiringOutcome::Skipped(id)) => {
-                (Some("it was skipped, because an earlier run had not ended".into()), Some(*id))
+            Some(FiringOutcome::Skipped(_)) => {
+                let (job, why) = firing.and_then(Firing::skipped_for).unwrap_or_default();
+                (Some(format!("it was skipped, because {why}")), job)
             }
             Some(FiringOutcome::Missed(_)) => {
                 (Some("it was missed, because no node could submit its job".into()), None)
@@ -136,6 +137,14 @@ impl Ledger {
             firing.fields.extend(end.map(field::Ended));
         }
         match end.map(|end| end.state) {
+            // Its own channels hear of it, but it says nothing about the schedule that has its name now.
+            Some(state) if self.is_of_former_owner(run) => match state {
+                StateName::Succeeded => self.alert_on_successful_run(run, false),
+                StateName::Failed | StateName::Expired => {
+                    self.alert_on_failed_run(run, self.cause_of_failure(decided_by))
+                }
+                _ => {}
+            },
             Some(StateName::Succeeded) => self.run_succeeded(name, run),
             Some(StateName::Failed) if self.entry_has(Feature::AlertsByWork) && self.was_rejected(run.id) => {
                 let pays = self.stands_for_scheduled_run(run);

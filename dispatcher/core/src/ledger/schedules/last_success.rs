@@ -3,6 +3,7 @@
 //! The run stores that time when it begins, so all its steps and rounds read the same value. The log of the workflow has the
 //! last successes, so they outlast retention.
 
+use super::predates;
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
@@ -34,6 +35,12 @@ impl Ledger {
         // A run for a future time has not seen the data up to that time.
         let succeeds = *state == JobState::Succeeded && time <= self.now();
         if !(self.entry_has(Feature::FollowedWork) && (begins || succeeds)) {
+            return;
+        }
+        if self
+            .owner_of_name(&run.schedule)
+            .is_some_and(|owner| predates(owner, job.created_at, job.spec.queue.as_str()))
+        {
             return;
         }
         let (Ok(name), Some(params)) = (ScheduleName::parse(&run.schedule), params_of(&job.spec)) else { return };

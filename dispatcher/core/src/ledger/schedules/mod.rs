@@ -9,6 +9,7 @@
 //! The record also names the version of the schedule from which the time was calculated. If the schedule has changed
 //! since, the record is ignored, and the dispatcher calculates the time again.
 
+mod former_owners;
 mod health;
 mod last_success;
 mod linked_runs;
@@ -16,6 +17,7 @@ mod merge;
 mod scheduled_runs;
 mod status;
 
+pub(in crate::ledger) use former_owners::predates;
 pub use status::ScheduleStatus;
 
 use crate::ledger::cluster::ClockError;
@@ -29,14 +31,15 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::JobPosition;
+use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::run::{Health, Run};
 use relais_protocol::schedule::{
-    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, SCHEDULES_MAX, Schedule, ScheduleName,
-    ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
+    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, KEY_HELD_ELSEWHERE, SCHEDULES_MAX,
+    Schedule, ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
+use relais_protocol::spec::OnConflict;
 use relais_protocol::time::UnixMs;
 use scheduled_runs::{NewRun, run_id};
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,6 +248,7 @@ impl Ledger {
         removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
         self.release_runs_of(&removed.row.schedule, &removed.log);
         self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), "it was deleted");
+        self.lift_silence_of_deleted(Self::subject_of_definition(&removed.row.schedule));
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
         self.events.push(Event::Schedule(name.clone()));
@@ -312,6 +316,13 @@ impl Ledger {
         if let Some(open) = self.resolve_overlap(name, schedule.overlap) {
             return Outcome::Refused(Refusal::Overlaps(open));
         }
+        // The log must not show the end of another job as that of this run.
+        if let Some(holder) = self.holder_in_place_of(&schedule, id) {
+            return match holder.spec.queue == schedule.job.queue {
+                true => Outcome::Submitted { id: holder.id, deduplicated: true, state: holder.state.name() },
+                false => Outcome::Refused(Refusal::UniqueHeld(holder.id)),
+            };
+        }
         let new = NewRun { id, time: time.unwrap_or(now), by: Some(by), body_hash };
         let answer = self.create_scheduled_run(position, &schedule, &new);
         // A backfill would push all other runs out of the log, and would count as an earlier run of the next one.
@@ -334,7 +345,15 @@ impl Ledger {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         }
         self.owe(name, time);
-        let (answer, outcome) = match self.resolve_overlap(name, schedule.overlap) {
+        let earlier_run = self.resolve_overlap(name, schedule.overlap);
+        if earlier_run.is_none()
+            && let Some(holder) = self.holder_in_place_of(&schedule, id)
+        {
+            self.skip_for_key(&schedule, time, &holder);
+            return Outcome::Done;
+        }
+
+        let (answer, outcome) = match earlier_run {
             Some(open) => (Outcome::Done, FiringOutcome::Skipped(open)),
             None => {
                 let answer =
@@ -358,6 +377,27 @@ impl Ledger {
                 Outcome::Done
             }
             _ => Outcome::Done,
+        }
+    }
+
+    /// Returns the job with which a submit of the run `id` would be answered, because that job holds its unique key.
+    fn holder_in_place_of(&self, schedule: &Schedule, id: JobId) -> Option<Job> {
+        let returns_holder = schedule.job.options().unique.as_ref()?.on_conflict == OnConflict::Return;
+        let is_new = || self.state_of_work(id).is_none();
+        self.holder_of_key(&schedule.job).filter(|_| returns_holder && self.entry_has(Feature::KeyScopes) && is_new())
+    }
+
+    /// A job of the same queue has presumably done the same work. One of another queue has not, so somebody must hear of it.
+    fn skip_for_key(&mut self, schedule: &Schedule, time: UnixMs, holder: &Job) {
+        let name = &schedule.name;
+        let is_of_other_queue = holder.spec.queue != schedule.job.queue;
+        let (outcome, fields) = (FiringOutcome::Skipped(holder.id), Fields::of(field::KeyHeld(is_of_other_queue)));
+        self.log_firing(name, Firing { scheduled_at: time, by_hand: None, at: self.now(), outcome, fields });
+
+        if is_of_other_queue {
+            let text = format!("the run for {time} was skipped, because {KEY_HELD_ELSEWHERE}");
+            self.count_failure(name, time);
+            self.alert_on_time(name, time, AlertEvent::Failed, Cause { text, ..Cause::default() });
         }
     }
 

@@ -185,6 +185,9 @@ impl Ledger {
         if !is_exclusive || !self.entry_has(Feature::OrderedRuns) || self.is_run_open(run.id) {
             return Ok(());
         }
+        if self.is_of_former_owner(run) {
+            return Ok(());
+        }
         if let Some(last) = self.waiting_runs(&name).get(WAITING_RUNS_MAX - 1) {
             return Err(Refusal::Overlaps(*last));
         }

@@ -12,6 +12,7 @@ const DAY_MS: u64 = 86_400_000;
 /// The record for a request at this time that proposed `records` records.
 pub(super) fn audited(at_ms: u64, random: u128, part: u64, records: u32) -> Record {
     let entry = AuditEntry {
+        fields: Default::default(),
         id: AuditId(JobId::v7(at_ms, random).0),
         token: "ops".into(),
         token_id: Some(7),

@@ -7,6 +7,7 @@ use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::link::LinkedRun;
@@ -31,7 +32,8 @@ impl Ledger {
         })
     }
 
-    /// Returns the queues of a run, and of all workflows that it calls or waits for, directly or through others.
+    /// Returns the queues of a run, and of all workflows that it calls, directly or through others. A wait starts and stops
+    /// nothing in the other workflow, but by the rules of 0.7.0 its queues count, too.
     #[must_use]
     pub fn reached_queues(&self, run: &JobSpec) -> Vec<String> {
         let mut queues = BTreeSet::new();
@@ -39,15 +41,28 @@ impl Ledger {
         let mut open = vec![run];
         while let Some(spec) = open.pop() {
             queues.extend(spec.queues());
-            let used = spec.fields.links().into_iter().flat_map(|links| links.used());
+            let Some(links) = spec.fields.links() else { continue };
+            let awaited = if self.waits_reach_queues() { &links.waits_for[..] } else { &[] };
+            let used = links.calls.iter().chain(awaited).map(String::as_str);
             open.extend(used.filter(|name| seen.insert(*name)).filter_map(|name| Some(&self.workflow(name)?.job)));
         }
         queues.into_iter().map(str::to_owned).collect()
     }
 
-    /// Returns whether the token that has applied the definition of `own` may use the workflow `other`.
+    /// Returns whether a run has the queues of the workflows that it waits for.
+    #[must_use]
+    pub fn waits_reach_queues(&self) -> bool {
+        !self.entry_has(Feature::TeamsApart)
+    }
+
+    /// Returns whether the definition of `own` may use the workflow `other`: its author may, or an earlier author has allowed it.
     #[must_use]
     pub fn may_link(&self, own: &JobSpec, other: &JobSpec) -> bool {
+        let granted = own.fields.granted_links().map_or(&[][..], Vec::as_slice);
+        if other.role().workflow_run().is_some_and(|other| granted.contains(&other.version.workflow)) {
+            return true;
+        }
+
         own.fields.links().is_some_and(|links| {
             links.author_queues.is_empty()
                 || self.reached_queues(other).iter().all(|queue| selects(&links.author_queues, queue))

@@ -45,6 +45,10 @@ pub struct RunEntry {
     pub workflow: String,
     /// Whether its workflow was stored, and not only tried.
     pub is_stored: bool,
+    /// Its own queue.
+    pub queue: String,
+    /// When it was created.
+    pub created_at: UnixMs,
     /// The time for which it runs.
     pub time: UnixMs,
     /// Its state.
@@ -63,6 +67,8 @@ impl RunEntry {
         Some(Self {
             workflow: run.version.workflow.clone(),
             is_stored: run.scheduled().is_some(),
+            queue: job.spec.queue.to_string(),
+            created_at: job.created_at,
             time: run.time().unwrap_or(job.created_at),
             state: job.state.name(),
             finished_at: job.finished_at,
@@ -70,10 +76,13 @@ impl RunEntry {
         })
     }
 
-    fn of_summary(summary: RunSummary) -> Self {
+    fn of_summary(mut summary: RunSummary) -> Self {
         Self {
             workflow: summary.workflow,
             is_stored: !summary.is_tried,
+            // The queues of the steps come first.
+            queue: summary.queues.pop().unwrap_or_default(),
+            created_at: summary.created_at,
             time: summary.time,
             state: summary.state,
             finished_at: summary.finished_at,

@@ -2,6 +2,7 @@
 
 use super::{RunEntry, Workflows};
 use crate::ledger::Ledger;
+use crate::ledger::schedules::predates;
 use relais_protocol::ids::JobId;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -55,16 +56,18 @@ impl Ledger {
         }
     }
 
-    /// Returns the runs of a stored workflow for these times, earliest first.
+    /// Returns the runs of a stored workflow for these times, earliest first. Those of a former owner of its name don't count.
     pub fn runs_for<'a>(
         &'a self,
         workflow: &'a str,
         times: RangeInclusive<UnixMs>,
     ) -> impl DoubleEndedIterator<Item = (JobId, &'a RunEntry)> {
         let hash = xxh3_64(workflow.as_bytes());
+        let owner = self.owner_of_name(workflow);
         let keys =
             self.workflows.times.0.range((hash, *times.start(), JobId(0))..=(hash, *times.end(), JobId(u128::MAX)));
         keys.filter_map(|(.., id)| Some((*id, self.run_entry(*id)?)))
             .filter(move |(_, run)| run.is_stored && run.workflow == workflow)
+            .filter(move |(_, run)| !owner.is_some_and(|owner| predates(owner, run.created_at, &run.queue)))
     }
 }

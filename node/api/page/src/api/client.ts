@@ -9,10 +9,25 @@ import type { Problem } from "./types";
 export const ROOT = new URL(document.baseURI);
 
 const TOKEN_KEY = "relais.token";
+const LOGIN_KEY = "relais.person";
 const CARRIED = "relais.token ";
 
-/** Stored only for this tab. */
-export const token = signal<string | null>(sessionStorage.getItem(TOKEN_KEY) ?? carriedToken());
+/** An API token is stored only for this tab. The login of a person ends by itself, so all tabs share it. */
+export const token = signal<string | null>(sessionStorage.getItem(TOKEN_KEY) ?? carriedToken() ?? localStorage.getItem(LOGIN_KEY));
+
+function isLogin(): boolean {
+  return token.peek() === localStorage.getItem(LOGIN_KEY);
+}
+
+/** Follows a person who signs in or out in another tab. */
+export function followOtherTabs(): void {
+  addEventListener("storage", ({ key, oldValue, newValue }) => {
+    if (key !== LOGIN_KEY || sessionStorage.getItem(TOKEN_KEY) !== null) return;
+    // The next person at this browser must not see the data that the page holds.
+    if (oldValue !== null) location.reload();
+    else applyToken(newValue);
+  });
+}
 
 /** Gives the token to the page at another node, just before this tab goes there. A browser keeps storage apart by
  * origin, but the name of the tab stays. Unlike a part of the address, it is in no history and no log. An encrypted page
@@ -31,6 +46,7 @@ function carriedToken(): string | null {
   try {
     const carried = JSON.parse(name.slice(CARRIED.length)) as { origin: string; token: string };
     if (carried.origin !== location.origin) return null;
+    // Any page can set the name of a tab, so a carried login stays in this tab.
     sessionStorage.setItem(TOKEN_KEY, carried.token);
     return carried.token;
   } catch {
@@ -52,10 +68,22 @@ export function dismissToken(): void {
   tokenPrompt.value = null;
 }
 
+/** Takes an API token. With `null`, forgets the token or the login in use. */
 export function setToken(text: string | null): void {
-  isDismissed = false;
+  if (text === null && isLogin()) localStorage.removeItem(LOGIN_KEY);
   if (text === null) sessionStorage.removeItem(TOKEN_KEY);
   else sessionStorage.setItem(TOKEN_KEY, text);
+  applyToken(text);
+}
+
+export function setLogin(text: string): void {
+  sessionStorage.removeItem(TOKEN_KEY);
+  localStorage.setItem(LOGIN_KEY, text);
+  applyToken(text);
+}
+
+function applyToken(text: string | null): void {
+  isDismissed = false;
   token.value = text;
   tokenPrompt.value = null;
 }

@@ -1,7 +1,7 @@
 // Signs in through the cluster's OpenID Connect provider. The secret of a login stays in this tab while the person is at the
 // provider. So a link with somebody else's code signs nobody in, and the view to return to is in no address.
 
-import { errorText, requestJson, ROOT, setToken } from "./client";
+import { errorText, requestJson, ROOT, setLogin, setToken } from "./client";
 import type { Login, StartedLogin } from "./types";
 
 const PENDING_KEY = "relais.login";
@@ -34,7 +34,7 @@ export async function finishLogin(replaceAddress: (href: string) => void): Promi
   try {
     const body = { redirect_uri: ROOT.href, verifier: pending.verifier, code, state: state ?? "", iss };
     const login = await requestJson<Login>("v1/login", { method: "POST", body });
-    setToken(login.token ?? null);
+    setLogin(login.token ?? "");
     return null;
   } catch (thrown) {
     return errorText(thrown);

@@ -11,7 +11,7 @@ import { described } from "../live/rows";
 import { Empty, Loading, Meter, Panel, Progress, Prose, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { HistoryPanel, RangeChoice, useHistory, wholeTick } from "../parts/history";
-import { may } from "../rights";
+import { mayEverywhere } from "../rights";
 import { go, hrefOf, hrefOfJob } from "../router";
 import { NodeActions } from "./nodes";
 
@@ -32,7 +32,7 @@ export function NodeView({ name }: { name: string }) {
       <div class="job-head">
         <p class="job-title">{node.name}</p>
         <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span><Prose text={node.reason} /></span>}</p>
-        <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a>{may("admin") && <button type="button" onClick={() => remove(node)}>Remove …</button>}</div>
+        <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a>{mayEverywhere("admin") && <button type="button" onClick={() => remove(node)}>Remove …</button>}</div>
       </div>
       {node.suspended?.map(({ queue, failures, last_job }) => (
         <p key={queue}>

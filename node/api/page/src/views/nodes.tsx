@@ -7,7 +7,7 @@ import { cluster, dataError, isReporting, lastReports, nodes, refresh } from "..
 import { load } from "../live/load";
 import { Ago, Empty, Loading, Meter, Prose, Sparkline, StateBadge, ErrorMessage, useNow, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
-import { may } from "../rights";
+import { mayEverywhere } from "../rights";
 import { hrefOfNode } from "../router";
 import { Workers } from "./workers";
 
@@ -20,7 +20,7 @@ export function Nodes() {
     <>
       <div class="bar">
         <p class="figure">{rows.filter((row) => row.status === "online").length} of {rows.length} online; the dispatcher is {cluster.value?.dispatcher ?? "none"}</p>
-        {may("admin") && <button type="button" onClick={() => handOver(null)}>Move the dispatcher role …</button>}
+        {mayEverywhere("admin") && <button type="button" onClick={() => handOver(null)}>Move the dispatcher role …</button>}
       </div>
       <DataTable label="Nodes">
         <table class="nodes">
@@ -75,7 +75,7 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
 
 /** The actions on a node. */
 export function NodeActions({ row, onDone }: { row: NodeRow; onDone?: () => void }) {
-  if (row.status === "left" || row.role === "witness" || !may("admin")) return null;
+  if (row.status === "left" || row.role === "witness" || !mayEverywhere("admin")) return null;
   return (
     <>
       {row.draining ? (

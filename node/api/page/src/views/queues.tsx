@@ -63,6 +63,8 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
     row.per_share?.concurrency && `${count(row.per_share.concurrency)} at once per share`,
     row.per_share?.rate && `${count(row.per_share.rate.count)} in ${row.per_share.rate.per} per share`,
     row.user !== undefined && `runs as ${row.user}`,
+    row.ceiling?.concurrency && `ceiling: ${count(row.ceiling.concurrency)} at once`,
+    row.ceiling?.rate && `ceiling: ${count(row.ceiling.rate.count)} per ${row.ceiling.rate.per}`,
     row.trusted === true && "needs no isolation",
     row.service_slots !== undefined && `${plural(row.service_slots, "slot")} for services`,
     row.retention.age !== null && `kept ${row.retention.age}`,
@@ -86,9 +88,9 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
         {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: <Prose text={row.unschedulable.reason} /></small></>}
       </td>
       <td class="acts">
-        {may("admin") && <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>}
-        {may("admin") && <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>Edit …</button>}
-        {may("admin") && <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>Purge …</button>}
+        {may("admin", row.name) && <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>}
+        {may("admin", row.name) && <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>Edit …</button>}
+        {may("admin", row.name) && <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>Purge …</button>}
       </td>
     </tr>
   );
@@ -128,10 +130,6 @@ function purge(row: Queue, onChange: () => void): void {
   });
 }
 
-/** The fields of a queue that are no settings. */
-const STATUS_FIELDS = new Set([
-  "name", "paused", "queued", "running", "scheduled", "retrying", "oldest_age_ms", "held_by", "opens_at", "unschedulable", "shares", "warnings",
-]);
 const WHOLE = /^[1-9]\d*$/;
 
 function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void; onClose: () => void }) {
@@ -163,12 +161,12 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     if (Object.keys(wrong).length > 0) return;
     const rate = now.rateCount === "" ? null : { count: Number(now.rateCount), per: now.ratePer };
     const retention = { age: now.age || null, count: number(now.keep) };
-    const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
+    const wanted = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
+    const stored = { ...queue, rate: queue.rate && { count: queue.rate.count, per: queue.rate.per } };
+    // What the cluster's admin sends becomes the ceiling, so a limit that the team has lowered is not sent back.
+    const changed = Object.entries(wanted).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(stored[name as keyof Queue]));
     try {
-      // A PUT replaces all settings, also those that this form does not have.
-      const stored = Object.entries(await requestJson<Queue>(pathOf(queue)));
-      const settings = Object.fromEntries(stored.filter(([name]) => !STATUS_FIELDS.has(name)));
-      await requestJson(pathOf(queue), { method: "PUT", body: { ...settings, ...body } });
+      await requestJson(pathOf(queue), { method: "PATCH", body: Object.fromEntries(changed) });
       onChange();
       onClose();
       showNotice(`${queue.name} is changed.`);

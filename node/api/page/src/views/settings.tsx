@@ -6,21 +6,21 @@ import type { ChannelTest, Definition, Login, Token } from "../api/types";
 import { useResource } from "../live/resource";
 import { confirmed, done } from "../parts/dialogs";
 import { Ago, DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
-import { describeGrants, may } from "../rights";
+import { describeGrants, may, mayEverywhere, mayManage } from "../rights";
 import { hrefOf, where } from "../router";
 
 const POLL_MS = 10_000;
 /** The tabs, each with the command that creates such a thing. */
 const TABS: Record<string, string> = { cluster: "cluster set", secrets: "secrets set", connections: "connections set", channels: "channels set", tokens: "token create", logins: "sign-on set" };
-const ADMIN_TABS = ["cluster", "tokens", "logins"];
+const ADMIN_TABS = ["tokens", "logins"];
 /** The fields of a definition that have a column of their own, or are not worth one. */
-const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_at", "last_used_by"];
+const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_at", "last_used_by", "warnings"];
 
 /** The names of the columns, and the cells of each row. The first cell names the row, and the last one has its buttons. */
 type Table = [string[], ComponentChildren[][]];
 
 export function Settings() {
-  const tabs = Object.keys(TABS).filter((one) => may("admin") || !ADMIN_TABS.includes(one));
+  const tabs = Object.keys(TABS).filter((one) => (one === "cluster" ? mayEverywhere("admin") : may("admin") || !ADMIN_TABS.includes(one)));
   const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? tabs[0] ?? "";
   return (
     <>
@@ -73,7 +73,7 @@ function change(verb: string, name: string, effect: string, send: (text: string)
     };
     confirmed({ title: `${verb} ${name}?`, body: <><p>{effect}</p>{field}</>, verb: `${verb} it`, danger: input === undefined, act });
   };
-  return may("admin") && <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb} …</button>;
+  return <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb} …</button>;
 }
 
 function ofCluster(settings: Record<string, unknown>, again: () => void): Table {
@@ -91,9 +91,9 @@ function ofTokens(tokens: Token[], again: () => void): Table {
     const role = token.worker_only ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}` : (token.role ?? token.kind);
     const grants = token.grants?.length ? describeGrants(token.grants) : token.queues?.join(", ");
     const limits = <div>{grants}{token.isolation_warning && <small><Prose text={token.isolation_warning} /></small>}</div>;
-    return [name, role, limits, expires, change("Revoke", name, "It stops working at once.", send, again)];
+    return [name, role, limits, token.created_by, expires, change("Revoke", name, "It stops working at once.", send, again)];
   };
-  return [["Name", "Role", "Grants", "Expires"], tokens.map(row)];
+  return [["Name", "Role", "Grants", "Created by", "Expires"], tokens.map(row)];
 }
 
 function ofLogins(logins: Login[], again: () => void): Table {
@@ -115,14 +115,15 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
       if (error !== null) throw new Error(error);
       return `${one.name} has taken a message.`;
     };
-    const actions = (
+    const warnings = one.warnings?.map(({ detail }) => <small key={detail} class="field-error"><Prose text={detail} /></small>);
+    const actions = mayManage(one.queues) && (
       <>
-        {tab === "channels" && may("admin") && <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>Test</button>}
+        {tab === "channels" && <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>Test</button>}
         {tab === "secrets" && change("Change", one.name, "Attempts that start from now on get it.", (value) => requestJson(path, { method: "PUT", body: { value } }), again, { type: "password", value: "" })}
         {change("Delete", one.name, "Work that needs it will fail.", () => requestJson(path, { method: "DELETE" }), again)}
       </>
     );
-    return [one.name, <div key="fields">{fields}<small>version {one.version}</small></div>, one.queues.join(", ") || "all", <Ago key="changed" at={one.updated_at} />, <Ago key="used" at={one.last_used_at} />, actions];
+    return [one.name, <div key="fields">{fields}<small>version {one.version}</small>{warnings}</div>, one.queues.join(", ") || "all", <Ago key="changed" at={one.updated_at} />, <Ago key="used" at={one.last_used_at} />, actions];
   };
   return [["Name", "Details", "Queues", "Changed", "Last used"], all.map(row)];
 }

@@ -72,7 +72,7 @@ impl<'a> SpecView<'a> {
             grace: spec.fields.grace().copied().map(Duration),
             retry: retry(options),
             on_disconnect: on_disconnect(options),
-            unique: options.unique.as_ref().map(UniqueView::of),
+            unique: options.unique.as_ref().map(|unique| UniqueView::of(unique, spec)),
             concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
             share: spec.fields.share().map(String::as_str),
             debounce: spec.fields.debounce().map(|own| DebounceView {
@@ -122,16 +122,21 @@ pub(super) struct UniqueView<'a> {
     window: Option<Duration>,
     #[schema(value_type = schema::OnConflict)]
     on_conflict: &'static str,
+    /// Left out for `cluster`.
+    #[schema(value_type = Option<schema::UniqueScope>, nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scope: Option<&'static str>,
 }
 
 impl<'a> UniqueView<'a> {
-    fn of(unique: &'a Unique) -> Self {
+    fn of(unique: &'a Unique, spec: &JobSpec) -> Self {
         let on_conflict = match unique.on_conflict {
             OnConflict::Return => "return",
             OnConflict::Reject => "reject",
             OnConflict::Replace => "replace",
         };
-        Self { key: &unique.key, window: unique.for_ms.map(Duration), on_conflict }
+        let scope = spec.fields.unique_in_queue().map(|()| "queue");
+        Self { key: &unique.key, window: unique.for_ms.map(Duration), on_conflict, scope }
     }
 }
 

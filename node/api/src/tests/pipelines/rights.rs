@@ -84,24 +84,36 @@ async fn its_links_end_when_the_other_workflow_leaves_its_queues() {
 }
 
 #[actix_web::test]
-async fn it_neither_starts_nor_reads_nor_stops_the_runs_of_a_link_that_an_admin_has_written() {
+async fn it_neither_starts_nor_reads_nor_stops_the_runs_of_a_call_that_an_admin_has_written() {
     let teams = Teams::new().await;
     teams.put_wages("payroll").await;
-    for definition in &linking()[..2] {
-        teams.as_admin("PUT", "workflows/shared", definition).await;
-        teams.as_limited("POST", "workflows/shared:run", &json!({})).await.problem(403);
-        let days = json!({"from": "2021-03-01", "to": "2021-03-01"});
-        teams.as_limited("POST", "workflows/shared:backfill", &days).await.problem(403);
+    teams.as_admin("PUT", "workflows/shared", &linking()[0]).await;
+    teams.as_limited("POST", "workflows/shared:run", &json!({})).await.problem(403);
+    let days = json!({"from": "2021-03-01", "to": "2021-03-01"});
+    teams.as_limited("POST", "workflows/shared:backfill", &days).await.problem(403);
 
-        let run = teams.as_admin("POST", "workflows/shared:run", &json!({})).await;
-        decide_all(&teams.server);
-        let id = run["id"].as_str().unwrap();
-        teams.as_limited("GET", &format!("runs/{id}"), &Value::Null).await.problem(403);
+    let run = teams.as_admin("POST", "workflows/shared:run", &json!({})).await;
+    decide_all(&teams.server);
+    let id = run["id"].as_str().unwrap();
+    teams.as_limited("GET", &format!("runs/{id}"), &Value::Null).await.problem(403);
 
-        let wait = teams.server.node.ledger().open_waits_of(id.parse().unwrap(), None).next().unwrap();
-        teams.as_limited("GET", &format!("jobs/{wait}"), &Value::Null).await.problem(403);
-        teams.as_limited("POST", &format!("jobs/{wait}:cancel"), &json!({})).await.problem(403);
-    }
+    let wait = teams.server.node.ledger().open_waits_of(id.parse().unwrap(), None).next().unwrap();
+    teams.as_limited("GET", &format!("jobs/{wait}"), &Value::Null).await.problem(403);
+    teams.as_limited("POST", &format!("jobs/{wait}:cancel"), &json!({})).await.problem(403);
+}
+
+#[actix_web::test]
+async fn it_owns_the_runs_of_a_wait_that_an_admin_has_written_but_not_those_that_it_waits_for() {
+    let teams = Teams::new().await;
+    teams.put_wages("payroll").await;
+    teams.as_admin("PUT", "workflows/shared", &linking()[1]).await;
+    let own = teams.as_limited("POST", "workflows/shared:run", &json!({})).await.json();
+    let other = teams.as_admin("POST", "workflows/wages:run", &json!({})).await;
+    assert_eq!(work(&teams.server, None), ["wages.work"]);
+
+    let [own, other] = [own, other].map(|run| format!("runs/{}", run["id"].as_str().unwrap()));
+    assert_eq!(teams.as_limited("GET", &own, &Value::Null).await.json()["state"], "succeeded");
+    teams.as_limited("GET", &other, &Value::Null).await.problem(403);
 }
 
 #[actix_web::test]

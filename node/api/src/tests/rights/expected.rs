@@ -27,10 +27,10 @@ const ADMINS: &[&str] = &["admin"];
 pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook metrics"),
     (ANYBODY, Scope::Cluster, "showLoginOffer startLogin logIn startDeviceLogin logInDevice"),
-    (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn listLogins revokeLogins deleteNode"),
+    (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn deleteNode"),
     (ALL, Scope::Cluster, "listNodes version showMe logOut"),
     (READERS, Scope::Cluster, "showNode showCluster showHistory showCertificates showJournal previewSchedule"),
-    (READERS, Scope::AllQueues, "listSecrets listConnections showConnection listChannels showChannel"),
+    (READERS, Scope::Filtered, "listSecrets listConnections showConnection listChannels showChannel"),
     (
         READERS,
         Scope::Filtered,
@@ -48,7 +48,7 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (RUNNERS, Scope::Object, "listKeptFiles downloadKeptFile"),
     (RUNNERS, Scope::Filtered, "continueRuns"),
     (RUNNERS, Scope::Object, "runWorkflow backfillWorkflow approveStep rejectStep cancelRun continueRun previewRetry"),
-    (SUBMITTERS, Scope::AllQueues, "export"),
+    (SUBMITTERS, Scope::Filtered, "export"),
     (SUBMITTERS, Scope::Filtered, "findMissingFiles storeFiles readFiles"),
     (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs retryJobs dismissAlerts setSilence liftSilence"),
     (
@@ -63,10 +63,15 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
         ADMINS,
         Scope::AllQueues,
         "setNode drainNode undrainNode drillNode removeNode handOver rotateAuthority finishUpgrade \
-         showSettings changeSettings recoverCluster backUp listTokens makeToken revokeToken listAudit \
-         setSecret deleteSecret rotateSecretKey setConnection deleteConnection setChannel deleteChannel \
-         testChannel setQueue removeQueue pauseQueue resumeQueue purgeQueue",
+         showSettings changeSettings recoverCluster backUp rotateSecretKey",
     ),
+    (
+        ADMINS,
+        Scope::Filtered,
+        "listTokens makeToken revokeToken listLogins revokeLogins listAudit setSecret limitSecret deleteSecret \
+         setConnection deleteConnection setChannel deleteChannel testChannel",
+    ),
+    (ADMINS, Scope::Object, "setQueue changeQueue removeQueue pauseQueue resumeQueue purgeQueue"),
 ];
 
 /// The routes of jobs that the role `run` may use if the job is a run.

@@ -29,7 +29,7 @@ enum Place {
 fn callers() -> impl Iterator<Item = (&'static str, Place)> {
     let places = [Place::Outside, Place::Beside, Place::Inside, Place::Everywhere];
     let all = ANYBODY.iter().flat_map(move |role| places.map(|place| (*role, place)));
-    all.filter(|(role, place)| *place == Place::Everywhere || ![NOBODY, "admin"].contains(role))
+    all.filter(|(role, place)| *place == Place::Everywhere || *role != NOBODY)
 }
 
 fn token_of(role: &str, place: Place) -> String {
@@ -47,6 +47,18 @@ fn schedule() -> Value {
 
 fn service() -> Value {
     json!({"command": ["sleep", "600"], "queue": QUEUE})
+}
+
+fn secret() -> Value {
+    json!({"value": "a password", "queues": [QUEUE]})
+}
+
+fn connection() -> Value {
+    json!({"type": "http", "endpoint": "http://127.0.0.1:9/", "queues": [QUEUE]})
+}
+
+fn channel() -> Value {
+    json!({"type": "webhook", "url": "http://127.0.0.1:9/", "queues": [QUEUE]})
 }
 
 struct World {
@@ -90,6 +102,9 @@ impl World {
         decide(&server);
         add_scan(&server);
         add_cursor(&server, "hush-mark", QUEUE).await;
+        for (kind, body) in [("secrets", secret()), ("connections", connection()), ("channels", channel())] {
+            send(&server, "PUT", &format!("{kind}/hush-own"), body).await;
+        }
 
         for (role, place) in callers().filter(|(role, _)| *role != NOBODY) {
             let grants = match place {
@@ -110,6 +125,9 @@ impl World {
             ("services", "hush-web"),
             ("workflows", "hush-flow"),
             ("cursors", "hush-mark"),
+            ("secrets", "hush-own"),
+            ("connections", "hush-own"),
+            ("channels", "hush-own"),
         ];
         let mut objects = BTreeMap::from(named.map(|(word, name)| (word, name.to_owned())));
         objects.extend([("groups", group), ("leases", lease), ("runs", run), ("alerts", alert)]);
@@ -120,7 +138,10 @@ impl World {
         let jobs = all_jobs(&self.server);
         let ledger = self.server.node.ledger();
         let cursors = Vec::from_iter(ledger.documents(DocumentKind::CopyMark).map(|(_, document)| &document.text));
-        format!("{jobs:?} {cursors:?} {:?} {:?}", Vec::from_iter(ledger.schedules()), Vec::from_iter(ledger.alerts()))
+        let kinds = [DocumentKind::Secret, DocumentKind::Connection, DocumentKind::Channel];
+        let versions = kinds.map(|kind| Vec::from_iter(ledger.documents(kind).map(|(row, _)| row.version)));
+        let (schedules, alerts) = (Vec::from_iter(ledger.schedules()), Vec::from_iter(ledger.alerts()));
+        format!("{jobs:?} {cursors:?} {schedules:?} {alerts:?} {versions:?} {:?}", Vec::from_iter(ledger.queue_rows()))
     }
 
     fn path(&self, route: &Route, role_of_job: &str) -> String {
@@ -145,6 +166,11 @@ impl World {
             "batchLeases" => json!({"reports": [{"lease_id": self.objects["leases"], "action": "fail"}], "lease": {}}),
             "setSchedule" => schedule(),
             "setService" => service(),
+            "setSecret" => secret(),
+            "limitSecret" => json!({"queues": [QUEUE]}),
+            "setConnection" => connection(),
+            "setChannel" => channel(),
+            "makeToken" => json!({"role": "read", "queues": [QUEUE]}),
             "setWorkflow" => workflow(),
             "tryWorkflow" | "previewTrial" => json!({"definition": workflow()}),
             "apply" => json!({"documents": [workflow()]}),
@@ -187,7 +213,7 @@ impl World {
             // These routes have a check of their own, such as a signature, which no request here passes.
             let has_own_check = roles.contains(&NOBODY) && route.method == "POST";
             let may_be_refused =
-                has_own_check || scope == Scope::Filtered && !reaches(role, place) && route.method == "POST";
+                has_own_check || scope == Scope::Filtered && !reaches(role, place) && route.method != "GET";
             if is_let_in == is_refused && !(is_refused && may_be_refused) {
                 report(&format!("has the status {}", response.status));
             }

@@ -70,10 +70,7 @@ pub(in crate::ledger::queues) fn eligible_since(job: &Job) -> UnixMs {
     match job.spec.options().start {
         StartTime::Now => job.created_at,
         StartTime::At(at) => job.created_at.max(at),
-        StartTime::After(ms) => match job.spec.fields.debounce() {
-            Some(debounce) => debounce.due_at(job.created_at),
-            None => job.created_at.plus(ms),
-        },
+        StartTime::After(ms) => job.debounced_until().unwrap_or_else(|| job.created_at.plus(ms)),
     }
 }
 

@@ -47,6 +47,7 @@ function Fired({ one }: { one: Firing }) {
       <span class="muted">
         {one.duration_ms !== null && ` ${span(one.duration_ms)}`}
         {one.missed !== null && ` ${count(one.missed)} times`}
+        {one.reason && <> <Prose text={one.reason} /></>}
         {one.triggered && ` by hand${one.triggered_by ? `, ${one.triggered_by}` : ""}`}
       </span>
     </li>

@@ -1,0 +1,115 @@
+//! What the admin of a queue may change: its alerts, and its limits up to those that the cluster's admin has set.
+
+use crate::auth::check_permission;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Caller;
+use crate::http::route::Permission;
+use crate::queue_access::in_words;
+use relais_core::ledger::Ledger;
+use relais_protocol::guard::Premise;
+use relais_protocol::queue::{QueueConfig, QueueLimits, Rate, selects};
+use relais_protocol::spec::QueueName;
+use relais_protocol::time::duration_text;
+
+/// Returns the premises on which the caller may give a queue this configuration.
+pub(crate) fn check(
+    ledger: &Ledger,
+    caller: &Caller,
+    queue: &QueueName,
+    after: &QueueConfig,
+) -> Result<Vec<Premise>, Problem> {
+    check_permission(caller, Permission::Admin)?;
+    let Some(own_queues) = caller.admin_queues().filter(|queues| !queues.is_empty()) else { return Ok(Vec::new()) };
+    if !selects(&own_queues, queue.as_str()) {
+        let detail = format!("the token is an admin only of {}; use another token", in_words(&own_queues));
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+
+    let before = ledger.queue_config(queue);
+    check_fixed_settings(&before, after)?;
+    check_limits(before.ceiling(), after.limits())?;
+    if after.retention != before.retention {
+        check_retention(ledger, before.ceiling(), after.limits())?;
+    }
+    Ok(vec![Premise::SameQueueSettings(queue.clone(), Box::new(before.of_cluster_admin()))])
+}
+
+/// These say what the queue gets of the nodes, so they concern all teams.
+fn check_fixed_settings(before: &QueueConfig, after: &QueueConfig) -> Result<(), Problem> {
+    let changes = [
+        ("/weight", before.weight != after.weight),
+        ("/user", before.fields.user() != after.fields.user()),
+        ("/trusted", before.fields.trusted() != after.fields.trusted()),
+        ("/service_slots", before.fields.service_slots() != after.fields.service_slots()),
+    ];
+    match changes.into_iter().find(|(_, is_changed)| *is_changed) {
+        Some((pointer, _)) => {
+            Err(forbidden(pointer, "only the cluster's admin may change this; leave it out".to_owned()))
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_limits(ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Problem> {
+    check_count("/concurrency", ceiling.concurrency, wanted.concurrency)?;
+    check_rate("/rate", ceiling.rate, wanted.rate)?;
+    check_count("/per_share/concurrency", ceiling.per_share.concurrency, wanted.per_share.concurrency)?;
+    check_rate("/per_share/rate", ceiling.per_share.rate, wanted.per_share.rate)
+}
+
+/// The retention of a queue replaces that of the cluster, and fills the disks of all teams.
+fn check_retention(ledger: &Ledger, ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Problem> {
+    if (wanted.retention_ms, wanted.retention_count) == (ceiling.retention_ms, ceiling.retention_count) {
+        return Ok(());
+    }
+
+    let of_cluster = ledger.settings();
+    let longest_ms = ceiling.retention_ms.unwrap_or(of_cluster.retention_ms);
+    if wanted.retention_ms.unwrap_or(of_cluster.retention_ms) > longest_ms {
+        return Err(beyond("/retention/age", &duration_text(longest_ms)));
+    }
+
+    // Only a queue with an age of its own and no count keeps any number of jobs.
+    let count_of = |limits: QueueLimits| match limits.retention_ms {
+        Some(_) => limits.retention_count,
+        None => limits.retention_count.or(Some(of_cluster.retention_count)),
+    };
+    check_count("/retention/count", count_of(ceiling), count_of(wanted))
+}
+
+fn check_count<T: Copy + Ord + ToString>(pointer: &str, ceiling: Option<T>, wanted: Option<T>) -> Result<(), Problem> {
+    let exceeded = ceiling.filter(|most| wanted.is_none_or(|wanted| wanted > *most));
+    exceeded.map_or(Ok(()), |most| Err(beyond(pointer, &most.to_string())))
+}
+
+fn check_rate(pointer: &str, ceiling: Option<Rate>, wanted: Option<Rate>) -> Result<(), Problem> {
+    let exceeded = ceiling.filter(|most| wanted.is_none_or(|wanted| !wanted.is_within(*most)));
+    exceeded.map_or(Ok(()), |most| Err(beyond(pointer, &format!("{}/{}", most.count, duration_text(most.per_ms)))))
+}
+
+fn beyond(pointer: &str, most: &str) -> Problem {
+    forbidden(pointer, format!("the cluster's admin allows at most {most}; set it to that or less, or ask for more"))
+}
+
+fn forbidden(pointer: &str, detail: String) -> Problem {
+    Problem::of_field(ProblemKind::Forbidden, pointer, detail)
+}
+
+/// A deleted queue comes back with the default settings, and is not paused.
+pub(super) fn check_deletion(ledger: &Ledger, caller: &Caller, queue: &QueueName) -> Result<Vec<Premise>, Problem> {
+    if !caller.is_cluster_admin() && ledger.queue_config(queue).of_cluster_admin() != QueueConfig::default() {
+        let detail = format!("the cluster's admin has configured the queue `{queue}`, so only they may delete it");
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    check_resume(ledger, caller, queue)?;
+    check(ledger, caller, queue, &QueueConfig::default())
+}
+
+pub(super) fn check_resume(ledger: &Ledger, caller: &Caller, queue: &QueueName) -> Result<(), Problem> {
+    let is_held = ledger.queue_row(queue).is_some_and(|row| row.paused && row.fields.paused_by_queue_admin().is_none());
+    if is_held && !caller.is_cluster_admin() {
+        let detail = format!("the cluster's admin has paused the queue `{queue}`; ask them to resume it");
+        return Err(Problem::new(ProblemKind::Forbidden, detail));
+    }
+    Ok(())
+}
