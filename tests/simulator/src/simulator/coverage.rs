@@ -200,6 +200,7 @@ impl Simulation {
                 self.keep(index, RetentionEventKind::Set { queue: Some(queue.clone()), age_ms, count });
             }
             QueueCommand::Pause(on) => self.history.queue_pauses.push((Index(index), queue.clone(), *on)),
+            QueueCommand::PauseByQueueAdmin => self.history.queue_pauses.push((Index(index), queue.clone(), true)),
             QueueCommand::Purge { .. } => {}
         }
     }
@@ -420,7 +421,7 @@ fn features_of_queue(act: &QueueCommand) -> Vec<&'static str> {
             ("queue: rate", config.rate.is_some()),
             ("queue: retention", config.retention.age_ms.is_some() || config.retention.count.is_some()),
         ]),
-        QueueCommand::Pause(true) => vec!["queue: paused"],
+        QueueCommand::Pause(true) | QueueCommand::PauseByQueueAdmin => vec!["queue: paused"],
         QueueCommand::Pause(false) => vec!["queue: resumed"],
         QueueCommand::Purge { .. } => vec!["cancel: purge"],
     }
