@@ -145,6 +145,8 @@ pub enum Feature {
     WorkByKey,
     /// Each person who signs in has one record, and a token names its creator.
     People,
+    /// Idempotency keys are stored as hashes, in the order of their jobs. Their lifetime is a setting.
+    HashedKeys,
 }
 
 impl Feature {
@@ -216,7 +218,8 @@ impl Feature {
             | Self::TeamsApart
             | Self::KeyScopes
             | Self::WorkByKey
-            | Self::People => 8,
+            | Self::People
+            | Self::HashedKeys => 8,
         }
     }
 

@@ -29,6 +29,7 @@ pub mod grant;
 pub mod group;
 pub mod guard;
 pub mod history;
+pub mod idempotency;
 pub mod ids;
 pub mod job;
 pub mod job_checkpoint;

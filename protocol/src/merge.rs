@@ -6,6 +6,7 @@ use crate::failover::Failover;
 use crate::file::FilePiece;
 use crate::group::{GroupInputs, GroupRow, GroupSpec};
 use crate::history::Stamp;
+use crate::idempotency::HashedKey;
 use crate::ids::{DispatcherTerm, JobId, NodeId};
 use crate::job::{Job, KeyRow};
 use crate::job_checkpoint::JobCheckpointRow;
@@ -89,6 +90,8 @@ pub enum MergeRow {
     RunSummary(Box<RunSummary>),
     /// The progress of a run. It comes before the rows of its steps.
     RunProgress(JobId, RunProgress),
+    /// The idempotency key of a job.
+    HashedKey(JobId, Box<HashedKey>),
 }
 
 /// How far one side has taken a run since the split.

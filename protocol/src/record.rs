@@ -449,6 +449,7 @@ impl Record {
             Self::DocumentUsed(..) | Self::SecretResealed(_) => Some(Feature::Documents),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, Some(row.id.kind.feature())),
+                MergeRow::HashedKey(..) => Feature::newer(newest, Some(Feature::HashedKeys)),
                 MergeRow::RunProgress(..) => Feature::newer(newest, Some(Feature::MergeKeepsWork)),
                 MergeRow::DeletedJob(_) | MergeRow::RunSummary(_) => Feature::newer(newest, Some(Feature::History)),
                 _ => newest,

@@ -25,6 +25,8 @@ pub const OUTPUT_COPIES_MAX: usize = 5;
 pub const SETTING_BYTES_MAX: usize = 4_096;
 /// The highest limit on the slots of a queue's services.
 pub const SERVICE_SLOTS_MAX: u32 = 1_000_000;
+/// The longest life of an idempotency key, in ms.
+pub const IDEMPOTENCY_RETENTION_MS_MAX: u64 = 86_400_000;
 /// The text of a value that is not set.
 const NONE: &str = "none";
 
@@ -68,6 +70,8 @@ pub struct Settings {
     pub audit_retention_ms: u64,
     /// The most entries of the audit trail that are kept.
     pub audit_retention_count: u64,
+    /// How long a new idempotency key is kept, in ms.
+    pub idempotency_retention_ms: u64,
     /// Each point of priority below 100 makes a job wait behind jobs that are submitted up to this many ms later.
     pub priority_aging_ms: u64,
     /// Whether nodes refuse unencrypted HTTP requests from other machines.
@@ -175,6 +179,7 @@ impl Default for Settings {
             summary_retention_count: 100_000,
             audit_retention_ms: 90 * 86_400_000,
             audit_retention_count: 100_000,
+            idempotency_retention_ms: IDEMPOTENCY_RETENTION_MS_MAX,
             priority_aging_ms: 60_000,
             refuse_plain_http: false,
             backup_folder: None,
@@ -197,7 +202,7 @@ impl Default for Settings {
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 34] = [
+    pub const KEYS: [&'static str; 35] = [
         "name",
         "takeover",
         "takeover_after",
@@ -216,6 +221,7 @@ impl Settings {
         "summary_retention_count",
         "audit_retention",
         "audit_retention_count",
+        "idempotency_retention",
         "priority_aging",
         "plain_http",
         "backup_folder",
@@ -284,6 +290,10 @@ impl Settings {
             "audit_retention_count" => {
                 let count = |text: &str| count(text, 1_000, 1_000_000);
                 self.audit_retention_count = checked("audit_retention_count", text, count)?;
+            }
+            "idempotency_retention" => {
+                self.idempotency_retention_ms =
+                    span("idempotency_retention", text, 600_000, IDEMPOTENCY_RETENTION_MS_MAX)?;
             }
             "priority_aging" => self.priority_aging_ms = span("priority_aging", text, 1, 86_400_000)?,
             "plain_http" => self.refuse_plain_http = checked("plain_http", text, refusal)?,
@@ -374,6 +384,7 @@ impl Settings {
             "retention_runs" => self.retention_runs.to_string(),
             "summary_retention" => duration_text(self.summary_retention_ms),
             "summary_retention_count" => self.summary_retention_count.to_string(),
+            "idempotency_retention" => duration_text(self.idempotency_retention_ms),
             "audit_retention" => duration_text(self.audit_retention_ms),
             "audit_retention_count" => self.audit_retention_count.to_string(),
             "priority_aging" => duration_text(self.priority_aging_ms),
@@ -402,6 +413,7 @@ impl Settings {
     #[must_use]
     pub fn feature_of(key: &str) -> Option<Feature> {
         match key {
+            "idempotency_retention" => Some(Feature::HashedKeys),
             "max_lease" => Some(Feature::GrownLeases),
             "retry_elsewhere" => Some(Feature::Fitness),
             "ephemeral_timeout" => Some(Feature::EphemeralNodes),

@@ -104,6 +104,7 @@ fn parts_of_a_spec(parent: &str) -> Vec<Object> {
                 "key": [5, "", "a\nb", null, "k".repeat(257)],
                 "for": ["soon", "0s", 0, ""],
                 "on_conflict": ["skip", 5, ""],
+                "scope": ["team", 5, ""],
             },
         ),
         job(
@@ -215,7 +216,7 @@ fn others() -> Vec<Object> {
     let queue = |at, wrong| Object { method: "PUT", target: "/v1/queues/bad", good: queue.clone(), at, wrong };
     let settings = ["name", "takeover", "takeover_after", "lease", "pair_lease", "voters", "replace_after", "drill"];
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
-    let settings = settings.chain(["max_lease", "retry_elsewhere", "ephemeral_timeout"]);
+    let settings = settings.chain(["max_lease", "idempotency_retention", "retry_elsewhere", "ephemeral_timeout"]);
     let settings =
         settings.chain(["audit_retention", "audit_retention_count", "plain_http", "isolation", "service_slots"]);
     let settings = settings.chain(["retention_runs", "summary_retention", "summary_retention_count"]);

@@ -8,6 +8,7 @@ pub(crate) mod export;
 mod file_lists;
 mod objects;
 pub(crate) mod offline;
+mod owners;
 mod pruned;
 
 use crate::commit::wait_until_applied;
@@ -23,6 +24,7 @@ use differences::Difference;
 use documents::Document;
 use environment::Environments;
 use objects::{Kind, Object, Planner};
+use owners::StoredProject;
 use relais_protocol::codec;
 use relais_protocol::document::check_name;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
@@ -37,8 +39,9 @@ use utoipa::ToSchema;
 const DOCUMENTS_MAX: usize = 10_000;
 const CHANGES_MAX: usize = 1_000;
 const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
-const HIDDEN_OBJECTS: &str = "a project with this name also has objects in queues that the token lacks, and those stay; if it \
-                              is another team's project, rename yours";
+const HIDDEN_OBJECTS: &str = "the project also has objects in queues that the token lacks, and those stay";
+const ENVIRONMENT_NOT_NOTED: &str = "is not remembered, because the project also has objects in queues that the token lacks; \
+                                     apply it once with a token that has all of them";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -119,16 +122,19 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         check_name(name).map_err(|why| Problem::invalid_field("/environment", why))?;
     }
 
+    let stored = body.project.as_deref().map(|name| StoredProject::of(&api.backend.ledger(), &request.caller, name));
+    stored.iter().try_for_each(StoredProject::check_name)?;
+
     let mut problems = Vec::new();
     let documents = documents::read_all(body.documents.iter().map(|text| text.get()), &mut problems);
     let named: BTreeSet<_> = documents.iter().map(|document| (document.kind.names(), document.name.clone())).collect();
     let mut planner = Planner::new(api, request, body.project.clone()).await?;
     let (mut pruned, has_hidden) =
         if prunes && problems.is_empty() { planner.prune(&named)? } else { Default::default() };
-    let (mut objects, mut warnings) = (Vec::new(), Vec::new());
+    let (mut objects, mut warnings, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     let of_pruned = pruned.iter_mut().flat_map(|object| object.warnings.drain(..));
     warnings.extend(of_pruned.map(|warning| Warning::new("/prune", warning.detail)));
-    warnings.extend(has_hidden.then(|| Warning::new("/prune", HIDDEN_OBJECTS)));
+    notes.extend(has_hidden.then(|| Warning::new("/prune", HIDDEN_OBJECTS)));
     let mut workflows = Vec::new();
     let needs_files = !dry_run || body.files_unsent != Some(true);
     for Document { kind, pointer, name, fields } in documents {
@@ -138,6 +144,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
             }
             Ok(mut object) => {
                 warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&pointer)));
+                notes.extend(object.notes.drain(..).map(|note| note.under(&pointer)));
                 workflows.extend(object.workflow.take().map(|workflow| (workflow, pointer)));
                 objects.push(object);
             }
@@ -151,6 +158,9 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     }
     Problem::first_or_all(problems)?;
     warnings.extend(check_links(api, request, &workflows, &pruned)?);
+    if let Some(project) = body.project.as_deref().filter(|_| !pruned.is_empty()) {
+        owners::check_replacement(&api.backend.ledger(), &request.caller, project, &objects)?;
+    }
     objects.extend(pruned);
     planner.check_totals(&objects)?;
 
@@ -161,8 +171,9 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
             warnings.extend(environments.check(dry_run)?);
         }
         // A limited token must not change what holds for the objects of other queues.
-        if may_use_project(api, request, project) {
-            of_environment = environments.record();
+        of_environment = environments.record();
+        if stored.is_some_and(|stored| stored.has_foreign_objects()) && of_environment.take().is_some() {
+            notes.push(Warning::new("/environment", ENVIRONMENT_NOT_NOTED));
         }
     }
 
@@ -172,6 +183,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         return Err(Problem::invalid_fields(errors.collect()));
     }
 
+    warnings.extend(notes);
     let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
     commit_objects(api, objects, of_environment, dry_run).await?;
     Response::json(&applied)
@@ -189,12 +201,6 @@ fn check_links(
     let pruned: Vec<_> =
         pruned.iter().filter(|object| object.kind == Kind::Workflow).map(|object| object.name.as_str()).collect();
     links::check(api, &request.caller, &new, &pruned)
-}
-
-fn may_use_project(api: &Api, request: &Request, project: &String) -> bool {
-    let ledger = api.backend.ledger();
-    let mut schedules = ledger.schedules().map(|(row, _)| &row.schedule);
-    schedules.all(|schedule| schedule.fields.project() != Some(project) || request.caller.may_use_job(&schedule.job))
 }
 
 async fn commit_objects(

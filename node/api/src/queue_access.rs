@@ -183,7 +183,6 @@ pub(crate) fn check_kind(
 
 /// Refuses a job that would run in another queue, or change or wait for a job there.
 pub(crate) fn check_queues(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
-    check_sql(api, caller, spec)?;
     if !caller.is_limited() {
         return Ok(());
     }

@@ -233,6 +233,7 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string", "enum": ["allow", "refuse"]}),
             "Whether nodes serve or refuse unencrypted requests from other machines.",
         ),
+        "idempotency_retention" => (duration(), "How long a new idempotency key prevents a duplicate: 10m to 1d."),
         "audit_retention" => (duration(), "How long entries of the audit trail are kept: 1d to 3650d."),
         "audit_retention_count" => (
             json!({"type": "integer", "minimum": 1_000, "maximum": 1_000_000}),

@@ -267,7 +267,8 @@ async fn create_api_token(
 
     let is_first = !api.backend.ledger().needs_token();
     let next = if token.is_cluster_admin() { "" } else { NO_ADMIN_TOKEN };
-    let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
+    let warning =
+        is_first.then(|| format!("{FIRST_TOKEN}{next}")).or_else(|| rights::warning_for_pattern(caller, &token));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     api.tokens.forget();
     let isolation_warning = isolation_warning(&api.backend.ledger(), caller, &token);

@@ -114,7 +114,8 @@ pub(crate) fn check(
         }
         let has_worker = step.kind.needs_worker();
         let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
-        let allowed = check(api, caller, &valid.spec);
+        let allowed =
+            queue_access::check_sql(api, caller, &valid.spec, planned).and_then(|()| check(api, caller, &valid.spec));
         problems.extend(allowed.err().map(|problem| problem.with_pointer_prefix(&format!("/steps/{}", step.name))));
         // No node offers the kind of an approval or a wait.
         if has_worker {

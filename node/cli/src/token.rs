@@ -56,7 +56,7 @@ Examples:
   relais token create --worker-only
   relais token create --ephemeral
   relais token create --role read --name grafana
-  relais token create --role admin --name etl-admin --queue 'etl-*'
+  relais token create --role admin --name etl-admin --queue etl
   relais token create --role submit --name contractor --ttl 30d --queue etl --queue 'etl-*'
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
     Create(Create),

@@ -20,6 +20,7 @@ fn settings_round_trip_through_text() {
         ("lease", "5s"),
         ("pair_lease", "1m30s"),
         ("max_lease", "10m"),
+        ("idempotency_retention", "10m"),
         ("retry_elsewhere", "0"),
         ("voters", "7"),
         ("replace_after", "2m"),

@@ -3,7 +3,7 @@
 use crate::sampler::Sampler;
 use relais_protocol::codec::{self, CodecError};
 use relais_protocol::{alert, audit, document, failover, group, history, job, job_checkpoint, merge, message, node};
-use relais_protocol::{alert_message, alert_state};
+use relais_protocol::{alert_message, alert_state, idempotency};
 use relais_protocol::{queue, record, retention, schedule, settings, spec, token};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,6 +110,7 @@ pub(crate) fn kinds() -> Vec<Kind> {
         kind::<alert_state::AlertState>("alert_state"),
         kind::<alert_state::Pace>("alert_pace"),
         kind::<retention::DeletedJob>("deleted_job_row"),
+        kind::<idempotency::HashedKey>("hashed_key_row"),
         kind::<retention::RunSummary>("run_summary_row"),
         kind::<record::Record>("record"),
         kind::<record::Batch>("entry"),

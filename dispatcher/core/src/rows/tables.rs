@@ -14,9 +14,11 @@ pub(crate) const CLOCK: &[u8] = b"o";
 pub(crate) const JOB: u8 = b'j';
 /// The newer states of jobs that have waited, by id.
 pub(crate) const JOB_STATE: u8 = b'S';
-/// Idempotency keys, by key.
+/// Idempotency keys, by job.
+pub(crate) const HASHED_KEY: u8 = b'I';
+/// Idempotency keys of the rules up to 7, by key.
 pub(crate) const IDEMPOTENCY_KEY: u8 = b'k';
-/// Idempotency keys, by expiry.
+/// The same, by expiry.
 pub(crate) const IDEMPOTENCY_KEY_EXPIRY: u8 = b'x';
 /// Nodes, by id.
 pub(crate) const NODE: u8 = b'n';
@@ -65,7 +67,7 @@ pub(crate) const LIMITED_TOKEN: u8 = b'T';
 pub(crate) const DOCUMENT: u8 = b'D';
 /// Checkpoints of jobs, by job.
 pub(crate) const JOB_CHECKPOINT: u8 = b'C';
-/// Deleted jobs whose idempotency key is still valid, by id.
+/// Deleted jobs whose idempotency key is still valid, but has no row in [`HASHED_KEY`], by id.
 pub(crate) const DELETED_JOB: u8 = b'K';
 /// Summaries of runs that retention has deleted, by id.
 pub(crate) const RUN_SUMMARY: u8 = b'R';

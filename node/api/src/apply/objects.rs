@@ -20,7 +20,7 @@ use relais_protocol::json_text::members::{self, Members};
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, QueueRow};
 use relais_protocol::record::{Record, Refusal};
 use relais_protocol::schedule::{DefinitionKind, SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
-use relais_protocol::spec::QueueName;
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::job::NewFile;
@@ -88,6 +88,8 @@ pub(super) struct Object {
     pub(super) premises: Vec<Premise>,
     pub(super) files: Vec<NewFile>,
     pub(super) warnings: Vec<Warning>,
+    /// Warnings that `strict` lets pass, because their cause is not in the documents.
+    pub(super) notes: Vec<Warning>,
     pub(super) workflow: Option<Workflow>,
 }
 
@@ -96,6 +98,15 @@ impl Object {
     pub(super) fn lacks_file(&self, api: &Api) -> bool {
         let ledger = api.backend.ledger();
         self.files.iter().any(|new| new.content.is_none() && !ledger.has_file(new.file.sha256, new.file.size))
+    }
+
+    /// Returns the queues of a schedule, a workflow or a service that is set.
+    pub(super) fn queues(&self) -> impl Iterator<Item = &str> {
+        let job = match &self.record {
+            Some(Record::ScheduleSet(set)) => Some(&set.schedule.job),
+            _ => None,
+        };
+        job.into_iter().flat_map(JobSpec::queues)
     }
 
     /// Says which change needs the right that the caller lacks. Objects that stay as they are need none.
@@ -118,6 +129,7 @@ impl Object {
             premises: Vec::new(),
             files: Vec::new(),
             warnings: Vec::new(),
+            notes: Vec::new(),
             workflow: None,
         }
     }
@@ -264,14 +276,14 @@ impl<'a> Planner<'a> {
 
         let ledger = self.api.backend.ledger();
         let before = ledger.queue_row(&queue).map(|row| &row.config).filter(|config| !config.is_deleted());
-        let (mut config, warnings) =
+        let (mut config, notes) =
             queues::change::plan(caller, &ledger.queue_config(&queue), body.as_bytes(), Form::Whole)?;
         config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
         config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
 
         let view = |config: &QueueConfig| shown(&Json::of(&queues::settings::shown(config)), &config.fields);
         let mut object =
-            Object { warnings, ..Object::new(Kind::Queue, name, before.map(view), Some(view(&config)), None) };
+            Object { notes, ..Object::new(Kind::Queue, name, before.map(view), Some(view(&config)), None) };
         if object.before != object.after {
             self.change_queue(&ledger, &mut object, queue, config)?;
         }
@@ -319,7 +331,7 @@ impl<'a> Planner<'a> {
                 return Err(of_job(Refusal::UnknownKind(schedule.job.kind).into()).into());
             }
         }
-        queue_access::check_sql(api, caller, &schedule.job).map_err(of_job)?;
+        queue_access::check_sql(api, caller, &schedule.job, &self.planned).map_err(of_job)?;
         schedule.fields.extend(self.project_for(Kind::Schedule, before.as_ref().map(|before| &before.fields))?);
         let mut warnings = edit::review(api, self.request, &schedule, warnings);
         warnings.extend(warnings_of(&schedule, api.backend.now()));
@@ -384,7 +396,7 @@ impl<'a> Planner<'a> {
 
     /// Returns the objects of the project that are not `named`. Those that are planned later can't name them any more.
     ///
-    /// Two teams can give their projects the same name, so objects that the caller can't see stay. The flag says if there are any.
+    /// One project can span several teams, so objects that the caller can't see stay. The flag says if there are any.
     pub(super) fn prune(&mut self, named: &BTreeSet<(Kind, String)>) -> Result<(Vec<Object>, bool), Problem> {
         let (ledger, caller) = (self.api.backend.ledger(), &self.request.caller);
         let mut has_hidden = false;
@@ -405,6 +417,11 @@ impl<'a> Planner<'a> {
             let is_visible = caller.may_use(name.as_str());
             if let Some(mut object) = pruned(Kind::Queue, name.as_str(), config.fields.project(), is_visible) {
                 let rest = if caller.is_cluster_admin() { QueueConfig::default() } else { config.of_cluster_admin() };
+                if rest != QueueConfig::default() {
+                    let view =
+                        |config: &QueueConfig| shown(&Json::of(&queues::settings::shown(config)), &config.fields);
+                    (object.before, object.after) = (Some(view(config)), Some(view(&rest)));
+                }
                 self.change_queue(&ledger, &mut object, name.clone(), rest)?;
                 objects.push(object);
             }

@@ -44,7 +44,7 @@ impl Authorizer {
                 Err(freshness.not_found(error.into()))
             }
             Err(error) => Err(error.into()),
-            Ok(()) => check_sql(api, caller, spec),
+            Ok(()) => check_sql(api, caller, spec, &access::Planned::new()),
         }
     }
 }

@@ -8,10 +8,11 @@ use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
 use relais_protocol::spec::JobSpec;
+use relais_spec::access::Planned;
 use relais_spec::job::sql;
 
 /// Checks an authorized job. Whoever manages a connection may send SQL, since they could change the connection anyway.
-pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec, planned: &Planned) -> Result<(), Problem> {
     // The payload is stored as text, so no record tells that a worker of 0.7.0 would fail it.
     if spec.with_follow_up().filter_map(sql::of).any(|sql| sql.time_zone.is_some()) {
         let allowed = api.backend.ledger().check_feature(Feature::SqlTimeZones, api.backend.now());
@@ -23,17 +24,16 @@ pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<()
 
     for name in spec.with_follow_up().filter_map(sql::of).map(|sql| sql.connection) {
         let ledger = api.backend.ledger();
-        let stored = ledger.document(&DocumentKind::Connection.named(&name));
+        let id = DocumentKind::Connection.named(&name);
+        let stored = planned.get(&id).map_or_else(|| ledger.document(&id).map(|(_, stored)| stored), Option::as_ref);
         let is_managed = |queues: &[_]| {
-            stored
-                .is_some_and(|(_, stored)| why_not_managed(&ledger, queues, DocumentKind::Connection, stored).is_none())
+            stored.is_some_and(|stored| why_not_managed(&ledger, queues, DocumentKind::Connection, stored).is_none())
         };
         if caller.admin_queues().is_some_and(|queues| is_managed(&queues)) {
             continue;
         }
 
-        let connection =
-            stored.and_then(|(_, stored)| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+        let connection = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
         if connection.is_none_or(|connection| connection.sql != Some(true)) {
             let detail = format!(
                 "only an admin may send SQL through the connection `{name}`; to allow it for all who may use the \

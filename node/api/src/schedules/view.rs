@@ -16,7 +16,7 @@ use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use relais_spec::schedule::Times;
 use serde::Serialize;
-use std::cmp::Reverse;
+use std::collections::HashSet;
 use utoipa::ToSchema;
 
 /// The number of runs that a schedule shows.
@@ -200,16 +200,16 @@ pub(crate) struct RunView {
 impl RunView {
     /// Returns the last runs of a workflow that have had their turn, also those of backfills, which its log does not list.
     pub(crate) fn last_of_workflow(ledger: &Ledger, name: &str) -> Vec<Self> {
-        let all = ledger.runs_for(name, UnixMs(0)..=UnixMs(u64::MAX));
-        let mut runs: Vec<_> = all.filter(|(_, run)| run.state != StateName::Blocked).collect();
-        runs.sort_unstable_by_key(|(id, _)| Reverse(*id));
-
+        // A deleted workflow of another team may have had this name.
+        let own: HashSet<_> = ledger.runs_for(name, UnixMs(0)..=UnixMs(u64::MAX)).map(|(id, _)| id).collect();
+        let has_had_turn =
+            |(id, run): &(_, &RunEntry)| run.workflow == name && run.state != StateName::Blocked && own.contains(id);
         let view = |(id, run): (_, &RunEntry)| {
             let duration_ms =
                 ledger.job(id).and_then(|job| Some(job.finished_at?.since(job.attempts.last()?.started_at)));
             Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms }
         };
-        runs.into_iter().take(RUNS_SHOWN).map(view).collect()
+        ledger.runs(None).filter(has_had_turn).take(RUNS_SHOWN).map(view).collect()
     }
 }
 

@@ -270,7 +270,7 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
     let policy = api.policy.read(&ledger);
     let mut present = logins.iter().filter_map(|login| policy.apply(&ledger, login));
     if present.any(|login| !manages(caller, &login.grants())) {
-        let detail = format!("{name} has rights in other queues, so only the cluster's admin may end their logins");
+        let detail = format!("{name} is not only in this team; ask the admin of their team, or the cluster's admin");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     Ok(logins.into_iter().map(revocation).collect())

@@ -20,7 +20,7 @@ async fn settings_can_be_changed_and_reset() {
         "plain_http": "allow", "backup_folder": "none", "backup_every": "1d", "backup_keep": 7,
         "backup_passphrase_file": "none", "output_copies": 2, "alert_to": "none", "alert_late": "none",
         "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none", "keep_in": "none",
-        "isolation": "optional", "service_slots": "none", "max_lease": "2m", "retry_elsewhere": "5m",
+        "isolation": "optional", "service_slots": "none", "max_lease": "2m", "idempotency_retention": "1d", "retry_elsewhere": "5m",
         "ephemeral_timeout": "5m"});
     assert_eq!(defaults, expected);
     let response = patch(&server, r#"{"takeover":"tiebreak:gw:22","takeover_after":"5s","pair_lease":"8s"}"#).await;

@@ -56,3 +56,14 @@ pub(super) fn limit_end(ledger: &Ledger, caller: &Caller, wanted: Option<UnixMs>
         _ => Ok(wanted.or(own)),
     }
 }
+
+/// Limits are set on single queues, and a team can use any name that its pattern matches.
+pub(super) fn warning_for_pattern(caller: &Caller, token: &Token) -> Option<String> {
+    let grants = token.grants();
+    let mut of_admin = grants.iter().filter(|grant| grant.is_queue_admin()).flat_map(|grant| &grant.queues);
+    let pattern = of_admin.find(|pattern| pattern.queue().is_none()).filter(|_| caller.is_cluster_admin())?;
+    Some(format!(
+        "with `{}`, the team can use further queues, which have none of your limits; if those must hold, name each queue in full",
+        pattern.as_str()
+    ))
+}

@@ -84,6 +84,7 @@ fn description(key: &str) -> &'static str {
         "summary_retention" => "how long those runs and the summaries of all runs are kept",
         "summary_retention_count" => "the maximum number of summaries of runs",
         "plain_http" => "whether other machines may use unencrypted HTTP: allow, refuse",
+        "idempotency_retention" => "how long a new idempotency key prevents a duplicate",
         "audit_retention" => "how long `relais audit` shows who changed what",
         "audit_retention_count" => "the maximum number of entries of `relais audit`",
         "backup_folder" => "the folder for scheduled backups, or none",

@@ -403,10 +403,16 @@ pub(crate) fn refused<'a>(
         place(&wrong.pointer).map(|(document, pointer)| document.message(&pointer, &wrong.detail))
     };
     let messages = problem.errors.iter().map(message).collect::<Option<Vec<_>>>();
-    let Some(messages) = messages.filter(|messages| !messages.is_empty() && problem.status != 403) else {
+    let Some(messages) = messages.filter(|messages| !messages.is_empty()) else {
         return error.into();
     };
     messages.iter().for_each(|message| tell!("{message}"));
+    if problem.status == 403 {
+        let mut problem = problem.clone();
+        problem.errors.clear();
+        "the token does not allow this; nothing was changed".clone_into(&mut problem.detail);
+        return relais_client::Error::Refused(problem).into();
+    }
 
     // The server refuses the file of another tool as a whole, but takes `services` of Compose for a typo.
     let mut places = problem.errors.iter().filter_map(|wrong| place(&wrong.pointer));

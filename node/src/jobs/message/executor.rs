@@ -245,6 +245,7 @@ fn describe(failures: &[(&str, Undelivered)], progress: &Progress) -> String {
         parts.push(format!("the channel `{name}` has not taken the message: {reason}"));
     }
     parts.extend(progress.delivered.iter().map(|name| format!("`{name}` has got it")));
-    parts.push(format!("try `relais channels test {}`", failures[0].0));
+    let broken = failures.iter().find(|(_, undelivered)| undelivered.remedy != Remedy::Shorten);
+    parts.extend(broken.map(|(name, _)| format!("try `relais channels test {name}`")));
     parts.join("; ")
 }

@@ -29,7 +29,7 @@ fn with_fields_of_jobs(parent: &str) -> Vec<Value> {
             "resources": {"gpu": 1}}}),
         json!({"retry": {"max_attempts": 3, "initial_interval": "2s", "backoff_coefficient": 1.5,
             "maximum_interval": "1m", "jitter": "none", "non_retryable": ["exit:2"], "on_lost": "fail", "max_lost": 1}}),
-        json!({"unique": {"key": "1.10", "for": "1h", "on_conflict": "replace"},
+        json!({"unique": {"key": "1.10", "for": "1h", "on_conflict": "replace", "scope": "queue"},
             "concurrency": {"key": "1e3", "limit": 2}}),
         json!({"notify": {"webhook": {"url": URL, "secret": "0123456789"}}, "alert": {"to": [NAME], "late": "9h"}}),
         json!({"files": [{"path": "1.10", "content": "2.50", "mode": "0755"}]}),

@@ -27,6 +27,7 @@ use relais_protocol::ids::{DispatcherTerm, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::merge::MergeRow;
 use relais_protocol::record::Outcome;
+use relais_protocol::settings::IDEMPOTENCY_RETENTION_MS_MAX;
 use relais_protocol::spec::StartTime;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -161,7 +162,8 @@ impl ClockError {
             }
             MergeRow::RemovedNode(node) => node.at = node.at.min(now),
             MergeRow::Tombstone(tombstone) => tombstone.at = tombstone.at.min(now),
-            MergeRow::Key(_, key) => key.ends_at = key.ends_at.min(Ledger::idempotency_key_end(now)),
+            MergeRow::Key(_, key) => key.ends_at = key.ends_at.min(now.plus(IDEMPOTENCY_RETENTION_MS_MAX)),
+            MergeRow::HashedKey(_, key) => key.ends_at = key.ends_at.min(now.plus(IDEMPOTENCY_RETENTION_MS_MAX)),
             MergeRow::Schedule(schedule, log) => {
                 schedule.created_at = schedule.created_at.min(now);
                 log.settled = log.settled.min(now);
@@ -175,7 +177,7 @@ impl ClockError {
             MergeRow::Setting(row) => correct_set_at(&mut row.fields, now),
             MergeRow::Queue(row) => correct_set_at(&mut row.fields, now),
             MergeRow::JobCheckpoint(row) => row.at = row.at.min(now),
-            MergeRow::DeletedJob(row) => row.ends_at = row.ends_at.min(Ledger::idempotency_key_end(now)),
+            MergeRow::DeletedJob(row) => row.ends_at = row.ends_at.min(now.plus(IDEMPOTENCY_RETENTION_MS_MAX)),
             MergeRow::RunSummary(row) => row.finished_at = row.finished_at.min(Some(now)),
             MergeRow::Token(_)
             | MergeRow::LimitedToken(_)

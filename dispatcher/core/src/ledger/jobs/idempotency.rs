@@ -1,31 +1,57 @@
 //! Idempotency keys: a repeated submit with the same key returns the first job instead of creating another one.
 //!
-//! If retention deletes the job before its key expires, a small [row](DeletedJob) answers in its place.
+//! If retention deletes the job before its key expires, the row of the key answers in its place.
+
+mod hashed;
+mod text;
+mod text_filter;
+
+pub(super) use hashed::HashedKeys;
+pub(in crate::ledger) use hashed::decode as decode_hashed_key;
+pub(super) use text_filter::TextFilter;
 
 use super::unique_keys;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use crate::rows::tables;
-use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::group::{GroupId, GroupRow};
+use relais_protocol::idempotency::{HashedKey, JobRemains, KeyHash};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, KeyRow};
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::retention::DeletedJob;
+use relais_protocol::settings::IDEMPOTENCY_RETENTION_MS_MAX;
 use relais_protocol::spec::JobSpec;
+use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 
-/// The lifetime of an idempotency key, in ms.
-pub(in crate::ledger) const KEY_KEPT_MS: u64 = 24 * 3_600_000;
-/// An entry looks at so many rows of deleted jobs.
-const DELETED_JOBS_PER_ENTRY: usize = 2_000;
+/// The longest life of an idempotency key, in ms.
+pub(in crate::ledger) const KEY_KEPT_MS: u64 = IDEMPOTENCY_RETENTION_MS_MAX;
+/// An entry removes or corrects so many keys.
+const KEYS_PER_ENTRY: usize = 1_000;
+
+/// A key as a request has it, or as the other side of a split has stored it.
+#[derive(Clone, Copy)]
+pub(in crate::ledger) enum Key<'a> {
+    Text(&'a str),
+    Hash(KeyHash),
+}
+
+impl Key<'_> {
+    fn hash(self) -> KeyHash {
+        match self {
+            Self::Text(text) => KeyHash::of(text),
+            Self::Hash(hash) => hash,
+        }
+    }
+}
 
 impl Ledger {
     /// Returns the answer to a submit whose idempotency key is already in use, or `None` if it is not.
     pub(in crate::ledger) fn find_by_idempotency_key(&self, spec: &JobSpec, body_hash: u64) -> Option<Outcome> {
         let key = spec.options().idempotency_key.as_ref().filter(|_| !is_planted("dedupe-skipped"))?;
-        let row = self.idempotency_key_row(key)?;
+        let row = self.idempotency_key_row(Key::Text(key))?;
         let known = self.groups.find_submitted(row.job).or_else(|| self.answer_to_repeat(row.job))?;
         Some(if row.body_hash == body_hash { known } else { Outcome::Refused(Refusal::KeyReused(row.job)) })
     }
@@ -42,27 +68,62 @@ impl Ledger {
         })
     }
 
+    /// Returns the row of `key` unless it has expired.
+    pub(in crate::ledger) fn idempotency_key_row(&self, key: Key<'_>) -> Option<KeyRow> {
+        let hashed = self.jobs.hashed_keys.find(&self.overlay, key.hash()).map(|(job, key)| key.row_of(job));
+        hashed.filter(|row| row.ends_at > self.now()).or_else(|| match key {
+            Key::Text(text) => self.text_key_row(text),
+            Key::Hash(_) => None,
+        })
+    }
+
+    pub(in crate::ledger) fn store_idempotency_key(&mut self, spec: &JobSpec, job: JobId, body_hash: u64) {
+        let Some(key) = spec.options().idempotency_key.as_ref() else { return };
+        let row = KeyRow { job, body_hash, ends_at: self.idempotency_key_end(self.now()), changed: self.stamp() };
+        self.write_idempotency_key(Key::Text(key), &row);
+    }
+
+    pub(super) fn write_idempotency_key(&mut self, key: Key<'_>, row: &KeyRow) {
+        if let Key::Text(text) = key
+            && !self.entry_has(Feature::HashedKeys)
+        {
+            return self.write_text_key(text, row);
+        }
+
+        let (hash, mut remains) = (key.hash(), None);
+        if let Some((job, before)) = self.jobs.hashed_keys.find(&self.overlay, hash) {
+            self.jobs.hashed_keys.remove(&mut self.overlay, job, &before);
+            remains = before.remains.filter(|_| job == row.job);
+        }
+        let KeyRow { job, body_hash, ends_at, changed } = *row;
+        self.jobs.hashed_keys.insert(&mut self.overlay, job, &HashedKey { hash, body_hash, ends_at, changed, remains });
+    }
+
+    /// Returns when a key that is stored at this time becomes free.
+    pub(super) fn idempotency_key_end(&self, stored_at: UnixMs) -> UnixMs {
+        let has_setting = self.entry_has(Feature::HashedKeys);
+        stored_at.plus(if has_setting { self.settings().idempotency_retention_ms } else { KEY_KEPT_MS })
+    }
+
     /// Returns what is left of a job or a group that retention has deleted while its idempotency key was valid.
     #[must_use]
     pub fn deleted_job(&self, id: JobId) -> Option<DeletedJob> {
+        if let Some(HashedKey { remains: Some(remains), ends_at, changed, .. }) =
+            HashedKeys::of_deleted_job(&self.overlay, id)
+        {
+            let JobRemains { state, members, queues } = remains;
+            return (ends_at > self.now()).then_some(DeletedJob { id, state, members, queues, ends_at, changed });
+        }
+
         let key = tables::key_of_job(tables::DELETED_JOB, id);
         tables::decode_row(&key, &self.overlay.read(&key)?).ok()
     }
 
     /// Must be called when retention deletes a job.
     pub(super) fn keep_key_of_job(&mut self, job: &Job) {
-        if job.spec.options().idempotency_key.is_none() || is_planted("forgets-keyed") {
-            return;
+        if job.spec.options().idempotency_key.is_some() && !is_planted("forgets-keyed") {
+            self.keep_key(job.id, &job.spec, job.created_at, job.state.name(), None);
         }
-
-        self.store_deleted_job(DeletedJob {
-            id: job.id,
-            state: job.state.name(),
-            members: None,
-            queues: job.spec.queues().map(str::to_owned).collect(),
-            ends_at: Self::idempotency_key_end(job.created_at),
-            changed: self.stamp(),
-        });
     }
 
     /// Must be called before the template of a group is deleted.
@@ -72,114 +133,57 @@ impl Ledger {
             && let Some((_, state)) = group.ended
             && let Some(template) = self.group_spec(group.id)
         {
-            self.store_deleted_job(DeletedJob {
-                id: group.id.as_job(),
-                state,
-                members: Some(group.count),
-                queues: template.spec.queues().map(str::to_owned).collect(),
-                ends_at: Self::idempotency_key_end(group.created_at),
-                changed: self.stamp(),
-            });
+            self.keep_key(group.id.as_job(), &template.spec, group.created_at, state, Some(group.count));
         }
     }
 
-    pub(in crate::ledger) fn store_deleted_job(&mut self, mut row: DeletedJob) {
-        if row.ends_at > self.now() {
-            row.changed = self.stamp();
-            self.overlay
-                .write(tables::key_of_job(tables::DELETED_JOB, row.id), Some(codec::encode(codec::FORMAT, &row)));
-        }
-    }
-
-    /// Their ids begin with the time of the submit, so the expired rows come first.
-    fn remove_expired_deleted_jobs(&mut self) {
-        let now = self.now();
-        let mut expired = Vec::new();
-        let mut rows_read = 0;
-        self.overlay.scan(&[tables::DELETED_JOB], &[tables::DELETED_JOB + 1], false, |key, row| {
-            let ends_at = tables::decode_row::<DeletedJob>(key, row).map_or(now, |row| row.ends_at);
-            if ends_at <= now {
-                expired.push(key.to_vec());
-            }
-
-            rows_read += 1;
-            let is_of_wrong_clock = ends_at > Self::idempotency_key_end(now);
-            (ends_at <= now || is_of_wrong_clock) && rows_read < DELETED_JOBS_PER_ENTRY
-        });
-
-        for key in expired {
-            self.overlay.write(key, None);
-        }
-    }
-
-    pub(in crate::ledger) fn store_idempotency_key(&mut self, spec: &JobSpec, job: JobId, body_hash: u64) {
-        let Some(key) = spec.options().idempotency_key.as_ref() else { return };
-        let ends_at = Self::idempotency_key_end(self.now());
-        let row = KeyRow { job, body_hash, ends_at, changed: self.stamp() };
-        self.write_idempotency_key(key, &row);
-    }
-
-    pub(super) fn write_idempotency_key(&mut self, key: &str, row: &KeyRow) {
-        self.jobs.key_filter.add(key.as_bytes(), row.ends_at);
-        self.overlay
-            .write(tables::key(tables::IDEMPOTENCY_KEY, key.as_bytes()), Some(codec::encode(codec::FORMAT, row)));
-        self.overlay.write(expiry_key(row.ends_at, key.as_bytes()), Some(Vec::new()));
-    }
-
-    /// Returns the row of `key` unless it has expired.
-    pub(in crate::ledger) fn idempotency_key_row(&self, key: &str) -> Option<KeyRow> {
-        if !self.jobs.key_filter.may_have(key.as_bytes()) {
-            return None;
+    fn keep_key(&mut self, id: JobId, spec: &JobSpec, created_at: UnixMs, state: StateName, members: Option<u32>) {
+        let key = spec.options().idempotency_key.as_deref().unwrap_or_default();
+        let queues = || spec.queues().map(str::to_owned).collect();
+        if self.keep_remains(id, KeyHash::of(key), JobRemains { state, members, queues: queues() }) {
+            return;
         }
 
-        let row_key = tables::key(tables::IDEMPOTENCY_KEY, key.as_bytes());
-        let row: KeyRow = tables::decode_row(&row_key, &self.overlay.read(&row_key)?).ok()?;
-        (row.ends_at > self.now()).then_some(row)
+        // The key has expired, is stored as text, or has gone to another job in a merge.
+        let is_text = self.text_key_row(key).is_some();
+        let ends_at = if is_text { created_at.plus(KEY_KEPT_MS) } else { self.idempotency_key_end(created_at) };
+        self.store_deleted_job(DeletedJob { id, state, members, queues: queues(), ends_at, changed: self.stamp() });
+    }
+
+    /// Returns `false` if the job has no row with this hash.
+    pub(super) fn keep_remains(&mut self, job: JobId, hash: KeyHash, remains: JobRemains) -> bool {
+        let Some(key) = self.jobs.hashed_keys.get(&self.overlay, job, hash) else { return false };
+        HashedKeys::update(&mut self.overlay, job, &HashedKey { remains: Some(remains), ..key });
+        true
     }
 
     /// Removes expired keys, up to the limit of an entry.
     pub(in crate::ledger) fn remove_expired_idempotency_keys(&mut self) {
-        self.remove_expired_deleted_jobs();
-
-        let ends = self.expired_key_rows(&[tables::IDEMPOTENCY_KEY_EXPIRY], &expiry_key(self.now().plus(1), &[]));
-        let oldest = ends.first().and_then(|end| end[1..].first_chunk::<8>());
-        let oldest = oldest.map_or(self.now(), |time| UnixMs(u64::from_be_bytes(*time)));
-        self.jobs.key_filter.forget_before(oldest);
-
-        for end in ends {
-            let row_key = tables::key(tables::IDEMPOTENCY_KEY, &end[9..]);
-            let row = self.overlay.read(&row_key).and_then(|row| tables::decode_row::<KeyRow>(&row_key, &row).ok());
-            if row.is_some_and(|row| row.ends_at <= self.now()) {
-                self.overlay.write(row_key, None);
-            }
-            self.overlay.write(end, None);
+        self.remove_expired_text_keys();
+        for (job, key) in self.jobs.hashed_keys.expired(&self.overlay, self.now(), KEYS_PER_ENTRY) {
+            self.jobs.hashed_keys.remove(&mut self.overlay, job, &key);
         }
     }
 
     /// Corrects keys that would live too long because the clock was ahead by `ms` when they were stored, up to the
     /// limit of an entry. Returns whether there may be more of them.
     pub(in crate::ledger) fn correct_idempotency_keys(&mut self, ms: u64) -> bool {
-        let latest = Self::idempotency_key_end(self.now());
-        let ends = self.expired_key_rows(&expiry_key(latest.plus(1), &[]), &[tables::IDEMPOTENCY_KEY_EXPIRY + 1]);
-        for end in &ends {
-            self.overlay.write(end.clone(), None);
-            let key = String::from_utf8_lossy(&end[9..]);
-            let row_key = tables::key(tables::IDEMPOTENCY_KEY, key.as_bytes());
-            let row = self.overlay.read(&row_key).and_then(|row| tables::decode_row::<KeyRow>(&row_key, &row).ok());
-            if let Some(row) = row.filter(|row| row.ends_at > latest) {
-                let ends_at = UnixMs(row.ends_at.0.saturating_sub(ms)).min(latest);
-                self.write_idempotency_key(&key, &KeyRow { ends_at, ..row });
-            }
+        let latest = self.now().plus(KEY_KEPT_MS);
+        let wrong = self.jobs.hashed_keys.ending_after(&self.overlay, latest, KEYS_PER_ENTRY);
+        for (job, key) in &wrong {
+            let ends_at = UnixMs(key.ends_at.0.saturating_sub(ms)).min(latest);
+            self.jobs.hashed_keys.remove(&mut self.overlay, *job, key);
+            self.jobs.hashed_keys.insert(&mut self.overlay, *job, &HashedKey { ends_at, ..key.clone() });
         }
-        !ends.is_empty()
+        self.correct_text_keys(ms) || !wrong.is_empty()
     }
 
     /// Returns whether there is an expired idempotency key or unique key.
     pub(in crate::ledger) fn has_expired_keys(&self, now: UnixMs) -> bool {
         let until = now.plus(1);
-        let mut found = false;
+        let mut found = self.jobs.hashed_keys.has_expired(now);
         for (from, to) in [
-            (tables::IDEMPOTENCY_KEY_EXPIRY, expiry_key(until, &[])),
+            (tables::IDEMPOTENCY_KEY_EXPIRY, text::expiry_key(until, &[])),
             (tables::UNIQUE_KEY_EXPIRY, unique_keys::expiry_key(until, "")),
         ] {
             self.overlay.scan(&[from], &to, false, |_, _| {
@@ -189,13 +193,4 @@ impl Ledger {
         }
         found
     }
-
-    /// Returns when a key that is stored at this time becomes free.
-    pub(in crate::ledger) fn idempotency_key_end(stored_at: UnixMs) -> UnixMs {
-        stored_at.plus(KEY_KEPT_MS)
-    }
-}
-
-fn expiry_key(at: UnixMs, key: &[u8]) -> Vec<u8> {
-    [&[tables::IDEMPOTENCY_KEY_EXPIRY][..], &at.0.to_be_bytes(), key].concat()
 }

@@ -1,12 +1,13 @@
 //! Exports and merges jobs and their idempotency keys after a split.
 
-use super::idempotency::KEY_KEPT_MS;
+use super::idempotency::{Key, decode_hashed_key};
 use crate::ledger::merge::join::{end_superseded_attempts, join_keys};
 use crate::ledger::merge::{ChunkBuilder, MergeOrder, Rank, Split, has_used_its_only_start, parse_key};
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
 use relais_protocol::group::completion_of;
 use relais_protocol::history::Stamp;
+use relais_protocol::idempotency::HashedKey;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, Job, KeyRow};
 use relais_protocol::merge::{MergeRow, Merged};
@@ -159,7 +160,7 @@ impl Ledger {
         self.enter_state(job, JobState::Blocked);
     }
 
-    pub(in crate::ledger) fn merge_key(&mut self, key: &str, row: KeyRow, merged: &mut Merged) {
+    pub(in crate::ledger) fn merge_key(&mut self, key: Key<'_>, row: KeyRow, merged: &mut Merged) {
         if row.ends_at <= self.now() || self.is_key_free(&row) {
             return;
         }
@@ -179,6 +180,13 @@ impl Ledger {
         }
     }
 
+    pub(in crate::ledger) fn merge_hashed_key(&mut self, job: JobId, key: HashedKey, merged: &mut Merged) {
+        self.merge_key(Key::Hash(key.hash), key.row_of(job), merged);
+        if let Some(remains) = key.remains {
+            self.keep_remains(job, key.hash, remains);
+        }
+    }
+
     /// Returns whether the key belongs to a deleted job and can be used again.
     pub(in crate::ledger) fn is_key_free(&self, row: &KeyRow) -> bool {
         self.tombstones.has_job(row.job, 0) && self.jobs.read(&self.overlay, row.job).is_none()
@@ -190,12 +198,13 @@ impl Ledger {
     fn resolve_key_conflict(&mut self, id: JobId, merged: &mut Merged) {
         let Some(job) = self.take_job(id) else { return };
         let key = job.spec.options().idempotency_key.clone();
-        let ends_at = job.created_at.plus(KEY_KEPT_MS);
+        let ends_at = self.idempotency_key_end(job.created_at);
         let Some(key) = key.filter(|_| ends_at > self.now() && job.alias_of.is_none()) else {
             self.jobs.put_back(job);
             return;
         };
-        let owner = self.idempotency_key_row(&key).filter(|owner| !self.is_key_free(owner) && owner.job != id);
+        let owner =
+            self.idempotency_key_row(Key::Text(&key)).filter(|owner| !self.is_key_free(owner) && owner.job != id);
         match owner {
             Some(owner) if (owner.changed, owner.job) < (job.submit_stamp, id) => {
                 self.mark_as_alias(job, &owner, merged)
@@ -203,7 +212,7 @@ impl Ledger {
             _ => {
                 let row = KeyRow { job: id, body_hash: job.body_hash, changed: job.submit_stamp, ends_at };
                 self.jobs.put_back(job);
-                self.merge_key(&key, row, merged);
+                self.merge_key(Key::Text(&key), row, merged);
             }
         }
     }
@@ -259,6 +268,26 @@ impl Ledger {
             let Ok(key) = std::str::from_utf8(&full_key[1..]) else { return true };
             if row.changed > since && row.ends_at > self.now() {
                 is_complete = chunk.push(full_key[1..].to_vec(), MergeRow::Key(key.to_owned(), row));
+            }
+            is_complete
+        });
+        is_complete
+    }
+
+    pub(in crate::ledger) fn export_hashed_keys(
+        &self,
+        since: Stamp,
+        after: Option<&[u8]>,
+        chunk: &mut ChunkBuilder,
+    ) -> bool {
+        let from = [&[tables::HASHED_KEY], after.unwrap_or_default(), &[0]].concat();
+        let mut is_complete = true;
+        self.overlay.scan(&from, &[tables::HASHED_KEY + 1], false, |row_key, row| {
+            if let Ok((job, key)) = decode_hashed_key(row_key, row)
+                && key.changed > since
+                && key.ends_at > self.now()
+            {
+                is_complete = chunk.push(row_key[1..].to_vec(), MergeRow::HashedKey(job, Box::new(key)));
             }
             is_complete
         });

@@ -11,7 +11,6 @@ mod filter;
 mod grown_leases;
 mod idempotency;
 mod index;
-mod key_filter;
 mod leases;
 mod lifecycle;
 mod merge;
@@ -26,7 +25,7 @@ mod unique_keys;
 mod webhooks;
 
 pub use filter::{CountBy, JobFilter};
-pub(in crate::ledger) use idempotency::KEY_KEPT_MS;
+pub(in crate::ledger) use idempotency::{KEY_KEPT_MS, Key, decode_hashed_key};
 pub(in crate::ledger) use lifecycle::blocked_job;
 pub use retention::RetentionPass;
 #[cfg(test)]
@@ -37,8 +36,8 @@ pub(in crate::ledger) use unique_keys::UniqueRow;
 
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Overlay, Rows, tables};
+use idempotency::{HashedKeys, TextFilter};
 use index::JobIndex;
-use key_filter::KeyFilter;
 use leases::Deadlines;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -50,12 +49,13 @@ use std::collections::BTreeSet;
 use table::JobTable;
 use webhooks::PendingWebhooks;
 
-/// The tables of jobs. Their idempotency keys and unique keys are only in rows.
+/// The tables of jobs. Their unique keys are only in rows.
 #[derive(Default)]
 pub(in crate::ledger) struct Jobs {
     table: JobTable,
     index: JobIndex,
-    key_filter: KeyFilter,
+    hashed_keys: HashedKeys,
+    text_filter: TextFilter,
     last_runs: LastRuns,
     deadlines: Deadlines,
     replaceable: debounce::Replaceable,
@@ -71,7 +71,8 @@ impl Jobs {
         tables::each_row(rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
             checkpoints.insert(row.job);
         })?;
-        Ok(Self { table: JobTable::over(rows), key_filter: KeyFilter::load(rows), checkpoints, ..Self::default() })
+        let (hashed_keys, text_filter) = (HashedKeys::load(rows)?, TextFilter::load(rows));
+        Ok(Self { table: JobTable::over(rows), hashed_keys, text_filter, checkpoints, ..Self::default() })
     }
 
     pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {
@@ -90,7 +91,10 @@ impl Jobs {
     }
 
     /// Compares the indexes with the rows.
-    pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
+    pub(in crate::ledger) fn check(&self, overlay: &Overlay, jobs: &[Job]) -> Option<String> {
+        if HashedKeys::load(overlay).ok().as_ref() != Some(&self.hashed_keys) {
+            return Some("the index of idempotency keys differs from their rows".to_owned());
+        }
         self.index.check(jobs).or_else(|| self.last_runs.check(jobs))
     }
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts
 /// that run on them. Tombstones and keys come before jobs, so that no deleted job or alias is placed. Groups come before
 /// their members, and files before the jobs that need them. The progress of a run comes before its steps.
-pub(in crate::ledger) const TABLES: [u8; 20] = [
+pub(in crate::ledger) const TABLES: [u8; 21] = [
     tables::REMOVED_NODE,
     tables::NODE,
     tables::SETTING,
@@ -25,6 +25,7 @@ pub(in crate::ledger) const TABLES: [u8; 20] = [
     tables::FAILOVER,
     tables::TOMBSTONE,
     tables::IDEMPOTENCY_KEY,
+    tables::HASHED_KEY,
     tables::FILE,
     tables::MERGE_FINDINGS,
     tables::GROUP_SPEC,
@@ -124,6 +125,7 @@ impl Ledger {
                 })
             }
             tables::IDEMPOTENCY_KEY => self.export_keys(since, after, chunk),
+            tables::HASHED_KEY => self.export_hashed_keys(since, after, chunk),
             tables::FILE => {
                 self.export_files(since, after, |key, piece| chunk.push(key, MergeRow::FilePiece(Box::new(piece))))
             }

@@ -22,6 +22,7 @@ pub(in crate::ledger) use order::{MergeOrder, Rank};
 pub(in crate::ledger) use review::{Affected, Findings, Review};
 pub(in crate::ledger) use tombstones::Tombstones;
 
+use crate::ledger::jobs::Key;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
@@ -109,7 +110,8 @@ impl Ledger {
             MergeRow::Token(row) => self.merge_token(row, since, merged),
             MergeRow::Failover(row) => self.merge_failover(*row),
             MergeRow::Tombstone(tombstone) => self.merge_tombstone(tombstone, merged),
-            MergeRow::Key(key, row) => self.merge_key(&key, row, merged),
+            MergeRow::Key(key, row) => self.merge_key(Key::Text(&key), row, merged),
+            MergeRow::HashedKey(job, key) => self.merge_hashed_key(job, *key, merged),
             MergeRow::Job(job) => self.merge_job(*job, split, merged),
             MergeRow::Queue(row) => self.merge_queue(*row, since, merged),
             MergeRow::Schedule(row, log) => self.merge_schedule(*row, *log, split, merged),

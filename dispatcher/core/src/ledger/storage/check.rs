@@ -26,7 +26,7 @@ impl Ledger {
             .or_else(|| self.check_files(&jobs))
             .or_else(|| self.workflows.check(&jobs))
             .or_else(|| self.services.check(&jobs))
-            .or_else(|| self.jobs.check(&jobs))
+            .or_else(|| self.jobs.check(&self.overlay, &jobs))
             .or_else(|| self.check_queues(&jobs))
             .or_else(|| self.check_deadlines(&jobs))
             .or_else(|| self.check_nodes(&jobs));

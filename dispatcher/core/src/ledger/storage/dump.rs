@@ -3,7 +3,7 @@
 use super::check::Violation;
 use crate::ledger::cluster::{ClockRow, Head};
 use crate::ledger::documents::{FileRow, SetRow};
-use crate::ledger::jobs::{UniqueRow, decode_stored_job};
+use crate::ledger::jobs::{UniqueRow, decode_hashed_key, decode_stored_job};
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
 use relais_protocol::audit::AuditRow;
@@ -12,7 +12,8 @@ use relais_protocol::failover::Failover;
 use relais_protocol::file::FileHash;
 use relais_protocol::group::{GroupInputs, GroupRow, GroupSpec};
 use relais_protocol::history::Lineage;
-use relais_protocol::ids::Index;
+use relais_protocol::idempotency::HashedKey;
+use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::{Job, KeyRow};
 use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Tombstone;
@@ -40,6 +41,7 @@ enum Typed {
     RemovedNode(RemovedNode),
     Job(Box<Job>),
     Key(String, KeyRow),
+    HashedKey((JobId, HashedKey)),
     Token(TokenRow),
     Setting(SettingRow),
     Failover(Box<Failover>),
@@ -78,6 +80,7 @@ pub fn dump(rows: &dyn Rows, key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, 
         Some(&tables::IDEMPOTENCY_KEY) => {
             Typed::Key(String::from_utf8_lossy(&key[1..]).into_owned(), tables::decode_row(key, row)?)
         }
+        Some(&tables::HASHED_KEY) => Typed::HashedKey(decode_hashed_key(key, row)?),
         Some(&tables::TOKEN) => Typed::Token(tables::decode_row(key, row)?),
         Some(&tables::SETTING) => Typed::Setting(tables::decode_row(key, row)?),
         Some(&tables::FAILOVER) => Typed::Failover(tables::decode_row(key, row)?),

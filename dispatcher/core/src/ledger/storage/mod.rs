@@ -69,7 +69,7 @@ impl Ledger {
     pub fn drain_changes(&mut self) -> Arc<Changes> {
         self.write_changed();
         let mut changes = self.overlay.drain();
-        for (bug, kind) in [("keys-not-kept", tables::IDEMPOTENCY_KEY), ("unique-not-kept", tables::UNIQUE_KEY)] {
+        for (bug, kind) in [("keys-not-kept", tables::HASHED_KEY), ("unique-not-kept", tables::UNIQUE_KEY)] {
             if crate::planted::is_planted(bug) {
                 changes = Arc::new(changes.iter().filter(|(key, _)| key[0] != kind).collect());
             }

@@ -149,3 +149,26 @@ fn the_last_runs_stay_and_so_do_failed_ones_until_they_are_dismissed() {
     fixture.apply(Record::ScheduleRemoved(name("s")));
     assert!(fixture.left_after(0).is_empty());
 }
+
+#[test]
+fn keys_of_the_last_release_hold_after_the_upgrade_and_new_ones_obey_the_setting() {
+    let keyed = |key: &str| JobOptions { idempotency_key: Some(key.into()), ..JobOptions::default() };
+    let is_repeat = |outcome: Outcome| matches!(outcome, Outcome::Submitted { deduplicated: true, .. });
+    let mut fixture = Fixture::keeping("retention", "1s");
+    fixture.apply(queues::pause("default", true));
+
+    fixture.index += 1;
+    let by_old_rules = Batch { rules: 7, ..fixture.batch(vec![submit(1, keyed("old"))]) };
+    fixture.ledger.apply_batch(Index(fixture.index), by_old_rules);
+    fixture.apply(Record::Setting { key: "idempotency_retention".into(), value: "10m".into() });
+    fixture.apply(submit(2, keyed("new")));
+    for job in [JobId(1), JobId(2)] {
+        fixture.apply(Record::Cancel { job, reason: String::new() });
+    }
+    assert!(fixture.left_after(MINUTE_MS).is_empty());
+
+    fixture.ledger = fixture.load_snapshot();
+    assert!(is_repeat(fixture.apply(submit(3, keyed("old")))) && is_repeat(fixture.apply(submit(4, keyed("new")))));
+    fixture.left_after(10 * MINUTE_MS);
+    assert!(is_repeat(fixture.apply(submit(5, keyed("old")))) && !is_repeat(fixture.apply(submit(6, keyed("new")))));
+}

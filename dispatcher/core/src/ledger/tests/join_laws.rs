@@ -3,6 +3,7 @@
 use super::super::merge::join::*;
 use super::*;
 use crate::ledger::JobFilter;
+use crate::ledger::jobs::Key;
 use crate::ledger::merge::MergeOrder;
 use relais_protocol::history::{Side, Takeover, TakeoverCause};
 use relais_protocol::job::Job;
@@ -217,7 +218,7 @@ proptest! {
         }
         schedules::check_join_laws([&a.ledger, &b.ledger, &c.ledger])?;
         for key in (0..4).map(|key| format!("k{key}")) {
-            let rows = [&a, &b, &c].map(|side| side.ledger.idempotency_key_row(&key));
+            let rows = [&a, &b, &c].map(|side| side.ledger.idempotency_key_row(Key::Text(&key)));
             let [Some(a), Some(b), Some(c)] = rows else { continue };
             prop_assert_eq!(join_keys(&a, &b), join_keys(&b, &a));
             prop_assert_eq!(join_keys(&join_keys(&a, &b), &c), join_keys(&a, &join_keys(&b, &c)));

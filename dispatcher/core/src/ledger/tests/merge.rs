@@ -3,6 +3,7 @@
 use super::join_laws::{split_histories, steps};
 use super::reload::tables;
 use super::*;
+use crate::ledger::jobs::Key;
 use relais_protocol::history::{Side, Stamp, common_point};
 use relais_protocol::job::Job;
 use relais_protocol::merge::{MERGE_ROWS_MAX, Merge, MergeCursor, MergeRow, Merged};
@@ -82,8 +83,9 @@ impl Fixture {
         let trail: Vec<_> = self.ledger.audit_entries(None, 99).iter().map(|row| (row.entry.id, row.count)).collect();
         let settings: Vec<_> = self.ledger.setting_rows().map(|row| (&row.key, &row.value)).collect();
         // The key of a deleted job is free, even if its row still exists.
-        let holder =
-            |key| self.ledger.idempotency_key_row(&format!("k{key}")).filter(|row| !self.ledger.is_key_free(row));
+        let holder = |key| {
+            self.ledger.idempotency_key_row(Key::Text(&format!("k{key}"))).filter(|row| !self.ledger.is_key_free(row))
+        };
         let keys: Vec<_> = (0..4).map(|key| holder(key).map(|row| row.job)).collect();
         let queues: Vec<_> = self.ledger.queue_rows().map(|row| (&row.name, &row.config, row.paused)).collect();
         let unique: Vec<_> =

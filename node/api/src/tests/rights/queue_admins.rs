@@ -126,3 +126,32 @@ async fn a_connection_whose_password_is_open_to_all_names_the_command_that_close
     done(&server, "root", "PATCH secrets/pw", json!({"queues": ["shop"]})).await;
     assert!(done(&server, "root", "GET connections/erp", Value::Null).await["warnings"].is_null());
 }
+
+#[actix_web::test]
+async fn a_project_has_the_name_of_no_other_teams_project() {
+    let server = two_teams(0);
+    add_token(&server, "both", json!([{"role": "admin", "queues": ["etl-*", "shop"]}]));
+    let project = |queue: &str| {
+        let schedule = json!({"schedule": queue, "cron": "@daily", "job": job_of("noop", queue)});
+        json!({"project": "main", "prune": true, "documents": [schedule]})
+    };
+    done(&server, "shop", "POST apply", project("shop")).await;
+
+    refused(&server, "POST apply", project("etl-a"), "choose another name").await;
+    assert!(ask(&server, "both", "POST apply", project("etl-a")).await.text.contains("delete the whole project"));
+    done(&server, "shop", "GET schedules/shop", Value::Null).await;
+}
+
+#[actix_web::test]
+async fn a_strict_first_apply_has_a_connection_with_its_sql_and_leaves_out_the_ceiling() {
+    let server = two_teams(1);
+    done(&server, "root", "PUT queues/etl-a", json!({"concurrency": 4})).await;
+    let erp = json!({"connection": "erp", "type": "postgres", "host": "db", "database": "d", "user": "u"});
+    let steps = json!({"load": {"sql": {"connection": "erp", "query": "select 1"}}});
+    let documents =
+        json!([erp, {"queue": "etl-a"}, {"workflow": "load", "defaults": {"queue": "etl-a"}, "steps": steps}]);
+
+    let applied =
+        done(&server, "etl", "POST apply", json!({"project": "etl", "strict": true, "documents": documents})).await;
+    assert!(applied["warnings"].to_string().contains("stays at 4"), "{applied}");
+}

@@ -85,6 +85,7 @@ fn random_request(random: &mut StdRng, [their_job, their_token]: &[String; 2]) -
         [json!({"concurrency": random.random_range(1..9)}), json!({"concurrency": null}), json!({"weight": 9})];
     let keyed =
         json!({"kind": "noop", "queue": queue, "payload": {}, "unique": {"key": "k", "on_conflict": on_conflict}});
+    let project = *["p", "own"].choose(random).unwrap();
     let document = json!({"schedule": name, "cron": "@yearly", "job": job_of("noop", queue)});
 
     let requests = [
@@ -108,7 +109,7 @@ fn random_request(random: &mut StdRng, [their_job, their_token]: &[String; 2]) -
         ("POST jobs".to_owned(), keyed),
         (format!("POST jobs/{their_job}:cancel"), json!({})),
         ("POST jobs:cancel?all=true".to_owned(), json!({})),
-        ("POST apply?prune=true".to_owned(), json!({"project": "p", "documents": [document]})),
+        ("POST apply".to_owned(), json!({"project": project, "prune": true, "documents": [document]})),
     ];
     requests.choose(random).unwrap().clone()
 }

@@ -1,5 +1,5 @@
-//! Tells without a read from disk that an idempotency key is new, as nearly all are. Random keys lie all over their table,
-//! so each read would unpack another block.
+//! Tells without a read from disk that a key is not among those that are [stored as text](super::text). Random keys lie all over
+//! that table, so each read would unpack another block.
 //!
 //! This is a Bloom filter. It may take a new key for a stored one, and then the rows decide. So replicas with different
 //! filters still agree. A filter can't forget a key, so there is one for each day on which keys expire.
@@ -18,7 +18,7 @@ const BITS_PER_KEY: u32 = 3;
 const LOADED_KEYS_MAX: usize = 2_000_000;
 
 #[derive(Default)]
-pub(super) struct KeyFilter {
+pub(in crate::ledger::jobs) struct TextFilter {
     /// The filters, by the end of their day.
     days: BTreeMap<UnixMs, Vec<u64>>,
     /// Whether some stored keys were not loaded.
@@ -32,8 +32,8 @@ fn place_of(key: &[u8]) -> (usize, u64) {
     ((hash >> 32) as usize % WORDS, bits)
 }
 
-impl KeyFilter {
-    pub(super) fn load(rows: &dyn Rows) -> Self {
+impl TextFilter {
+    pub(in crate::ledger::jobs) fn load(rows: &dyn Rows) -> Self {
         let mut filter = Self::default();
         let mut loaded = 0;
         rows.scan(&[tables::IDEMPOTENCY_KEY], &[tables::IDEMPOTENCY_KEY + 1], false, &mut |key, row| {
@@ -73,12 +73,12 @@ mod tests {
 
     #[test]
     fn a_key_is_known_until_its_day_is_forgotten() {
-        let mut filter = KeyFilter::default();
+        let mut filter = TextFilter::default();
         for number in 0..2_000_u64 {
             filter.add(&number.to_le_bytes(), UnixMs(DAY_MS - 1_000 + number));
         }
         let known =
-            |filter: &KeyFilter, keys: Range<u64>| keys.filter(|key| filter.may_have(&key.to_le_bytes())).count();
+            |filter: &TextFilter, keys: Range<u64>| keys.filter(|key| filter.may_have(&key.to_le_bytes())).count();
 
         filter.forget_before(UnixMs(DAY_MS - 1));
         assert_eq!(known(&filter, 0..2_000), 2_000);
