@@ -11,6 +11,7 @@ pub(crate) mod kv_store;
 pub(crate) mod meta;
 pub(crate) mod page;
 pub(crate) mod row_codec;
+pub(crate) mod row_list;
 pub(crate) mod writer;
 
 use crate::Rows;
@@ -28,7 +29,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// A scan reads this much at a time. The ledger applies no entries meanwhile, and the scan may need only one row.
-const SCAN_PAGE: PageSize = PageSize::Enough { rows: 256, bytes: 256 << 10 };
+const SCAN_PAGE_BYTES: usize = 256 << 10;
+/// Its first page has so many rows. Each further one has twice as many, because a page reads a part of its last block in vain.
+const FIRST_PAGE_ROWS: usize = 256;
 
 /// The newest checkpoint, and the changes that are not on disk yet.
 pub(crate) struct CheckpointStore {
@@ -142,11 +145,18 @@ impl CheckpointStore {
     }
 
     /// Reads the next rows of a scan.
-    pub(crate) fn scan_page(&self, from: &[u8], to: &[u8], reverse: bool) -> Result<Page, StoreError> {
+    pub(crate) fn scan_page(&self, from: &[u8], to: &[u8], reverse: bool, rows: usize) -> Result<Page, StoreError> {
         let state = self.state.lock();
         let overlays =
             state.overlays.iter().rev().map(|changes| changes.range(from, Some(to).filter(|to| !to.is_empty())));
-        read_page(&state.database.kv, state.meta.space(), overlays, (from, to), reverse, SCAN_PAGE)
+        read_page(
+            &state.database.kv,
+            state.meta.space(),
+            overlays,
+            (from, to),
+            reverse,
+            PageSize::Enough { rows, bytes: SCAN_PAGE_BYTES },
+        )
     }
 
     /// Calls `read`. A failure stops the store, because a missing row would be a wrong answer. If the data seems
@@ -177,15 +187,17 @@ impl Rows for CheckpointStore {
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
         let (mut low, mut high) = (from.to_vec(), to.to_vec());
+        let mut rows = FIRST_PAGE_ROWS;
         loop {
-            let page = self.read_or_fail(|| self.scan_page(&low, &high, reverse));
-            let Some((last, _)) = page.rows.last() else { return };
+            let page = self.read_or_fail(|| self.scan_page(&low, &high, reverse, rows));
+            rows = rows.saturating_mul(2);
+            let Some(last) = page.rows.last_key() else { return };
             if reverse {
-                high.clone_from(last);
+                high = last.to_vec();
             } else {
-                low = [last.as_slice(), &[0]].concat();
+                low = [last, &[0]].concat();
             }
-            for (key, value) in &page.rows {
+            for (key, value) in page.rows.iter() {
                 if !visit(key, value) {
                     return;
                 }

@@ -21,6 +21,7 @@ pub(crate) use cache::BlockCache;
 use crate::checkpoints::key_space::{KeySpace, chunk_count};
 use crate::checkpoints::kv_store::{Change, KvStore};
 use crate::checkpoints::meta::CheckpointMeta;
+use crate::checkpoints::row_list::RowList;
 use crate::disk::StoreError;
 use cache::CachedBlock;
 use rewrite::BlockRewrite;
@@ -129,16 +130,31 @@ impl KeySpace {
         Ok(self.find_block(kv, from)?.map_or_else(|| self.key(from), |(key, _)| key))
     }
 
-    /// Decodes the rows of the block that the store has under `kv_key`.
-    pub(crate) fn decode_block(self, kv: &KvStore, kv_key: &[u8], stored: &[u8]) -> Result<Vec<Row>, StoreError> {
+    /// Replaces `rows` by those of the block that the store has under `kv_key`.
+    pub(crate) fn read_block(
+        self,
+        kv: &KvStore,
+        kv_key: &[u8],
+        stored: &[u8],
+        rows: &mut RowList,
+    ) -> Result<(), StoreError> {
         let key = kv_key.get(1..).unwrap_or_default();
+        rows.clear();
         if !is_block(stored) {
-            return Ok(vec![(key.to_vec(), self.assemble(kv, key, stored)?)]);
+            rows.push(key, &self.assemble(kv, key, stored)?);
+            return Ok(());
         }
-        let mut rows: Vec<Row> = Vec::new();
-        each_row(&decompress(stored.to_vec())?, |key, row| rows.push((key.to_vec(), row.to_vec())))?;
-        let in_order = rows.windows(2).all(|pair| pair[0].0 < pair[1].0);
-        if rows.first().is_some_and(|(first, _)| first == key) && in_order { Ok(rows) } else { Err(damaged()) }
+
+        each_row(&decompress(stored.to_vec())?, |key, row| rows.push(key, row))?;
+        let in_order = rows.iter().is_sorted_by(|(one, _), (next, _)| one < next);
+        if rows.first_key() == Some(key) && in_order { Ok(()) } else { Err(damaged()) }
+    }
+
+    /// Like [`KeySpace::read_block`], for rows that outlive the block.
+    pub(crate) fn decode_block(self, kv: &KvStore, kv_key: &[u8], stored: &[u8]) -> Result<Vec<Row>, StoreError> {
+        let mut rows = RowList::default();
+        self.read_block(kv, kv_key, stored, &mut rows)?;
+        Ok(rows.iter().map(|(key, row)| (key.to_vec(), row.to_vec())).collect())
     }
 
     /// Reads the row of `key`, if possible from the cache.

@@ -17,6 +17,7 @@ use crate::checkpoints::database::snapshot_reader::SnapshotReader;
 use crate::checkpoints::kv_store::KvStore;
 use crate::checkpoints::meta::{CheckpointMeta, META_KEY};
 use crate::checkpoints::row_codec;
+use crate::checkpoints::row_list::RowList;
 use crate::disk::double_buffered_file::DoubleBufferedFile;
 use crate::disk::syncer::{Synced, Syncer};
 use crate::disk::{self, StoreError, is_environment};
@@ -308,15 +309,16 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
     let mut found = CheckpointMeta::default();
     let rows = meta.space();
     let (mut last, mut bytes): (Option<Vec<u8>>, usize) = (None, 0);
+    let mut block = RowList::default();
     kv.scan(&rows.key(&[]), &rows.end(), false, &mut |key, stored| {
-        let block = rows.decode_block(kv, key, stored)?;
-        if last.as_ref().is_some_and(|last| block.first().is_some_and(|(first, _)| first <= last)) {
+        rows.read_block(kv, key, stored, &mut block)?;
+        if block.first_key() <= last.as_deref() {
             return Err(StoreError::damaged("two blocks of the checkpoint overlap"));
         }
         block.iter().for_each(|(key, row)| found.add(key, row));
         // Only a single row has further chunks.
-        bytes += if let [(_, row)] = block.as_slice() { row.len().max(stored.len()) } else { stored.len() };
-        last = block.into_iter().next_back().map(|(key, _)| key);
+        bytes += block.iter().next().filter(|_| block.len() == 1).map_or(0, |(_, row)| row.len()).max(stored.len());
+        last = block.last_key().map(<[u8]>::to_vec);
         Ok(true)
     })?;
     if (found.rows, found.hash) != (meta.rows, meta.hash) {

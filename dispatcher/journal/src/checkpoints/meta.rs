@@ -4,10 +4,14 @@ use crate::checkpoints::key_space::KeySpace;
 use crate::types::{LogId, Membership, SnapshotMeta};
 use relais_protocol::ids::Index;
 use serde::{Deserialize, Serialize};
+use std::io::Write;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The key of the [`CheckpointMeta`]. It is outside of both key spaces for rows.
 pub(crate) const META_KEY: &[u8] = b"m.meta";
+
+/// A row up to this size is hashed without an allocation.
+const SMALL_ROW_BYTES: usize = 512;
 
 /// A checkpoint of the ledger. Checkpoints at the same index have the same rows and the same hash on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +82,14 @@ pub(crate) fn space(space_id: u8) -> KeySpace {
 
 fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     // For a small row, the copy costs less than the state of a streaming hash.
-    xxh3_128(&[&(key.len() as u64).to_le_bytes(), key, value].concat())
+    let parts = [&(key.len() as u64).to_le_bytes(), key, value];
+    let mut small = [0; SMALL_ROW_BYTES];
+    let mut rest = &mut small[..];
+    if parts.iter().all(|part| rest.write_all(part).is_ok()) {
+        let length = SMALL_ROW_BYTES - rest.len();
+        return xxh3_128(&small[..length]);
+    }
+    xxh3_128(&parts.concat())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::checkpoints::key_space::KeySpace;
 use crate::checkpoints::kv_store::KvStore;
+use crate::checkpoints::row_list::RowList;
 use crate::disk::StoreError;
 use relais_core::rows::{Change, merge};
 
@@ -9,7 +10,7 @@ use relais_core::rows::{Change, merge};
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     /// The keys and values.
-    pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) rows: RowList,
     /// Whether there are no more rows after these.
     pub(crate) is_last: bool,
 }
@@ -36,14 +37,14 @@ struct PageBuilder {
 
 impl PageBuilder {
     /// Adds a row, if it fits. Returns `false` if the page is full.
-    fn add(&mut self, key: Vec<u8>, value: Vec<u8>) -> bool {
+    fn add(&mut self, key: &[u8], value: &[u8]) -> bool {
         self.bytes += key.len() + value.len() + 8;
         let (fits, has_room) = match self.size {
-            PageSize::AtMost(bytes) => [self.bytes <= bytes || self.page.rows.is_empty(); 2].into(),
+            PageSize::AtMost(bytes) => [self.bytes <= bytes || self.page.rows.len() == 0; 2].into(),
             PageSize::Enough { rows, bytes } => (true, self.page.rows.len() + 1 < rows && self.bytes < bytes),
         };
         if fits {
-            self.page.rows.push((key, value));
+            self.page.rows.push(key, value);
         }
         self.page.is_last = has_room;
         has_room
@@ -60,31 +61,30 @@ pub(crate) fn read_page<'o>(
     reverse: bool,
     size: PageSize,
 ) -> Result<Page, StoreError> {
-    let mut builder = PageBuilder { page: Page { rows: Vec::new(), is_last: true }, bytes: 0, size };
+    let mut builder = PageBuilder { page: Page { rows: RowList::default(), is_last: true }, bytes: 0, size };
     if !to.is_empty() && from >= to {
         return Ok(builder.page);
     }
     let mut overlay = merge(overlays, reverse);
     let mut next = overlay.next();
     let end = if to.is_empty() { space.end() } else { space.key(to) };
-    let mut has_room = true;
+    let (mut rows, mut has_room) = (RowList::default(), true);
     kv.scan(&space.first_block_key(kv, from)?, &end, reverse, &mut |kv_key, stored| {
-        let mut rows = space.decode_block(kv, kv_key, stored)?;
-        rows.retain(|(key, _)| key.as_slice() >= from && (to.is_empty() || key.as_slice() < to));
+        space.read_block(kv, kv_key, stored, &mut rows)?;
         if reverse {
             rows.reverse();
         }
-        for (key, row) in rows {
-            let is_before = |overlay: &[u8]| if reverse { overlay > key.as_slice() } else { overlay < key.as_slice() };
+        for (key, row) in rows.iter().filter(|(key, _)| *key >= from && (to.is_empty() || *key < to)) {
+            let is_before = |overlay: &[u8]| if reverse { overlay > key } else { overlay < key };
             while let Some((overlay_key, row)) = next.filter(|(overlay_key, _)| has_room && is_before(overlay_key)) {
-                has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
+                has_room = row.is_none_or(|row| builder.add(overlay_key, row));
                 next = overlay.next();
             }
             if !has_room {
                 break;
             }
             if let Some((overlay_key, row)) = next.filter(|(overlay_key, _)| *overlay_key == key) {
-                has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
+                has_room = row.is_none_or(|row| builder.add(overlay_key, row));
                 next = overlay.next();
             } else {
                 has_room = builder.add(key, row);
@@ -93,7 +93,7 @@ pub(crate) fn read_page<'o>(
         Ok(has_room)
     })?;
     while let Some((overlay_key, row)) = next.filter(|_| has_room) {
-        has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
+        has_room = row.is_none_or(|row| builder.add(overlay_key, row));
         next = overlay.next();
     }
     Ok(builder.page)

@@ -226,7 +226,7 @@ async fn a_scan_does_not_read_far_ahead_among_large_rows() {
     let draft = fixture.draft_of((0..20).map(|key| (vec![0, key], Some(vec![key; 500_000]))).collect());
     fixture.store.checkpoint_writer.call(|done| CheckpointCommand::Checkpoint(draft, done)).await.unwrap();
     for reverse in [false, true] {
-        let page = fixture.store.checkpoints.scan_page(&[], &[], reverse).unwrap();
+        let page = fixture.store.checkpoints.scan_page(&[], &[], reverse, 256).unwrap();
         assert_eq!((page.rows.len(), page.is_last), (1, false));
     }
     fixture.check_reads();

@@ -47,18 +47,26 @@ impl Split {
     }
 }
 
+/// Returns the last block that begins at or before `id`. Most jobs that change are new, and need no search.
+fn block_before(blocks: &mut BTreeMap<JobId, Block>, id: JobId) -> Option<&mut Block> {
+    if blocks.last_key_value().is_some_and(|(first, _)| *first <= id) {
+        return blocks.values_mut().next_back();
+    }
+    blocks.range_mut(..=id).next_back().map(|(_, block)| block)
+}
+
 impl JobIndex {
     /// Counts a job in its new state.
     pub(super) fn add(&mut self, job: &Job) {
-        match self.blocks.range_mut(..=job.id).next_back() {
-            Some((first, block)) if job.id <= block.last => {
+        match block_before(&mut self.blocks, job.id) {
+            Some(block) if job.id <= block.last => {
                 block.add(job);
                 if block.is_too_large() {
-                    self.too_large.insert(*first);
+                    self.too_large.insert(block.first);
                 }
                 return;
             }
-            Some((_, block)) if block.has_room_for(job) => block.add(job),
+            Some(block) if block.has_room_for(job) => block.add(job),
             _ => self.add_between_blocks(job),
         }
         self.last_outside = Some(job.id);
@@ -83,7 +91,7 @@ impl JobIndex {
 
     /// Stops counting a job in its old state.
     pub(super) fn remove(&mut self, job: &Job) {
-        if let Some((_, block)) = self.blocks.range_mut(..=job.id).next_back() {
+        if let Some(block) = block_before(&mut self.blocks, job.id) {
             block.remove(job);
         }
     }

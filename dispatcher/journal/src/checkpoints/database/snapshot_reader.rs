@@ -95,11 +95,11 @@ impl SnapshotReader {
         let page = read_page(&self.database.kv, self.meta.space(), overlay, range, false, max)?;
         drop(readers);
         let mut bytes = Vec::new();
-        for (key, value) in &page.rows {
+        for (key, value) in page.rows.iter() {
             row_codec::push(&mut bytes, key, Some(value));
         }
-        if let Some((last, _)) = page.rows.last() {
-            state.next_key = [last.as_slice(), &[0]].concat();
+        if let Some(last) = page.rows.last_key() {
+            state.next_key = [last, &[0]].concat();
             let from = state.next_key.clone();
             let later = state.preserved.split_off(&from);
             let passed = std::mem::replace(&mut state.preserved, later);
