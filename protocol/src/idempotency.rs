@@ -21,7 +21,7 @@ impl KeyHash {
     }
 }
 
-/// The key of a job or a group. The random fields come first, so that the others compress together.
+/// The key of a job or a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashedKey {
     /// The key.

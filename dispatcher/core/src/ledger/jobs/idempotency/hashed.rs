@@ -78,7 +78,10 @@ pub(in crate::ledger) fn decode(key: &[u8], row: &[u8]) -> Result<(JobId, Hashed
     let both = key[1..].first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
     let (place, rest) = (both >> 64, both & u128::from(u64::MAX));
     let job = JobId(place >> 16 << 80 | rest << 16 | place & 0xffff);
-    Ok((job, tables::decode_row(key, row)?))
+
+    let hash = KeyHash(key.last_chunk().copied().unwrap_or_default());
+    let (body_hash, ends_at, changed, remains) = tables::decode_row(key, row)?;
+    Ok((job, HashedKey { hash, body_hash, ends_at, changed, remains }))
 }
 
 fn fingerprint(hash: KeyHash) -> u32 {
@@ -139,7 +142,7 @@ impl HashedKeys {
         let to = [&from[..], &[u8::MAX; size_of::<KeyHash>() + 1]].concat();
         let mut found = None;
         overlay.scan(&from, &to, false, |key, row| {
-            found = tables::decode_row::<HashedKey>(key, row).ok().filter(|key| key.remains.is_some());
+            found = decode(key, row).ok().map(|(_, key)| key).filter(|key| key.remains.is_some());
             found.is_none()
         });
         found
@@ -149,7 +152,7 @@ impl HashedKeys {
     pub(super) fn get(&self, overlay: &Overlay, job: JobId, hash: KeyHash) -> Option<HashedKey> {
         self.index.get(&entry_of(job, hash))?;
         let key = row_key(job, hash);
-        tables::decode_row(&key, &overlay.read(&key)?).ok()
+        decode(&key, &overlay.read(&key)?).ok().map(|(_, key)| key)
     }
 
     /// Stores a key that is not in the table.
@@ -164,8 +167,10 @@ impl HashedKeys {
 
     /// Stores a key again, with the same hash and the same end.
     pub(super) fn update(overlay: &mut Overlay, job: JobId, key: &HashedKey) {
-        let mut row = codec::encode(codec::FORMAT, key);
-        row.shrink_to_fit();
+        // The random field comes first, so that the others compress together.
+        let fields = (key.body_hash, key.ends_at, key.changed, &key.remains);
+        let mut row = Vec::with_capacity(codec::encoded_len(&fields));
+        codec::append(codec::FORMAT, &fields, &mut row);
         overlay.write(row_key(job, key.hash), Some(row));
     }
 
@@ -237,6 +242,17 @@ mod tests {
         // All have the same fingerprint.
         let hash = KeyHash([0, 0, 0, 0, 0, 0, 0, 0, 0, number]);
         HashedKey { hash, body_hash: 0, ends_at: UnixMs(ends_at), changed: Stamp::default(), remains: None }
+    }
+
+    #[test]
+    fn the_stored_form_of_a_key_never_changes() {
+        let mut overlay = Overlay::new(Arc::new(MemoryRows::default()));
+        HashedKeys::update(&mut overlay, JobId(0x0102_0304_0506_1112_1314_1516_1718_0708), &key(9, 10));
+
+        let stored_key =
+            [&b"I\x01\x02\x03\x04\x05\x06\x07\x08\x11\x12\x13\x14\x15\x16\x17\x18"[..], &[0; 9], &[9]].concat();
+        let stored_row = [&[1][..], &[0; 8], &10_u64.to_le_bytes(), &[0; 12], &[0]].concat();
+        assert_eq!(overlay.read(&stored_key), Some(stored_row));
     }
 
     proptest! {
