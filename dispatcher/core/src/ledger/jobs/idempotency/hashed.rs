@@ -251,7 +251,7 @@ mod tests {
 
         let stored_key =
             [&b"I\x01\x02\x03\x04\x05\x06\x07\x08\x11\x12\x13\x14\x15\x16\x17\x18"[..], &[0; 9], &[9]].concat();
-        let stored_row = [&[1][..], &[0; 8], &10_u64.to_le_bytes(), &[0; 12], &[0]].concat();
+        let stored_row = [&[1][..], &[0; 8], &10_u64.to_le_bytes(), &[0; 16], &[0]].concat();
         assert_eq!(overlay.read(&stored_key), Some(stored_row));
     }
 
