@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import http.client
+import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -31,11 +32,11 @@ def until(what: str, condition: Callable[[], object], limit_s: float = 300) -> N
 def size_of(folder: Path) -> int:
     """Returns the bytes that the files take on the disk."""
     blocks = 0
-    for file in folder.rglob("*"):
-        try:
-            blocks += file.lstat().st_blocks
-        except FileNotFoundError:
-            continue
+    # The node deletes files and folders meanwhile.
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with suppress(FileNotFoundError):
+                blocks += Path(parent, name).lstat().st_blocks
     return blocks * 512
 
 

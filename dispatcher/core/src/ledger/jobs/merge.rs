@@ -160,7 +160,7 @@ impl Ledger {
         self.enter_state(job, JobState::Blocked);
     }
 
-    pub(in crate::ledger) fn merge_key(&mut self, key: Key<'_>, row: KeyRow, merged: &mut Merged) {
+    fn merge_key(&mut self, key: Key<'_>, row: KeyRow, merged: &mut Merged) {
         if row.ends_at <= self.now() || self.is_key_free(&row) {
             return;
         }
@@ -178,6 +178,10 @@ impl Ledger {
         {
             self.mark_as_alias(job, &joined, merged);
         }
+    }
+
+    pub(in crate::ledger) fn merge_text_key(&mut self, key: &str, row: KeyRow, merged: &mut Merged) {
+        self.merge_key(Key::Text(key), row, merged);
     }
 
     pub(in crate::ledger) fn merge_hashed_key(&mut self, job: JobId, key: HashedKey, merged: &mut Merged) {
@@ -212,7 +216,7 @@ impl Ledger {
             _ => {
                 let row = KeyRow { job: id, body_hash: job.body_hash, changed: job.submit_stamp, ends_at };
                 self.jobs.put_back(job);
-                self.merge_key(Key::Text(&key), row, merged);
+                self.merge_text_key(&key, row, merged);
             }
         }
     }

@@ -25,7 +25,9 @@ mod unique_keys;
 mod webhooks;
 
 pub use filter::{CountBy, JobFilter};
-pub(in crate::ledger) use idempotency::{KEY_KEPT_MS, Key, decode_hashed_key};
+#[cfg(test)]
+pub(in crate::ledger) use idempotency::Key;
+pub(in crate::ledger) use idempotency::{KEY_KEPT_MS, decode_hashed_key};
 pub(in crate::ledger) use lifecycle::blocked_job;
 pub use retention::RetentionPass;
 #[cfg(test)]

@@ -22,7 +22,6 @@ pub(in crate::ledger) use order::{MergeOrder, Rank};
 pub(in crate::ledger) use review::{Affected, Findings, Review};
 pub(in crate::ledger) use tombstones::Tombstones;
 
-use crate::ledger::jobs::Key;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
@@ -110,7 +109,7 @@ impl Ledger {
             MergeRow::Token(row) => self.merge_token(row, since, merged),
             MergeRow::Failover(row) => self.merge_failover(*row),
             MergeRow::Tombstone(tombstone) => self.merge_tombstone(tombstone, merged),
-            MergeRow::Key(key, row) => self.merge_key(Key::Text(&key), row, merged),
+            MergeRow::Key(key, row) => self.merge_text_key(&key, row, merged),
             MergeRow::HashedKey(job, key) => self.merge_hashed_key(job, *key, merged),
             MergeRow::Job(job) => self.merge_job(*job, split, merged),
             MergeRow::Queue(row) => self.merge_queue(*row, since, merged),
