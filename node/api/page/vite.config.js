@@ -15,11 +15,17 @@ const SCRIPTS = ["page", "search", "workflows"];
 /** Lets the scripts import each other by names with one hash of them all, so that two versions never mix. */
 function hashed() {
   const handler = function (_, bundle) {
-    const chunks = Object.values(bundle).filter((file) => file.type === "chunk").sort((a, b) => a.fileName.localeCompare(b.fileName));
+    const chunks = Object.values(bundle)
+      .filter((file) => file.type === "chunk")
+      .sort((a, b) => a.fileName.localeCompare(b.fileName));
     const names = chunks.map((chunk) => chunk.fileName).join();
-    if (names !== SCRIPTS.map((name) => `assets/${name}.js`).join()) this.error(`the node does not serve these scripts: ${names}`);
+    if (names !== SCRIPTS.map((name) => `assets/${name}.js`).join())
+      this.error(`the node does not serve these scripts: ${names}`);
 
-    const hash = createHash("sha256").update(chunks.map((chunk) => chunk.code).join()).digest("hex").slice(0, 16);
+    const hash = createHash("sha256")
+      .update(chunks.map((chunk) => chunk.code).join())
+      .digest("hex")
+      .slice(0, 16);
     for (const chunk of chunks) {
       for (const name of SCRIPTS) chunk.code = chunk.code.replaceAll(`./${name}.js`, `./${name}-${hash}.js`);
     }
@@ -50,7 +56,11 @@ const api = {
   // The node refuses what another site's page asks for.
   configure: (proxy) => proxy.on("proxyReq", (request) => request.removeHeader("origin")),
 };
-const rooted = { name: "rooted", apply: "serve", transformIndexHtml: (html) => html.replace('<base href="./">', '<base href="/">') };
+const rooted = {
+  name: "rooted",
+  apply: "serve",
+  transformIndexHtml: (html) => html.replace('<base href="./">', '<base href="/">'),
+};
 
 export default defineConfig({
   base: "./",

@@ -32,7 +32,10 @@ export function endText({ connection, path, url }: CopyEnd): string {
 /** Describes the progress that a copy reports. Any other text stays as it is. */
 export function progressText(progress: string): string {
   try {
-    const now = JSON.parse(progress) as Record<"bytes" | "bytes_total" | "files" | "files_total" | "bytes_per_second" | "seconds_left", number>;
+    const now = JSON.parse(progress) as Record<
+      "bytes" | "bytes_total" | "files" | "files_total" | "bytes_per_second" | "seconds_left",
+      number
+    >;
     if (typeof now.bytes_total !== "number" || typeof now.files_total !== "number") return progress;
     const percent = now.bytes_total === 0 ? "" : `${Math.floor((100 * now.bytes) / now.bytes_total)} %: `;
     const speed = now.seconds_left ? `, ${bytes(now.bytes_per_second)}/s, ${span(now.seconds_left * 1_000)} left` : "";

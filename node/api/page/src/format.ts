@@ -90,7 +90,10 @@ export function gist(message: string): string {
 
 /** A text of the API for the page: without advice on routes, with short ids, and with times of this machine's zone. */
 export function forPeople(text: string): string {
-  return text.replace(/[;.] (GET|POST) \/v1\/.*$/, "").replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, moment).replace(/(?<=(job|retry|show) )[\da-f]{8}-[\da-f-]{27}/g, shortId);
+  return text
+    .replace(/[;.] (GET|POST) \/v1\/.*$/, "")
+    .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, moment)
+    .replace(/(?<=(job|retry|show) )[\da-f]{8}-[\da-f-]{27}/g, shortId);
 }
 
 /** `1 job`, `2 jobs`. */

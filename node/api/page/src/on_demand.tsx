@@ -31,7 +31,10 @@ async function reload(): Promise<boolean> {
   return true;
 }
 
-function onDemand<Script, Props extends object>(load: () => Promise<Script>, pick: (script: Script) => FunctionComponent<Props>) {
+function onDemand<Script, Props extends object>(
+  load: () => Promise<Script>,
+  pick: (script: Script) => FunctionComponent<Props>,
+) {
   const loaded = signal<FunctionComponent<Props> | null>(null);
   const hasFailed = signal(false);
   const begin = async () => {
@@ -45,7 +48,12 @@ function onDemand<Script, Props extends object>(load: () => Promise<Script>, pic
     const View = loaded.value;
     if (View !== null) return <View {...props} />;
     if (!hasFailed.value) return <Loading what="the view" />;
-    return <ErrorMessage what="This view can't be loaded. The node does not answer, or is being upgraded." onAgain={() => location.reload()} />;
+    return (
+      <ErrorMessage
+        what="This view can't be loaded. The node does not answer, or is being upgraded."
+        onAgain={() => location.reload()}
+      />
+    );
   };
 }
 

@@ -31,7 +31,11 @@ function grantsWith(role: Role): GrantSpec[] {
 }
 
 function hasQueue(grant: GrantSpec, queue: string): boolean {
-  return grant.queues?.some((pattern) => (pattern.endsWith("*") ? queue.startsWith(pattern.slice(0, -1)) : pattern === queue)) ?? true;
+  return (
+    grant.queues?.some((pattern) =>
+      pattern.endsWith("*") ? queue.startsWith(pattern.slice(0, -1)) : pattern === queue,
+    ) ?? true
+  );
 }
 
 /** Whether the user has a role in each of these queues. Without queues: in any queue. */
@@ -76,6 +80,7 @@ export function mayOpen(view: string): boolean {
 }
 
 export function describeGrants(grants: GrantSpec[]): string {
-  const inWords = ({ role, queues, kinds }: GrantSpec) => `${role}${kinds ? ` (only ${kinds.join(", ")})` : ""} in ${queues?.join(", ") ?? "all queues"}`;
+  const inWords = ({ role, queues, kinds }: GrantSpec) =>
+    `${role}${kinds ? ` (only ${kinds.join(", ")})` : ""} in ${queues?.join(", ") ?? "all queues"}`;
   return grants.map(inWords).join("; ");
 }

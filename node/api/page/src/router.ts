@@ -4,7 +4,19 @@
 import { computed, signal } from "@preact/signals";
 import { ROOT } from "./api/client";
 
-export const VIEWS = ["overview", "nodes", "jobs", "queues", "schedules", "workflows", "services", "failovers", "audit", "settings", "submit"] as const;
+export const VIEWS = [
+  "overview",
+  "nodes",
+  "jobs",
+  "queues",
+  "schedules",
+  "workflows",
+  "services",
+  "failovers",
+  "audit",
+  "settings",
+  "submit",
+] as const;
 /** Other views lead to these. The navigation does not list them. */
 const INNER_VIEWS = ["runs", "cursors", "failures", "output"] as const;
 export type View = (typeof VIEWS | typeof INNER_VIEWS)[number];
@@ -86,7 +98,15 @@ export function setInQuery(name: string, value: string): void {
 export function startRouter(): void {
   addEventListener("popstate", () => (address.value = location.href));
   document.addEventListener("click", (event) => {
-    if (event.defaultPrevented || event.button !== 0 || event.metaKey || event.ctrlKey || event.shiftKey || event.altKey) return;
+    if (
+      event.defaultPrevented ||
+      event.button !== 0 ||
+      event.metaKey ||
+      event.ctrlKey ||
+      event.shiftKey ||
+      event.altKey
+    )
+      return;
     const link = event.target instanceof Element ? event.target.closest("a") : null;
     if (link === null || link.target !== "" || link.hasAttribute("download") || link.origin !== location.origin) return;
     const url = new URL(link.href);

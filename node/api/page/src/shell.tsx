@@ -31,11 +31,37 @@ import { Submit } from "./views/submit";
 import { Workflows } from "./views/workflows";
 
 const TITLES: Record<string, string> = {
-  overview: "Overview", nodes: "Nodes", node: "Node", jobs: "Jobs", job: "Job", queues: "Queues", schedules: "Schedules",
-  workflows: "Workflows", workflow: "Workflow", run: "Run", services: "Services", failovers: "Failovers", audit: "Audit", settings: "Settings", submit: "Submit a job", unknown: "Not found",
-  runs: "Runs", cursors: "Cursors", failures: "Failures", output: "Search of output",
+  overview: "Overview",
+  nodes: "Nodes",
+  node: "Node",
+  jobs: "Jobs",
+  job: "Job",
+  queues: "Queues",
+  schedules: "Schedules",
+  workflows: "Workflows",
+  workflow: "Workflow",
+  run: "Run",
+  services: "Services",
+  failovers: "Failovers",
+  audit: "Audit",
+  settings: "Settings",
+  submit: "Submit a job",
+  unknown: "Not found",
+  runs: "Runs",
+  cursors: "Cursors",
+  failures: "Failures",
+  output: "Search of output",
 };
-const LISTED_UNDER: Record<string, View> = { job: "jobs", node: "nodes", workflow: "workflows", run: "workflows", runs: "workflows", cursors: "workflows", failures: "jobs", output: "jobs" };
+const LISTED_UNDER: Record<string, View> = {
+  job: "jobs",
+  node: "nodes",
+  workflow: "workflows",
+  run: "workflows",
+  runs: "workflows",
+  cursors: "workflows",
+  failures: "jobs",
+  output: "jobs",
+};
 
 export function Shell() {
   const { view, id } = where.value;
@@ -50,13 +76,17 @@ export function Shell() {
   }, [view, id, cluster.value?.name]);
   return (
     <>
-      <a class="skip" href="#main">Skip to the content</a>
+      <a class="skip" href="#main">
+        Skip to the content
+      </a>
       <Top />
       <Side />
       <main id="main" tabIndex={-1}>
         <Gone />
         <OldData />
-        <h1 ref={heading} tabIndex={-1}>{title}</h1>
+        <h1 ref={heading} tabIndex={-1}>
+          {title}
+        </h1>
         <Body view={view} id={id} />
       </main>
       <NoticeBar />
@@ -68,7 +98,12 @@ export function Shell() {
 }
 
 function Body({ view, id }: { view: string; id: string }) {
-  if (!mayOpen(view)) return <p>Your roles do not allow this view. <a href={hrefOf("overview")}>Overview</a></p>;
+  if (!mayOpen(view))
+    return (
+      <p>
+        Your roles do not allow this view. <a href={hrefOf("overview")}>Overview</a>
+      </p>
+    );
   switch (view) {
     case "overview":
       return <Overview />;
@@ -109,7 +144,11 @@ function Body({ view, id }: { view: string; id: string }) {
     case "submit":
       return <Submit />;
     default:
-      return <p>There is no such page. <a href={hrefOf("overview")}>Overview</a></p>;
+      return (
+        <p>
+          There is no such page. <a href={hrefOf("overview")}>Overview</a>
+        </p>
+      );
   }
 }
 
@@ -117,14 +156,34 @@ function Top() {
   const now = cluster.value;
   return (
     <header class="top">
-      <a class="brand" href={hrefOf("overview")}><svg viewBox="0 0 32 32" aria-hidden="true"><g fill="none" stroke="currentColor" stroke-width="3" stroke-linecap="round"><path d="M8 23 15.2 9 24 23" /></g><g fill="currentColor"><circle cx="15.2" cy="9" r="4" /><circle cx="8" cy="23" r="4" /><circle cx="24" cy="23" r="4" /></g></svg><span>{now?.name ?? "relais"}</span></a>
+      <a class="brand" href={hrefOf("overview")}>
+        <svg viewBox="0 0 32 32" aria-hidden="true">
+          <g fill="none" stroke="currentColor" stroke-width="3" stroke-linecap="round">
+            <path d="M8 23 15.2 9 24 23" />
+          </g>
+          <g fill="currentColor">
+            <circle cx="15.2" cy="9" r="4" />
+            <circle cx="8" cy="23" r="4" />
+            <circle cx="24" cy="23" r="4" />
+          </g>
+        </svg>
+        <span>{now?.name ?? "relais"}</span>
+      </a>
       {now && <Badge word={now.status} tone={statusTone(now.status)} />}
-      {now && <span class="top-role">dispatcher <b id="top-dispatcher">{now.dispatcher ?? "none"}</b></span>}
+      {now && (
+        <span class="top-role">
+          dispatcher <b id="top-dispatcher">{now.dispatcher ?? "none"}</b>
+        </span>
+      )}
       <span class="grow" />
       <Connection />
-      <button type="button" class="quiet" onClick={nextTheme}>Colours: {theme.value === "system" ? "auto" : theme.value}</button>
+      <button type="button" class="quiet" onClick={nextTheme}>
+        Colours: {theme.value === "system" ? "auto" : theme.value}
+      </button>
       <AccountButton />
-      <button type="button" class="quiet shortcuts" onClick={() => (helpShown.value = true)}>Shortcuts</button>
+      <button type="button" class="quiet shortcuts" onClick={() => (helpShown.value = true)}>
+        Shortcuts
+      </button>
     </header>
   );
 }
@@ -137,13 +196,17 @@ function Connection() {
   }, []);
   const state = link.value;
   const isOld = ["live", "polling"].includes(state) && cluster.value?.dispatcher === null;
-  const said = isOld ? "old data" : describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
+  const said = isOld
+    ? "old data"
+    : describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
   // Read aloud when it changes, and not every second.
   return (
     <span class={`link ${state}`} id="link" data-state={state} title={`served by ${servingNode()}`}>
       <span class="dot" aria-hidden="true" />
       <span aria-hidden="true">{said}</span>
-      <span class="offscreen" role="status">{state === "lost" ? "reconnecting" : state}</span>
+      <span class="offscreen" role="status">
+        {state === "lost" ? "reconnecting" : state}
+      </span>
       <span class="muted served"> {servingNode()}</span>
     </span>
   );
@@ -155,7 +218,15 @@ function Side() {
   const label = (view: View) => (view === "submit" ? "Submit" : TITLES[view]);
   return (
     <nav class="side" aria-label="Views">
-      <ul>{VIEWS.filter(mayOpen).map((view) => <li key={view}><a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>{label(view)}</a></li>)}</ul>
+      <ul>
+        {VIEWS.filter(mayOpen).map((view) => (
+          <li key={view}>
+            <a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>
+              {label(view)}
+            </a>
+          </li>
+        ))}
+      </ul>
     </nav>
   );
 }
@@ -165,7 +236,10 @@ function OldData() {
   if (cluster.value?.dispatcher !== null || link.value === "lost") return null;
   return (
     <div class="trouble" id="old-data" role="alert">
-      <p>This page shows old data, because {servingNode()} reaches no dispatcher. What it shows as running or healthy may have ended.</p>
+      <p>
+        This page shows old data, because {servingNode()} reaches no dispatcher. What it shows as running or healthy may
+        have ended.
+      </p>
       <p>{cluster.value.reason}</p>
     </div>
   );
@@ -173,12 +247,27 @@ function OldData() {
 
 /** Links to the other nodes, shown when the node that serves the page is down. */
 function Gone() {
-  if (redirectingTo.value !== null) return <div class="trouble" role="alert"><p>{servingNode()} does not answer. Moving to {redirectingTo.value} …</p></div>;
+  if (redirectingTo.value !== null)
+    return (
+      <div class="trouble" role="alert">
+        <p>
+          {servingNode()} does not answer. Moving to {redirectingTo.value} …
+        </p>
+      </div>
+    );
   if (silentSince.value === null || link.value !== "lost" || places.value.length === 0) return null;
   return (
     <div class="trouble" role="alert">
       <p>{servingNode()} does not answer. The page shows its last data. Continue at another node:</p>
-      <ul class="places">{places.value.map((one) => <li key={one.name}><a class="button" href={one.href} onClick={() => carryToken(one.href)}>{one.name}</a></li>)}</ul>
+      <ul class="places">
+        {places.value.map((one) => (
+          <li key={one.name}>
+            <a class="button" href={one.href} onClick={() => carryToken(one.href)}>
+              {one.name}
+            </a>
+          </li>
+        ))}
+      </ul>
     </div>
   );
 }
@@ -186,7 +275,16 @@ function Gone() {
 function Help() {
   if (!helpShown.value) return null;
   const close = () => (helpShown.value = false);
-  const key = (keys: string[], what: string) => <div key={what}><dt>{keys.map((one) => <kbd key={one}>{one}</kbd>)}</dt><dd>{what}</dd></div>;
+  const key = (keys: string[], what: string) => (
+    <div key={what}>
+      <dt>
+        {keys.map((one) => (
+          <kbd key={one}>{one}</kbd>
+        ))}
+      </dt>
+      <dd>{what}</dd>
+    </div>
+  );
   return (
     <Dialog title="Keyboard shortcuts" onClose={close}>
       <dl class="keys">
@@ -196,8 +294,15 @@ function Help() {
         {key(["k"], "Previous job of the list")}
         {key(["?"], "This help")}
       </dl>
-      <label class="check"><input type="checkbox" checked={keysOn.value} onChange={(event) => switchKeys(event.currentTarget.checked)} /> Use single keys</label>
-      <div class="buttons"><button type="button" class="primary" onClick={close}>Close</button></div>
+      <label class="check">
+        <input type="checkbox" checked={keysOn.value} onChange={(event) => switchKeys(event.currentTarget.checked)} />{" "}
+        Use single keys
+      </label>
+      <div class="buttons">
+        <button type="button" class="primary" onClick={close}>
+          Close
+        </button>
+      </div>
     </Dialog>
   );
 }

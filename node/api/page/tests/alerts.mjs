@@ -10,7 +10,13 @@ export async function alerts(given) {
   await send("PUT", "channels/ops", { type: "webhook", url: `${node.url}livez` });
   await send("PUT", "workflows/taxes", { params: { land: {} }, steps: { file: { run: "exit 3" } } });
   await send("POST", "workflows/taxes:run", { params: { land: "<img src=x onerror=alert(1)>" } });
-  const receipt = (_, number) => ({ kind: "noop", payload: { fail_times: 9 }, queue: "shop", name: `receipt-${number}`, alert: { to: ["ops"] } });
+  const receipt = (_, number) => ({
+    kind: "noop",
+    payload: { fail_times: 9 },
+    queue: "shop",
+    name: `receipt-${number}`,
+    alert: { to: ["ops"] },
+  });
   await send("POST", "jobs:batch", Array.from({ length: RECEIPTS }, receipt));
   await until("all alerts", async () => (await ask(node, "/v1/alerts")).total === RECEIPTS + 1);
 
@@ -32,7 +38,9 @@ export async function alerts(given) {
   await axe(page, "alerts");
   await page.screenshot({ path: `${given.out}/alerts.png` });
   await page.setViewportSize({ width: 390, height: 844 });
-  await until("nothing to scroll sideways", () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  await until("nothing to scroll sideways", () =>
+    page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+  );
   await click("End the silence");
   await until("no silence", async () => (await ask(node, "/v1/silences")).silences.length === 0);
 

@@ -36,17 +36,26 @@ async function act(verb, name) {
 }
 
 const sandbox = process.getuid?.() === 0 ? ["--no-sandbox"] : [];
-const keys = given.nodes.filter((node) => node.certificate).map((node) => {
-  const key = new X509Certificate(readFileSync(node.certificate)).publicKey.export({ type: "spki", format: "der" });
-  return createHash("sha256").update(key).digest("base64");
-});
+const keys = given.nodes
+  .filter((node) => node.certificate)
+  .map((node) => {
+    const key = new X509Certificate(readFileSync(node.certificate)).publicKey.export({ type: "spki", format: "der" });
+    return createHash("sha256").update(key).digest("base64");
+  });
 const trusted = keys.length > 0 ? [`--ignore-certificate-errors-spki-list=${keys.join(",")}`] : [];
 // Without a graphics card, Chromium would emulate one, which is slow.
-const browser = await chromium.launch({ executablePath: given.chromium, args: [...sandbox, ...trusted, "--disable-dev-shm-usage", "--disable-gpu"] });
+const browser = await chromium.launch({
+  executablePath: given.chromium,
+  args: [...sandbox, ...trusted, "--disable-dev-shm-usage", "--disable-gpu"],
+});
 
 /** A context whose requests, errors and refusals are watched. */
 async function watched(options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1360, height: 860 }, acceptDownloads: true, ...options });
+  const context = await browser.newContext({
+    viewport: { width: 1360, height: 860 },
+    acceptDownloads: true,
+    ...options,
+  });
   // While one works on the page: the files of this folder, and not those that the program was made with.
   if (process.env.RELAIS_PAGE_BUILT) {
     const built = process.env.RELAIS_PAGE_BUILT;
@@ -54,7 +63,8 @@ async function watched(options = {}) {
     await context.route(/\/assets\/\w+-[0-9a-f]+\.(js|css)$/, (route) => {
       const name = route.request().url().split("/").at(-1);
       const plain = name.replace(/-[0-9a-f]+/, "");
-      if (plain === "page.js" && name !== main) return route.fulfill({ body: `import "./${main}";`, contentType: "text/javascript" });
+      if (plain === "page.js" && name !== main)
+        return route.fulfill({ body: `import "./${main}";`, contentType: "text/javascript" });
       return route.fulfill({ path: `${built}/assets/${plain}` });
     });
   }
@@ -63,7 +73,8 @@ async function watched(options = {}) {
   context.on("request", (request) => {
     const url = new URL(request.url());
     const own = request.frame().url() === "about:blank" ? url.origin : new URL(request.frame().url()).origin;
-    const isNavigation = request.isNavigationRequest() && (origins.has(url.origin) || options.origins?.includes(url.origin));
+    const isNavigation =
+      request.isNavigationRequest() && (origins.has(url.origin) || options.origins?.includes(url.origin));
     if (url.protocol !== "blob:" && url.origin !== own && !isNavigation) seen.foreign.push(request.url());
   });
   context.on("console", (message) => {
@@ -75,7 +86,21 @@ async function watched(options = {}) {
   return { context, seen };
 }
 
-const parts = { walk, live, list, hostile, manage, schedules, workflows, services, settings, alerts, history, cursors, sign_on: signOn };
+const parts = {
+  walk,
+  live,
+  list,
+  hostile,
+  manage,
+  schedules,
+  workflows,
+  services,
+  settings,
+  alerts,
+  history,
+  cursors,
+  sign_on: signOn,
+};
 // `RELAIS_PAGE_PART` is for whoever works on one part.
 const wanted = [process.env.RELAIS_PAGE_PART ?? given.part];
 let failed = false;

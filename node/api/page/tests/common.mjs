@@ -8,9 +8,15 @@ export const LIMIT_MS = 60_000;
 
 /** Asks a node, without the browser. */
 export async function ask(node, path, { method = "GET", body, token } = {}) {
-  const headers = { ...(body === undefined ? {} : { "Content-Type": "application/json" }), ...(token === undefined ? {} : { Authorization: `Bearer ${token}` }) };
-  const answer = await fetch(new URL(path, node.url), { method, headers, body: body === undefined ? undefined : typeof body === "string" ? body : JSON.stringify(body) })
-    .catch((error) => assert.fail(`${method} ${path}: ${error.cause ?? error}`));
+  const headers = {
+    ...(body === undefined ? {} : { "Content-Type": "application/json" }),
+    ...(token === undefined ? {} : { Authorization: `Bearer ${token}` }),
+  };
+  const answer = await fetch(new URL(path, node.url), {
+    method,
+    headers,
+    body: body === undefined ? undefined : typeof body === "string" ? body : JSON.stringify(body),
+  }).catch((error) => assert.fail(`${method} ${path}: ${error.cause ?? error}`));
   const text = await answer.text();
   assert.ok(answer.ok, `${method} ${path}: ${answer.status} ${text}`);
   return text === "" ? null : JSON.parse(text);
@@ -43,7 +49,12 @@ export function harmless() {
 export async function axe(page, where) {
   await page.evaluate(AXE);
   const found = await page.evaluate(() => window.axe.run(document, { resultTypes: ["violations"] }));
-  violations.push(...found.violations.map((one) => `${where}: ${one.id} (${one.impact}): ${one.nodes.map((node) => `${node.html.slice(0, 160)} ${node.failureSummary ?? ""}`).join(" | ")}`));
+  violations.push(
+    ...found.violations.map(
+      (one) =>
+        `${where}: ${one.id} (${one.impact}): ${one.nodes.map((node) => `${node.html.slice(0, 160)} ${node.failureSummary ?? ""}`).join(" | ")}`,
+    ),
+  );
 }
 
 /** A mark that a reload would wipe off. */

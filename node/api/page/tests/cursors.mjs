@@ -12,7 +12,10 @@ async function furnish(node, folder) {
     const [file, time] = [`${folder}/in/${date}`, new Date(`${date}T12:00:00Z`)];
     writeFileSync(file, date);
     utimesSync(file, time, time);
-    const steps = { pull: { copy: copy({ name: "inbox", commit: "run" }) }, merge: { needs: ["pull"], run: `exit ${code}` } };
+    const steps = {
+      pull: { copy: copy({ name: "inbox", commit: "run" }) },
+      merge: { needs: ["pull"], run: `exit ${code}` },
+    };
     await send("PUT", "workflows/nightly", { steps });
     return (await send("POST", "workflows/nightly:run?wait=60s", {})).state;
   };
@@ -43,7 +46,9 @@ export async function cursors(given) {
   await axe(page, "cursors");
   await page.screenshot({ path: `${given.out}/cursors.png`, fullPage: true });
 
-  await row(/^archive/).getByRole("link", { name: "Show the copy" }).click();
+  await row(/^archive/)
+    .getByRole("link", { name: "Show the copy" })
+    .click();
   await page.getByText(/^from 2021-03-01T12.* up to 2021-03-03T12/).waitFor();
   await click("link", "Cursor archive");
   await row(/^archive/).waitFor();

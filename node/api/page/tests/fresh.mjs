@@ -26,11 +26,17 @@ try {
   const built = spawnSync("npm", ["run", "--silent", "build"], { cwd: home, env, encoding: "utf8" });
   if (built.status !== 0) throw new Error(`the page can't be built:\n${built.stdout}${built.stderr}`);
   const [fresh, kept] = [filesOf(out), filesOf(join(home, "built"))];
-  const differing = [...new Set([...fresh.keys(), ...kept.keys()])].filter((name) => !fresh.get(name)?.equals(kept.get(name) ?? Buffer.alloc(0)));
-  if (differing.length > 0) throw new Error(`built/ is not what the source makes: ${differing.join(", ")} differ; run \`npm run build\` in node/api/page and keep the result`);
+  const differing = [...new Set([...fresh.keys(), ...kept.keys()])].filter(
+    (name) => !fresh.get(name)?.equals(kept.get(name) ?? Buffer.alloc(0)),
+  );
+  if (differing.length > 0)
+    throw new Error(
+      `built/ is not what the source makes: ${differing.join(", ")} differ; run \`npm run build\` in node/api/page and keep the result`,
+    );
   for (const [name, bytes] of kept) {
     const whole = name.endsWith(".gz") ? kept.get(name.slice(0, -3)) : bytes;
-    if (!bytes.equals(whole ?? Buffer.alloc(0))) throw new Error(`${name} holds something else than its file; run \`npm run build\``);
+    if (!bytes.equals(whole ?? Buffer.alloc(0)))
+      throw new Error(`${name} holds something else than its file; run \`npm run build\``);
   }
   console.log(`built anew: ${fresh.size} files, none differs`);
 } catch (error) {

@@ -19,7 +19,9 @@ function toolsFor(given, page) {
   const look = async (name, colorScheme, width) => {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 860 });
-    await until(`${name} to fit ${width} px`, () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+    await until(`${name} to fit ${width} px`, () =>
+      page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+    );
     await axe(page, `${name}, ${colorScheme}, ${width} px`);
     await page.screenshot({ path: `${given.out}/${name}-${colorScheme}-${width}.png`, fullPage: true });
   };
@@ -30,7 +32,8 @@ function toolsFor(given, page) {
     click: (name) => page.getByRole("button", { name, exact: true }).click(),
     tab: (name) => page.locator(".tabs").getByRole("link", { name }).click(),
     shows: (text) => until(text, async () => (await page.innerText("body")).includes(text)),
-    has: (selector, count) => until(`${count} of ${selector}`, async () => (await page.locator(selector).count()) === count),
+    has: (selector, count) =>
+      until(`${count} of ${selector}`, async () => (await page.locator(selector).count()) === count),
     check: async (name) => {
       if (given.long) {
         await look(name, "dark", 1360);
@@ -51,7 +54,10 @@ async function backfill({ node, page, open, click, tab, shows, has, check }) {
   await click("List the runs …");
   await shows("Start 7 runs?");
   await click("Start the backfill");
-  await until("the end of all runs", async () => (await ask(node, "/v1/runs?state=succeeded,failed")).runs.length === 7);
+  await until(
+    "the end of all runs",
+    async () => (await ask(node, "/v1/runs?state=succeeded,failed")).runs.length === 7,
+  );
 
   await open("/workflows");
   await page.getByRole("link", { name: "4 succeeded, 3 failed" }).click();
@@ -116,7 +122,9 @@ async function continueTheOthers({ node, page, open, click, tab, shows, has, che
 /** Retention looks only once a minute, so this answer stands in for it. */
 async function summary({ node, page, open, shows, has, check }) {
   const [run] = (await ask(node, "/v1/runs")).runs;
-  await page.route(`**/v1/runs/${run.id}*`, (route) => route.fulfill({ status: 404, json: { detail: "only its summary is left" } }));
+  await page.route(`**/v1/runs/${run.id}*`, (route) =>
+    route.fulfill({ status: 404, json: { detail: "only its summary is left" } }),
+  );
   await open(`/runs/${run.id}`);
   await shows("Only this summary is left");
   await has(".summary tbody tr", 3);
@@ -124,8 +132,20 @@ async function summary({ node, page, open, shows, has, check }) {
 }
 
 async function failures({ node, page, open, click, shows, has, check }) {
-  for (const [order, message] of [[7, "order 7 is empty"], [81, "order 81 is empty"], [902, MARKUP]]) {
-    await ask(node, "/v1/jobs", { method: "POST", body: { kind: "external", name: "bill", requires: { task: "bill" }, payload: { args: [order], kwargs: { copy: true } } } });
+  for (const [order, message] of [
+    [7, "order 7 is empty"],
+    [81, "order 81 is empty"],
+    [902, MARKUP],
+  ]) {
+    await ask(node, "/v1/jobs", {
+      method: "POST",
+      body: {
+        kind: "external",
+        name: "bill",
+        requires: { task: "bill" },
+        payload: { args: [order], kwargs: { copy: true } },
+      },
+    });
     const [lease] = await ask(node, "/v1/leases", { method: "POST", body: { tasks: ["bill"] } });
     await ask(node, `/v1/leases/${lease.lease_id}:fail`, { method: "POST", body: { error: { message } } });
   }
@@ -166,7 +186,8 @@ async function upgradeUnderAnOpenTab({ page, open, has }) {
 export async function history(given) {
   const { context, seen } = await given.watched({ timezoneId: "America/New_York" });
   const tools = toolsFor(given, await context.newPage());
-  for (const part of [backfill, markAStep, continueTheOthers, summary, failures, output, upgradeUnderAnOpenTab]) await part(tools);
+  for (const part of [backfill, markAStep, continueTheOthers, summary, failures, output, upgradeUnderAnOpenTab])
+    await part(tools);
   quiet(seen);
   harmless();
   await context.close();

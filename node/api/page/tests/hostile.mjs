@@ -20,7 +20,11 @@ async function furnish(node) {
   const done = await ask(node, "/v1/jobs?wait=60s", { method: "POST", body: job(SCRIPT, 0) });
   const failed = await ask(node, "/v1/jobs?wait=60s", { method: "POST", body: job(IMAGE, 3) });
   assert.deepEqual([done.state, failed.state], ["succeeded", "failed"]);
-  const call = { kind: "http", name: LINK, payload: { method: "GET", url: `http://127.0.0.1:9/${encodeURIComponent(SCRIPT)}` } };
+  const call = {
+    kind: "http",
+    name: LINK,
+    payload: { method: "GET", url: `http://127.0.0.1:9/${encodeURIComponent(SCRIPT)}` },
+  };
   const called = await ask(node, "/v1/jobs?wait=60s", { method: "POST", body: call });
   const later = await ask(node, "/v1/jobs", { method: "POST", body: { ...job(`later ${SCRIPT}`, 0), delay: "24h" } });
   await ask(node, `/v1/jobs/${later.id}:cancel`, { method: "POST", body: { reason: IMAGE } });
@@ -89,9 +93,16 @@ async function untouched(page, where) {
     taken: window.taken,
     scripts: [...document.scripts].filter((script) => script.textContent !== "").length,
     images: document.querySelectorAll("img, iframe, object, embed").length,
-    bold: document.querySelectorAll("#main b:not([class])").length === 0 ? 0 : [...document.querySelectorAll("#main b")].filter((one) => one.textContent === "bold").length,
-    links: [...document.querySelectorAll("a, form, area")].filter((link) => /^\s*javascript:/i.test(link.href ?? link.action ?? "")).length,
-    handlers: [...document.querySelectorAll("*")].filter((one) => one.getAttributeNames().some((name) => name.startsWith("on"))).length,
+    bold:
+      document.querySelectorAll("#main b:not([class])").length === 0
+        ? 0
+        : [...document.querySelectorAll("#main b")].filter((one) => one.textContent === "bold").length,
+    links: [...document.querySelectorAll("a, form, area")].filter((link) =>
+      /^\s*javascript:/i.test(link.href ?? link.action ?? ""),
+    ).length,
+    handlers: [...document.querySelectorAll("*")].filter((one) =>
+      one.getAttributeNames().some((name) => name.startsWith("on")),
+    ).length,
   }));
   assert.deepEqual(found, { taken: undefined, scripts: 0, images: 0, bold: 0, links: 0, handlers: 0 }, where);
 }

@@ -21,7 +21,11 @@ async function seed(node) {
   for (let from = 0; from < JOBS; from += BATCH) {
     const body = Array.from({ length: BATCH }, (_, place) => line(from + place)).join("\n");
     // Sent again while there is no dispatcher; under its key none becomes two.
-    const headers = { "Content-Type": "application/x-ndjson", Prefer: "return=minimal", "Idempotency-Key": `seed-${from}` };
+    const headers = {
+      "Content-Type": "application/x-ndjson",
+      Prefer: "return=minimal",
+      "Idempotency-Key": `seed-${from}`,
+    };
     await until(`jobs from ${from} on`, async () => {
       const answer = await fetch(new URL("/v1/jobs:batch", node.url), { method: "POST", headers, body });
       const said = await answer.text();
@@ -47,9 +51,21 @@ async function median(node, query) {
 
 /** Of each usual filter, at two nodes. Other tests may have the machine for a moment: the best of some medians counts. */
 async function timed(given) {
-  const filters = ["", "state=scheduled", "state=failed", "queue=default", "queue=default&state=scheduled", "label=team:data", "name=row-5"];
+  const filters = [
+    "",
+    "state=scheduled",
+    "state=failed",
+    "queue=default",
+    "queue=default&state=scheduled",
+    "label=team:data",
+    "name=row-5",
+  ];
   const slow = [];
-  for (const [node, how] of [[given.nodes[0], ""], [given.nodes[0], "consistency=local"], [given.nodes[1], ""]]) {
+  for (const [node, how] of [
+    [given.nodes[0], ""],
+    [given.nodes[0], "consistency=local"],
+    [given.nodes[1], ""],
+  ]) {
     const page = await median(node, ["limit=500", how].filter((part) => part !== "").join("&"));
     const most = TIMES_MAX * page;
     const said = [`500 jobs ${page.toFixed(1)}`];
@@ -69,7 +85,13 @@ async function timed(given) {
 export async function list(given) {
   const node = given.nodes[0];
   await ask(node, "/v1/queues/held:pause", { method: "POST" });
-  const oldest = { kind: "exec", name: "oldest", queue: "held", payload: { command: ["false"] }, retry: { max_attempts: 1 } };
+  const oldest = {
+    kind: "exec",
+    name: "oldest",
+    queue: "held",
+    payload: { command: ["false"] },
+    retry: { max_attempts: 1 },
+  };
   await ask(node, "/v1/jobs", { method: "POST", body: oldest });
   await seed(node);
   assert.equal((await ask(node, "/v1/jobs:count")).groups.scheduled, JOBS);
@@ -85,11 +107,15 @@ export async function list(given) {
     await until("the list", async () => (await page.locator("[data-row]").count()) > 10);
     await until("the page to be live", () => isLive(page));
     assert.ok((await page.locator("[data-row]").count()) < 100, "only what is on the screen is in the page");
-    await given.browser.startTracing(page, { categories: ["disabled-by-default-devtools.timeline", "toplevel", "__metadata"] });
+    await given.browser.startTracing(page, {
+      categories: ["disabled-by-default-devtools.timeline", "toplevel", "__metadata"],
+    });
     rows = await scrolled(page);
     const tasks = tasksOf(JSON.parse((await given.browser.stopTracing()).toString()).traceEvents);
     best = Math.min(best, tasks.cpu);
-    given.say(`pass ${pass}: ${rows} rows loaded; the longest of ${tasks.count} tasks took ${tasks.cpu} ms of its thread, ${tasks.wall} ms on the wall`);
+    given.say(
+      `pass ${pass}: ${rows} rows loaded; the longest of ${tasks.count} tasks took ${tasks.cpu} ms of its thread, ${tasks.wall} ms on the wall`,
+    );
   }
   assert.ok(best <= limit, `a task took ${best} ms in the best pass`);
   assert.ok(rows > 2_500, `${rows} rows were loaded`);
@@ -105,8 +131,14 @@ export async function list(given) {
 
 /** The longest task of the threads that run pages. */
 function tasksOf(events) {
-  const pages = new Set(events.filter((one) => one.name === "thread_name" && one.args?.name === "CrRendererMain").map((one) => `${one.pid}.${one.tid}`));
-  const tasks = events.filter((one) => one.name.endsWith("RunTask") && one.tdur !== undefined && pages.has(`${one.pid}.${one.tid}`));
+  const pages = new Set(
+    events
+      .filter((one) => one.name === "thread_name" && one.args?.name === "CrRendererMain")
+      .map((one) => `${one.pid}.${one.tid}`),
+  );
+  const tasks = events.filter(
+    (one) => one.name.endsWith("RunTask") && one.tdur !== undefined && pages.has(`${one.pid}.${one.tid}`),
+  );
   assert.ok(tasks.length > 100, `only ${tasks.length} tasks were seen`);
   const longest = (field) => Math.round(Math.max(...tasks.map((one) => one[field])) / 1_000);
   return { count: tasks.length, cpu: longest("tdur"), wall: longest("dur") };

@@ -66,12 +66,19 @@ async function keepsFollowing(page) {
   const height = () => page.locator(".log").evaluate((log) => log.scrollHeight);
   const before = await height();
   await until("more lines", async () => (await height()) > before + 100);
-  assert.equal(await page.locator(".log").evaluate(isAtEnd), false, "new lines don't scroll away from what is being read");
+  assert.equal(
+    await page.locator(".log").evaluate(isAtEnd),
+    false,
+    "new lines don't scroll away from what is being read",
+  );
 }
 
 async function followed(given, page) {
   const command = ["sh", "-c", "i=0; while [ $i -lt 5000 ]; do i=$((i+1)); echo line $i; sleep 0.05; done"];
-  const job = await ask(given.nodes[1], "/v1/jobs", { method: "POST", body: { kind: "exec", name: "talks", payload: { command } } });
+  const job = await ask(given.nodes[1], "/v1/jobs", {
+    method: "POST",
+    body: { kind: "exec", name: "talks", payload: { command } },
+  });
   await page.goto(new URL(`/jobs/${job.id}`, given.nodes[0].url).href);
   const first = await until("the log", async () => (await numbers(page)).at(-1));
   const more = await until("the log to grow", async () => {
@@ -81,7 +88,10 @@ async function followed(given, page) {
   await page.locator(".log-tools").getByRole("button", { name: "Pause" }).click();
   await until("the pause", async () => (await page.getAttribute("#log-state", "data-state")) === "paused");
   const paused = (await numbers(page)).at(-1);
-  const total = async () => Number((await fetch(new URL(`/v1/jobs/${job.id}/logs?tail=20`, given.nodes[0].url))).headers.get("relais-output-total"));
+  const total = async () =>
+    Number(
+      (await fetch(new URL(`/v1/jobs/${job.id}/logs?tail=20`, given.nodes[0].url))).headers.get("relais-output-total"),
+    );
   const before = await total();
   await until("the job to write on", async () => (await total()) > before + 300);
   assert.equal((await numbers(page)).at(-1), paused, "nothing moves while it is paused");
@@ -89,15 +99,24 @@ async function followed(given, page) {
   await until("what was written meanwhile", async () => (await numbers(page)).at(-1) > paused + 20);
   await keepsFollowing(page);
   await page.fill("#log-search", `line ${paused + 10}`);
-  await until("the line that was written in the pause", async () => (await page.locator(".log-line.goal mark").count()) === 1);
+  await until(
+    "the line that was written in the pause",
+    async () => (await page.locator(".log-line.goal mark").count()) === 1,
+  );
   const around = await numbers(page);
-  for (let place = 1; place < around.length; place += 1) assert.equal(around[place], around[place - 1] + 1, "no line is left out");
+  for (let place = 1; place < around.length; place += 1)
+    assert.equal(around[place], around[place - 1] + 1, "no line is left out");
   await page.getByRole("button", { name: "Cancel …" }).click();
   await page.locator("dialog").getByRole("button", { name: "Cancel it", exact: true }).click();
   await until("the cancel", async () => (await page.getAttribute("#job-state", "data-state")) === "cancelled");
   await until("the end of the log", async () => (await page.getAttribute("#log-state", "data-state")) === "ended");
-  const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download" }).click()]);
-  const lines = readFileSync(await download.path(), "utf8").trimEnd().split("\n");
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    page.getByRole("button", { name: "Download" }).click(),
+  ]);
+  const lines = readFileSync(await download.path(), "utf8")
+    .trimEnd()
+    .split("\n");
   assert.equal(lines[0], "line 1");
   assert.ok(lines.length > paused + 20, `${lines.length} lines were downloaded`);
   given.say(`a log grew from line ${first} to ${more}, stood still at ${paused}, went on, and was downloaded whole`);
@@ -126,16 +145,26 @@ async function drained(given, page) {
   const name = given.nodes[1].name;
   await page.getByRole("button", { name: `Drain ${name}`, exact: true }).click();
   await page.locator("dialog").getByRole("button", { name: "Drain it", exact: true }).click();
-  await until("the node to be shown as draining", async () => (await text(page, `[data-node=${name}]`)).includes("draining"));
+  await until("the node to be shown as draining", async () =>
+    (await text(page, `[data-node=${name}]`)).includes("draining"),
+  );
   await page.getByRole("button", { name: `Undrain ${name}` }).click();
   await page.locator("dialog").getByRole("button", { name: "Undrain it", exact: true }).click();
-  await until("the node to be shown as online", async () => (await text(page, `[data-node=${name}]`)).includes("online"));
+  await until("the node to be shown as online", async () =>
+    (await text(page, `[data-node=${name}]`)).includes("online"),
+  );
 }
 
 async function whole(given) {
   await until("a whole cluster", async () => {
     const seen = await Promise.all(given.nodes.map((node) => ask(node, "/v1/cluster")));
-    return seen.every((one) => one.status === "running" && one.nodes.online === 3 && one.high_availability && one.dispatcher === seen[0].dispatcher);
+    return seen.every(
+      (one) =>
+        one.status === "running" &&
+        one.nodes.online === 3 &&
+        one.high_availability &&
+        one.dispatcher === seen[0].dispatcher,
+    );
   });
 }
 
@@ -145,7 +174,11 @@ async function servedDies(given, page) {
   const own = given.nodes.find((node) => node.name !== dispatcher);
   await page.goto(new URL("/jobs?state=failed&name=bulk-", own.url).href);
   await until("the page to be live", () => isLive(page));
-  await until("the node table", async () => (await page.locator("#filter-search").count()) === 1 && (await page.locator("select option").count()) > 3);
+  await until(
+    "the node table",
+    async () =>
+      (await page.locator("#filter-search").count()) === 1 && (await page.locator("select option").count()) > 3,
+  );
   // The page says it only until it leaves, so a poll could miss it.
   const said = [];
   await page.exposeFunction("linkSays", (words) => void said.push(words));
@@ -157,10 +190,16 @@ async function servedDies(given, page) {
   await given.act("kill", own.name);
   await until("another node", () => {
     const url = new URL(page.url());
-    return url.origin !== new URL(own.url).origin && given.nodes.some((node) => new URL(node.url).origin === url.origin);
+    return (
+      url.origin !== new URL(own.url).origin && given.nodes.some((node) => new URL(node.url).origin === url.origin)
+    );
   });
   const took = Date.now() - began;
-  assert.match(said.join("\n"), /reconnecting, \d+ s old/, "it said that it is reconnecting, and how old what it shows is");
+  assert.match(
+    said.join("\n"),
+    /reconnecting, \d+ s old/,
+    "it said that it is reconnecting, and how old what it shows is",
+  );
   assert.equal(new URL(page.url()).search, "?state=failed&name=bulk-", "at the same address");
   await until("five jobs there", async () => (await page.locator("[data-row]").count()) === 5);
   await until("the page to be live there", () => isLive(page));
@@ -194,7 +233,13 @@ async function dispatcherDies(given, page) {
   const took = Date.now() - began;
   assert.ok(!given.long || took <= ROLE_MS, `the change of role was shown after ${took} ms`);
   const gone = page.locator(`[data-node=${dispatcher}]`);
-  await until("the dead node to be grey, with its figures dated", async () => (await gone.getAttribute("class")) === "gone" && /figures .* ago/.test(await gone.innerText()) && /\d [MG]iB/.test(await gone.innerText()));
+  await until(
+    "the dead node to be grey, with its figures dated",
+    async () =>
+      (await gone.getAttribute("class")) === "gone" &&
+      /figures .* ago/.test(await gone.innerText()) &&
+      /\d [MG]iB/.test(await gone.innerText()),
+  );
   assert.doesNotMatch(await gone.innerText(), /\d %/, "a dead node uses no CPU");
   await page.screenshot({ path: `${given.out}/nodes-one-gone.png` });
   assert.ok(await isMarked(page), "without a reload");

@@ -30,15 +30,26 @@ async function open(given, page, path) {
 async function confirm(page, action, title) {
   await page.getByRole("button", { name: action, exact: true }).click();
   await until(`the question ${title}`, async () => (await page.innerText("dialog h2")) === title);
-  await page.locator("dialog").getByRole("button", { name: title.slice(0, -1), exact: true }).click();
+  await page
+    .locator("dialog")
+    .getByRole("button", { name: title.slice(0, -1), exact: true })
+    .click();
 }
 
 async function selected(given, page) {
-  const job = (number) => ({ kind: "exec", name: `pick-${number}`, labels: { team: "Data" }, payload: { command: ["false", "needle"] } });
+  const job = (number) => ({
+    kind: "exec",
+    name: `pick-${number}`,
+    labels: { team: "Data" },
+    payload: { command: ["false", "needle"] },
+  });
   await ask(given.nodes[0], "/v1/jobs:batch", { method: "POST", body: [1, 2, 3].map(job) });
   const attempts = async () => {
     const { jobs } = await ask(given.nodes[0], "/v1/jobs?state=failed&name=pick-");
-    return jobs.map((one) => `${one.name} ${one.attempts.length}`).sort().join(", ");
+    return jobs
+      .map((one) => `${one.name} ${one.attempts.length}`)
+      .sort()
+      .join(", ");
   };
   await until("three failed jobs", async () => (await attempts()) === "pick-1 1, pick-2 1, pick-3 1");
   for (const search of ["PICK-", "false needle", "team=data"]) {
@@ -63,20 +74,30 @@ async function exact(given, page) {
   await page.getByLabel("Payload (JSON)").fill('{"z": 899999999999999990, "a": [1.10, 12345678901234567890]}');
   assert.match(await page.innerText(".command pre"), /899999999999999990.*12345678901234567890/s);
   await page.getByRole("button", { name: "Submit the job" }).click();
-  const shown = await until("the payload", async () => (await page.innerText("[aria-labelledby=payload] pre")).replace(/\s/g, ""));
+  const shown = await until("the payload", async () =>
+    (await page.innerText("[aria-labelledby=payload] pre")).replace(/\s/g, ""),
+  );
   assert.equal(shown, '{"z":899999999999999990,"a":[1.10,12345678901234567890]}');
   const id = new URL(page.url()).pathname.split("/").at(-1);
   const stored = await (await fetch(new URL(`/v1/jobs/${id}`, given.nodes[0].url))).text();
   assert.match(stored, /"payload":\{"z": ?899999999999999990, ?"a": ?\[1\.10, ?12345678901234567890\]\}/);
   await page.getByRole("link", { name: "Clone", exact: true }).click();
-  await until("the payload in the form", async () => (await page.inputValue("#field-payload")).includes("899999999999999990"));
+  await until("the payload in the form", async () =>
+    (await page.inputValue("#field-payload")).includes("899999999999999990"),
+  );
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
 }
 
 /** A clone has what the form has no field for, and its hidden values. */
 async function copied(given, page) {
   const payload = { command: ["sh", "x.sh"], env: { A: "hush" } };
-  const body = { kind: "exec", delay: "1h", payload, files: [{ path: "x.sh", content: 'test "$A" = hush' }], concurrency: { key: "db", limit: 1 } };
+  const body = {
+    kind: "exec",
+    delay: "1h",
+    payload,
+    files: [{ path: "x.sh", content: 'test "$A" = hush' }],
+    concurrency: { key: "db", limit: 1 },
+  };
   const { id } = await ask(given.nodes[0], "/v1/jobs", { method: "POST", body });
   await open(given, page, `/submit?like=${id}`);
   await until("the command in the form", async () => (await page.inputValue("#field-command")) === "sh x.sh");
@@ -85,7 +106,10 @@ async function copied(given, page) {
   await page.getByRole("button", { name: "Submit the job" }).click();
   const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
   const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
-  assert.deepEqual([clone.state, clone.payload.command, clone.concurrency], ["succeeded", ["sh", "-e", "x.sh"], body.concurrency]);
+  assert.deepEqual(
+    [clone.state, clone.payload.command, clone.concurrency],
+    ["succeeded", ["sh", "-e", "x.sh"], body.concurrency],
+  );
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
 }
 
@@ -107,23 +131,34 @@ async function grace(given, page) {
 }
 
 async function scheduled(given, page) {
-  const words = { description: "The words of the API", next: ["2030-01-01T00:00:00.000Z"], warnings: [{ pointer: "/cron", detail: "A warning of the API" }] };
+  const words = {
+    description: "The words of the API",
+    next: ["2030-01-01T00:00:00.000Z"],
+    warnings: [{ pointer: "/cron", detail: "A warning of the API" }],
+  };
   await page.route("**/v1/schedules:preview", (route) => route.fulfill({ json: words }));
   await open(given, page, "/schedules");
   await page.getByRole("button", { name: "New schedule" }).click();
   await page.getByLabel("Name of the schedule").fill("by-hand");
   await page.getByLabel("Cron expression").fill("30 2 * * *");
-  await until("the words of the API", async () => /The words of the API\s+A warning of the API/.test(await page.innerText("#preview")));
+  await until("the words of the API", async () =>
+    /The words of the API\s+A warning of the API/.test(await page.innerText("#preview")),
+  );
   await axe(page, "a new schedule");
   await page.screenshot({ path: `${given.out}/schedule-form.png`, fullPage: true });
   await page.getByLabel("Shell command").fill("echo 1");
   await page.getByLabel("Cron expression").fill("61 * * * *");
   await page.getByRole("button", { name: "Save the schedule" }).click();
-  await until("the error beside the field", async () => (await page.getAttribute("#schedule-cron", "aria-invalid")) === "true");
+  await until(
+    "the error beside the field",
+    async () => (await page.getAttribute("#schedule-cron", "aria-invalid")) === "true",
+  );
   await page.getByLabel("Cron expression").fill("30 2 * * *");
   await page.getByRole("button", { name: "Save the schedule" }).click();
   await until("the schedule in the list", async () => (await page.locator("#schedule-by-hand").count()) === 1);
-  assert.deepEqual((await ask(given.nodes[0], "/v1/schedules/by-hand")).job.payload, { command: ["sh", "-c", "echo 1"] });
+  assert.deepEqual((await ask(given.nodes[0], "/v1/schedules/by-hand")).job.payload, {
+    command: ["sh", "-c", "echo 1"],
+  });
   await page.getByRole("button", { name: "Edit by-hand" }).click();
   const job = page.getByLabel("Job (JSON)");
   await until("the job as JSON", async () => (await job.inputValue()).includes("echo 1"));
@@ -133,34 +168,49 @@ async function scheduled(given, page) {
   await page.getByLabel("Or an interval").fill("90m");
   await page.getByLabel("Not on these dates").fill("12-25, 12-26");
   await page.getByRole("button", { name: "Save the schedule" }).click();
-  await until("the change", async () => (await (await fetch(new URL("/v1/schedules/by-hand", given.nodes[0].url))).text()).includes("899999999999999990"));
+  await until("the change", async () =>
+    (await (await fetch(new URL("/v1/schedules/by-hand", given.nodes[0].url))).text()).includes("899999999999999990"),
+  );
   const { missed, every, skip_dates } = await ask(given.nodes[0], "/v1/schedules/by-hand");
   assert.deepEqual([missed, every, skip_dates], ["once", "1h30m", ["12-25", "12-26"]]);
   await page.getByRole("button", { name: "by-hand", exact: true }).click();
   await page.getByRole("button", { name: "Delete by-hand" }).click();
   await page.locator("dialog").getByRole("button", { name: "Delete it" }).click();
-  await until("the end of the schedule", async () => (await ask(given.nodes[0], "/v1/schedules")).schedules.every((one) => one.name !== "by-hand"));
+  await until("the end of the schedule", async () =>
+    (await ask(given.nodes[0], "/v1/schedules")).schedules.every((one) => one.name !== "by-hand"),
+  );
 }
 
 async function stuck(given, page) {
-  const { id } = await ask(given.nodes[0], "/v1/jobs", { method: "POST", body: { kind: "noop", queue: "huge", payload: {}, requires: { memory: "900TiB" } } });
+  const { id } = await ask(given.nodes[0], "/v1/jobs", {
+    method: "POST",
+    body: { kind: "noop", queue: "huge", payload: {}, requires: { memory: "900TiB" } },
+  });
   for (const path of ["/queues", "/"]) {
     await open(given, page, path);
-    await until(`the reason on ${path}`, async () => /no online node has 900 TiB of memory/.test(await page.innerText("#main")));
+    await until(`the reason on ${path}`, async () =>
+      /no online node has 900 TiB of memory/.test(await page.innerText("#main")),
+    );
   }
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
   await until("the end of the warning", async () => !(await page.innerText("#main")).includes("no online node has"));
 }
 
 async function acknowledged(given, page) {
-  const fail = () => ask(given.nodes[0], "/v1/jobs?wait=60s", { method: "POST", body: { kind: "exec", payload: { command: ["false"] } } });
+  const fail = () =>
+    ask(given.nodes[0], "/v1/jobs?wait=60s", {
+      method: "POST",
+      body: { kind: "exec", payload: { command: ["false"] } },
+    });
   await fail();
   const { groups } = await ask(given.nodes[0], "/v1/jobs:count");
   await until("all failures", async () => (await page.innerText("#failures")).includes(`${groups.failed} jobs failed`));
   await page.locator("#failures").getByRole("button").click();
   await until("no open failure", async () => (await page.locator("#failures").count()) === 0);
   await page.reload();
-  await until("the acknowledged failures", async () => (await page.innerText("#main")).includes("acknowledged in this browser"));
+  await until("the acknowledged failures", async () =>
+    (await page.innerText("#main")).includes("acknowledged in this browser"),
+  );
   await fail();
   await until("only the new failure", async () => (await page.innerText("#failures")).includes("1 job failed"));
 }
@@ -170,7 +220,12 @@ async function recorded(given, page) {
     const history = await ask(given.nodes[1], `/v1/history?range=10m&node=${given.nodes[0].name}`);
     assert.equal(history.recorded_by, given.nodes[1].name);
     const sum = (all) => all.reduce((one, other) => one + other, 0);
-    return sum(history.submitted) > 0 && sum(history.failed) > 0 && history.node.cpu_percent.length === history.at.length && sum(history.submitted);
+    return (
+      sum(history.submitted) > 0 &&
+      sum(history.failed) > 0 &&
+      history.node.cpu_percent.length === history.at.length &&
+      sum(history.submitted)
+    );
   });
   await until("the charts", async () => (await page.locator("#main .uplot").count()) >= 3);
   await page.screenshot({ path: `${given.out}/history.png`, fullPage: true });
@@ -179,11 +234,17 @@ async function recorded(given, page) {
 
 /** Of many queues, the page asks only for some. */
 async function many(given, page) {
-  const jobs = Array.from({ length: 1_000 }, (_, number) => ({ kind: "noop", queue: `many-${number}`, payload: {}, delay: "24h" }));
+  const jobs = Array.from({ length: 1_000 }, (_, number) => ({
+    kind: "noop",
+    queue: `many-${number}`,
+    payload: {},
+    delay: "24h",
+  }));
   await ask(given.nodes[0], "/v1/jobs:batch", { method: "POST", body: jobs });
   const rows = [];
   page.on("response", async (answer) => {
-    if (new URL(answer.url()).pathname === "/v1/queues") rows.push((await answer.json().catch(() => ({ queues: [] }))).queues.length);
+    if (new URL(answer.url()).pathname === "/v1/queues")
+      rows.push((await answer.json().catch(() => ({ queues: [] }))).queues.length);
   });
   await open(given, page, "/queues");
   await until("some of the queues", async () => /100 of 1,0\d\d queues/.test(await page.innerText("#main")));
@@ -198,7 +259,9 @@ async function removed(given, page) {
   await open(given, page, `/nodes/${name}`);
   const button = page.getByRole("button", { name: "Remove …" });
   await button.click();
-  await until("the question", async () => (await page.innerText("dialog")).includes("To let jobs finish, drain it first"));
+  await until("the question", async () =>
+    (await page.innerText("dialog")).includes("To let jobs finish, drain it first"),
+  );
   await axe(page, "the question before a removal");
   await page.screenshot({ path: `${given.out}/remove.png` });
   await page.getByRole("button", { name: "Go back" }).click();

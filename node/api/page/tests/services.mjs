@@ -10,10 +10,15 @@ const SERVICES = {
 
 export async function services(given) {
   const [node] = given.nodes;
-  await Promise.all(Object.entries(SERVICES).map(([name, body]) => ask(node, `/v1/services/${name}`, { method: "PUT", body })));
+  await Promise.all(
+    Object.entries(SERVICES).map(([name, body]) => ask(node, `/v1/services/${name}`, { method: "PUT", body })),
+  );
   const deploy = async (changes) => {
     await ask(node, "/v1/services/history", { method: "PATCH", body: changes });
-    await until("the end of a deploy", async () => (await ask(node, "/v1/services/history")).deploy.state === "succeeded");
+    await until(
+      "the end of a deploy",
+      async () => (await ask(node, "/v1/services/history")).deploy.state === "succeeded",
+    );
   };
   await deploy({});
   const looks = { light: {}, dark: { colorScheme: "dark" }, narrow: { viewport: { width: 390, height: 844 } } };
@@ -21,7 +26,8 @@ export async function services(given) {
     const { context, seen } = await given.watched(options);
     const page = await context.newPage();
     const click = (name) => page.getByRole("button", { name, exact: true }).click();
-    const hasStatus = (name, status) => page.locator(`#service-${name} .schedule-status`).getByText(status, { exact: true }).waitFor();
+    const hasStatus = (name, status) =>
+      page.locator(`#service-${name} .schedule-status`).getByText(status, { exact: true }).waitFor();
     await deploy({ env: { LOOK: look } });
     await deploy({ command: ["false"], healthy_for: "1h" });
     await page.goto(node.url);
@@ -31,7 +37,10 @@ export async function services(given) {
     await page.getByText("has failed and was rolled back").waitFor();
     await page.getByLabel("Deploys of history").click();
     await page.getByRole("button", { name: "Roll back to 1", exact: true }).waitFor();
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${look}: nothing scrolls sideways`);
+    assert.ok(
+      await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+      `${look}: nothing scrolls sideways`,
+    );
     if (given.long || look === "light") await axe(page, `services, ${look}`);
     await page.screenshot({ path: `${given.out}/services-${look}.png`, fullPage: true });
     await click("Roll back to 1");

@@ -15,12 +15,25 @@ async function furnish(node, folder) {
   await send("PUT", "/v1/connections/share", { type: "file", path: folder });
   await send("PUT", "/v1/channels/pager", { type: "webhook", url: new URL("/no-receiver", node.url).href });
   await send("POST", "/v1/tokens", { kind: "join", name: "rack-7" });
-  const copy = await send("POST", "/v1/jobs?wait=60s", { kind: "copy", payload: { from: { connection: "share", path: "export/" }, to: { connection: "share", path: "lake/" } } });
+  const copy = await send("POST", "/v1/jobs?wait=60s", {
+    kind: "copy",
+    payload: { from: { connection: "share", path: "export/" }, to: { connection: "share", path: "lake/" } },
+  });
   const parent = await send("POST", "/v1/jobs", { kind: "external", name: "send-mail", payload: {} });
-  const child = await send("POST", "/v1/jobs", { kind: "noop", name: "count-mails", payload: {}, depends_on: [{ id: parent.id }] });
+  const child = await send("POST", "/v1/jobs", {
+    kind: "noop",
+    name: "count-mails",
+    payload: {},
+    depends_on: [{ id: parent.id }],
+  });
   const [lease] = await send("POST", "/v1/leases", { worker: "mailer" });
   await send("POST", `/v1/leases/${lease.lease_id}:fail`, { error: { message: TRACEBACK } });
-  const array = await send("POST", "/v1/jobs", { kind: "noop", name: "thumbnails", payload: {}, array: { count: 600 } });
+  const array = await send("POST", "/v1/jobs", {
+    kind: "noop",
+    name: "thumbnails",
+    payload: {},
+    array: { count: 600 },
+  });
   await ask(node, `/v1/groups/${array.group}?wait=60s`);
   return { copy, parent, child };
 }
@@ -34,7 +47,11 @@ export async function settings(given) {
   const open = async (name, path, text) => {
     await page.goto(new URL(path, node.url).href);
     await shows(text);
-    for (const [guise, colorScheme, width] of [["narrow", "light", 390], ["dark", "dark", 1280], ["light", "light", 1280]]) {
+    for (const [guise, colorScheme, width] of [
+      ["narrow", "light", 390],
+      ["dark", "dark", 1280],
+      ["light", "light", 1280],
+    ]) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 800 });
       if (given.long || guise === "light") await axe(page, `${name}, ${guise}`);

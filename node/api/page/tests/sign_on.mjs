@@ -19,7 +19,10 @@ export async function signOn(given) {
     await part(world);
     given.say(`${part.name}: passed`);
   }
-  assert.deepEqual(world.seen.flatMap((seen) => [...seen.foreign, ...seen.complaints]), []);
+  assert.deepEqual(
+    world.seen.flatMap((seen) => [...seen.foreign, ...seen.complaints]),
+    [],
+  );
   harmless();
 }
 
@@ -36,7 +39,13 @@ async function setUp(given) {
   const asAdmin = (args, input) => relais(given, args, input, { RELAIS_ADDR: node.url, RELAIS_TOKEN: token });
   await send("PUT", "/v1/secrets/sign-on", { value: CLIENT_SECRET });
 
-  const settings = JSON.stringify({ issuer: provider.issuer, client_id: "relais", client_secret: { secret: "sign-on" }, redirect_uris: pages, rules: RULES });
+  const settings = JSON.stringify({
+    issuer: provider.issuer,
+    client_id: "relais",
+    client_secret: { secret: "sign-on" },
+    redirect_uris: pages,
+    rules: RULES,
+  });
   await assert.rejects(asAdmin(["sign-on", "set", "-f", "-"], settings), /certificate/);
   await asAdmin(["sign-on", "set", "-f", "-", "--provider-ca", `${identity}/ca.pem`], settings);
   return { ...given, node, provider, token, send, asAdmin, seen: [] };
@@ -61,7 +70,10 @@ async function shows(page, selector, words) {
 
 /** Opens an address in a browser that has no cookies yet. */
 async function open(world, address, otherOrigins = []) {
-  const { context, seen } = await world.watched({ ignoreHTTPSErrors: true, origins: [world.provider.issuer, ...otherOrigins] });
+  const { context, seen } = await world.watched({
+    ignoreHTTPSErrors: true,
+    origins: [world.provider.issuer, ...otherOrigins],
+  });
   world.seen.push(seen);
   context.setDefaultTimeout(LIMIT_MS);
   const page = await context.newPage();
@@ -89,8 +101,19 @@ async function openAs(world, name, address) {
 
 async function rights(world) {
   const debounce = { key: "index-7", delay: "1h" };
-  const own = await world.send("POST", "/v1/jobs", { kind: "noop", payload: {}, queue: "etl", share: "tenant-7", debounce });
-  const foreign = await world.send("POST", "/v1/jobs", { kind: "external", payload: {}, queue: "mail", share: "tenant-8" });
+  const own = await world.send("POST", "/v1/jobs", {
+    kind: "noop",
+    payload: {},
+    queue: "etl",
+    share: "tenant-7",
+    debounce,
+  });
+  const foreign = await world.send("POST", "/v1/jobs", {
+    kind: "external",
+    payload: {},
+    queue: "mail",
+    share: "tenant-8",
+  });
 
   const page = await openAs(world, "ada", `/jobs/${own.id}`);
   await button(page, "Cancel …").waitFor();
@@ -98,12 +121,21 @@ async function rights(world) {
   await shows(page, "main", "index-7: waits 1h");
   assert.doesNotMatch(await text(page, "nav.side"), /Audit/);
 
-  for (const [path, words] of [[`jobs/${foreign.id}`, "tenant-8"], ["queues", "mail"], ["nodes", "n3"], ["settings", "version 1"]]) {
+  for (const [path, words] of [
+    [`jobs/${foreign.id}`, "tenant-8"],
+    ["queues", "mail"],
+    ["nodes", "n3"],
+    ["settings", "version 1"],
+  ]) {
     await page.goto(world.node.url + path);
     await shows(page, "main", words);
     const offered = await page.locator("main button, main a.button").allInnerTexts();
     const ofOutput = path.startsWith("jobs/") ? ["Copy", "Download", "Pause", "↑", "↓"] : [];
-    assert.deepEqual(offered.filter((label) => !ofOutput.includes(label)), [], path);
+    assert.deepEqual(
+      offered.filter((label) => !ofOutput.includes(label)),
+      [],
+      path,
+    );
   }
 
   const newTab = await page.context().newPage();

@@ -13,13 +13,33 @@ const GUISES = [
 
 async function furnish(node) {
   await ask(node, "/v1/queues/reports", { method: "PUT", body: { concurrency: 2, rate: { count: 100, per: "1s" } } });
-  await ask(node, "/v1/schedules/nightly-report", { method: "PUT", body: { cron: "0 30 2 * * *", time_zone: "Europe/Paris", job: { kind: "exec", payload: { command: ["true"] } } } });
+  await ask(node, "/v1/schedules/nightly-report", {
+    method: "PUT",
+    body: { cron: "0 30 2 * * *", time_zone: "Europe/Paris", job: { kind: "exec", payload: { command: ["true"] } } },
+  });
   const jobs = [];
   for (let number = 1; number <= 24; number += 1) {
-    jobs.push({ kind: "exec", name: `report-${number}`, queue: number % 3 === 0 ? "reports" : "default", labels: { team: "data" }, payload: { command: ["sh", "-c", `echo report ${number}; exit $((${number} % 8 == 0))`] } });
+    jobs.push({
+      kind: "exec",
+      name: `report-${number}`,
+      queue: number % 3 === 0 ? "reports" : "default",
+      labels: { team: "data" },
+      payload: { command: ["sh", "-c", `echo report ${number}; exit $((${number} % 8 == 0))`] },
+    });
   }
   await ask(node, "/v1/jobs:batch", { method: "POST", body: jobs });
-  const tried = { kind: "exec", name: "render-film", retry: { max_attempts: 3, initial_interval: "100ms" }, payload: { command: ["sh", "-c", "echo frame $RELAIS_ATTEMPT; echo slow >&2; [ $RELAIS_ATTEMPT = 3 ] || exit 3; echo '{\"frames\": 60}' > $RELAIS_RESULT_FILE"] } };
+  const tried = {
+    kind: "exec",
+    name: "render-film",
+    retry: { max_attempts: 3, initial_interval: "100ms" },
+    payload: {
+      command: [
+        "sh",
+        "-c",
+        "echo frame $RELAIS_ATTEMPT; echo slow >&2; [ $RELAIS_ATTEMPT = 3 ] || exit 3; echo '{\"frames\": 60}' > $RELAIS_RESULT_FILE",
+      ],
+    },
+  };
   const job = await ask(node, "/v1/jobs?wait=60s", { method: "POST", body: tried });
   assert.equal(job.state, "succeeded", JSON.stringify(job));
   return job.id;
@@ -59,17 +79,25 @@ export async function walk(given) {
       await until(`${said} on ${name}`, async () => (await page.innerText("#main")).includes(said));
       await until(`${name} to be live`, () => isLive(page));
       await axe(page, `${name}, ${guise}`);
-      const wide = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+      const wide = await page.evaluate(
+        () => document.documentElement.scrollWidth - document.documentElement.clientWidth,
+      );
       assert.ok(wide <= 0, `${name}, ${guise}: wider than the screen by ${wide}`);
-      if (guise.startsWith("narrow")) assert.deepEqual(await sideways(page), [], `${name}, ${guise}: parts that scroll sideways`);
-      await page.screenshot({ path: `${given.out}/${name}-${guise}.png`, fullPage: guise === "narrow" && name !== "jobs" });
+      if (guise.startsWith("narrow"))
+        assert.deepEqual(await sideways(page), [], `${name}, ${guise}: parts that scroll sideways`);
+      await page.screenshot({
+        path: `${given.out}/${name}-${guise}.png`,
+        fullPage: guise === "narrow" && name !== "jobs",
+      });
     }
     quiet(seen);
     await context.close();
   }
   await dialogs(given, node, job);
   harmless();
-  given.say(`${views(job, node.name).length} addresses in ${guises.length} guises: axe found nothing, no request left the origin`);
+  given.say(
+    `${views(job, node.name).length} addresses in ${guises.length} guises: axe found nothing, no request left the origin`,
+  );
   await keyboard(given, node);
   await prefixed(given, node, job);
 }
@@ -77,15 +105,25 @@ export async function walk(given) {
 /** The parts that scroll sideways, except the output of jobs: its lines are not broken. */
 function sideways(page) {
   return page.evaluate(() => {
-    const scrolls = (one) => one.scrollWidth > one.clientWidth + 1 && ["auto", "scroll"].includes(getComputedStyle(one).overflowX);
-    return [...document.querySelectorAll("#page *:not(.log)")].filter(scrolls).map((one) => one.outerHTML.slice(0, 100));
+    const scrolls = (one) =>
+      one.scrollWidth > one.clientWidth + 1 && ["auto", "scroll"].includes(getComputedStyle(one).overflowX);
+    return [...document.querySelectorAll("#page *:not(.log)")]
+      .filter(scrolls)
+      .map((one) => one.outerHTML.slice(0, 100));
   });
 }
 
 function policy(answer) {
   const headers = answer.headers();
   const csp = headers["content-security-policy"] ?? "";
-  for (const part of ["default-src 'none'", "script-src 'self'", "style-src 'self'", "connect-src 'self'", "frame-ancestors 'none'", "base-uri 'self'"]) {
+  for (const part of [
+    "default-src 'none'",
+    "script-src 'self'",
+    "style-src 'self'",
+    "connect-src 'self'",
+    "frame-ancestors 'none'",
+    "base-uri 'self'",
+  ]) {
     assert.ok(csp.split("; ").includes(part), `${part} in ${csp}`);
   }
   assert.ok(!csp.includes("unsafe"), csp);
@@ -106,7 +144,10 @@ async function dialogs(given, node, job) {
     ["/settings", "Change lease", "Change lease?"],
   ];
   // A job that waits, for the cancel to have something to count.
-  await ask(node, "/v1/jobs", { method: "POST", body: { kind: "noop", payload: {}, delay: "24h", name: "much later" } });
+  await ask(node, "/v1/jobs", {
+    method: "POST",
+    body: { kind: "noop", payload: {}, delay: "24h", name: "much later" },
+  });
   for (const [path, button, title] of open) {
     await page.goto(new URL(path, node.url).href);
     await page.getByRole("button", { name: button }).first().click();
@@ -120,11 +161,20 @@ async function dialogs(given, node, job) {
   await page.goto(new URL("/submit", node.url).href);
   await page.getByLabel("Priority").fill("101");
   await page.getByRole("button", { name: "Submit the job" }).click();
-  await until("what is wrong", async () => (await page.innerText("#main")).includes("must be a whole number from 0 to 100"));
-  assert.equal(await page.evaluate(() => document.activeElement?.id), "field-command", "the first wrong field has the cursor");
+  await until("what is wrong", async () =>
+    (await page.innerText("#main")).includes("must be a whole number from 0 to 100"),
+  );
+  assert.equal(
+    await page.evaluate(() => document.activeElement?.id),
+    "field-command",
+    "the first wrong field has the cursor",
+  );
   await axe(page, "the form with errors");
   await page.getByLabel("Shell command").fill("echo it's");
-  assert.match(await page.innerText(".command pre"), /--json '\{"kind":"exec","payload":\{"command":\["sh","-c","echo it'\\''s"\]\}/);
+  assert.match(
+    await page.innerText(".command pre"),
+    /--json '\{"kind":"exec","payload":\{"command":\["sh","-c","echo it'\\''s"\]\}/,
+  );
   await page.goto(new URL(`/submit?like=${job}`, node.url).href);
   await until("the form that is like the job", async () => (await page.inputValue("#field-name")) === "render-film");
   quiet(seen);
@@ -153,7 +203,10 @@ async function keyboard(given, node) {
   // What is typed stays when the filter is drawn again, as it is for a new queue.
   await page.keyboard.type("fi");
   await ask(node, "/v1/jobs", { method: "POST", body: { kind: "noop", payload: {}, queue: "meanwhile" } });
-  await until("the new queue in the filter", async () => (await page.locator(".filter select option", { hasText: "meanwhile" }).count()) === 1);
+  await until(
+    "the new queue in the filter",
+    async () => (await page.locator(".filter select option", { hasText: "meanwhile" }).count()) === 1,
+  );
   await page.keyboard.type("lm");
   assert.equal(await page.inputValue("#filter-search"), "film");
   await page.keyboard.press("Enter");
@@ -175,10 +228,19 @@ async function prefixed(given, node, job) {
   const target = new URL(node.url);
   const proxy = createServer((incoming, outgoing) => {
     if (!incoming.url.startsWith("/ops/relais/")) return void outgoing.writeHead(404).end();
-    const passed = ask1({ host: target.hostname, port: target.port, path: incoming.url.slice("/ops/relais".length), method: incoming.method, headers: incoming.headers }, (answer) => {
-      outgoing.writeHead(answer.statusCode, answer.headers);
-      answer.pipe(outgoing);
-    });
+    const passed = ask1(
+      {
+        host: target.hostname,
+        port: target.port,
+        path: incoming.url.slice("/ops/relais".length),
+        method: incoming.method,
+        headers: incoming.headers,
+      },
+      (answer) => {
+        outgoing.writeHead(answer.statusCode, answer.headers);
+        answer.pipe(outgoing);
+      },
+    );
     passed.on("error", () => outgoing.destroy());
     outgoing.on("close", () => passed.destroy());
     incoming.pipe(passed);

@@ -14,7 +14,11 @@ function definition(repaired) {
     steps[`load_${shop}`] = { needs: [`clean_${shop}`], run: "true" };
     steps[`count_${shop}`] = { needs: [`load_${shop}`], run: "true" };
   }
-  steps.load_nice = { needs: ["clean_nice"], env: { NOTE: "${{ params.note }}" }, run: `test -e '${repaired}' || { echo "line 7 is no order: $NOTE" >&2; exit 3; }` };
+  steps.load_nice = {
+    needs: ["clean_nice"],
+    env: { NOTE: "${{ params.note }}" },
+    run: `test -e '${repaired}' || { echo "line 7 is no order: $NOTE" >&2; exit 3; }`,
+  };
   steps.report = { needs: SHOPS.map((shop) => `count_${shop}`), run: "true" };
   steps.check = { needs: ["report"], if: "${{ params.publish }}", approval: { text: "Publish ${{ params.note }}?" } };
   steps.publish = { needs: ["check"], run: "true" };
@@ -36,7 +40,9 @@ async function children(given) {
   const put = (name, body) => ask(node, `/v1/workflows/${name}`, { method: "PUT", body });
   const shop = (run) => ({ params: { name: {} }, steps: { count: { env: { NAME: "${{ params.name }}" }, run } } });
   await put("shop", shop('test "$NAME" != nice'));
-  await put("chain", { steps: { shops: { for_each: ["nice", MARKUP], workflow: { name: "shop", params: { name: "${{ item }}" } } } } });
+  await put("chain", {
+    steps: { shops: { for_each: ["nice", MARKUP], workflow: { name: "shop", params: { name: "${{ item }}" } } } },
+  });
   await put("outlook", { on: { after: { workflows: ["chain"] } }, steps: { guess: { run: "true" } } });
   await ask(node, "/v1/workflows/chain:run?wait=60s", { method: "POST", body: {} });
 
@@ -71,7 +77,11 @@ async function children(given) {
 async function keptFiles(given) {
   const [node] = given.nodes;
   const steps = {
-    make: { env: { SHOPS: "${{ params.shops | join('+') }}" }, run: 'echo "$SHOPS" > payments.csv', keep: ["payments.csv"] },
+    make: {
+      env: { SHOPS: "${{ params.shops | join('+') }}" },
+      run: 'echo "$SHOPS" > payments.csv',
+      keep: ["payments.csv"],
+    },
     check: { needs: ["make"], approval: { text: "Pay these?" } },
   };
   await ask(node, "/v1/workflows/pay", { method: "PUT", body: { params: { shops: { type: "list" } }, steps } });
@@ -83,7 +93,10 @@ async function keptFiles(given) {
   await page.getByRole("button", { name: "Start", exact: true }).click();
   await page.getByRole("button", { name: "Approve", exact: true }).waitFor();
 
-  const [saved] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download payments.csv" }).click()]);
+  const [saved] = await Promise.all([
+    page.waitForEvent("download"),
+    page.getByRole("button", { name: "Download payments.csv" }).click(),
+  ]);
   assert.equal(readFileSync(await saved.path(), "utf8"), "nice, east+lyon\n");
   await axe(page, "kept files");
   quiet(seen);
@@ -102,7 +115,10 @@ export async function workflows(given) {
     const { context, seen } = await given.watched(options);
     const page = await context.newPage();
     const shoot = async (name) => {
-      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name}, ${look}: nothing scrolls sideways`);
+      assert.ok(
+        await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+        `${name}, ${look}: nothing scrolls sideways`,
+      );
       if (given.long || look === "light") await axe(page, `${name}, ${look}`);
       await page.screenshot({ path: `${given.out}/${name}-${look}.png`, fullPage: true });
     };
@@ -119,7 +135,9 @@ export async function workflows(given) {
     await click("Start");
     await hasState("failed");
     await page.reload();
-    await until("the output of the failed step", async () => (await page.innerText("main")).includes(`line 7 is no order: ${MARKUP}`));
+    await until("the output of the failed step", async () =>
+      (await page.innerText("main")).includes(`line 7 is no order: ${MARKUP}`),
+    );
     assert.equal(await page.locator(".graph g").count(), 30);
     await shoot("failed-run");
     const id = page.url().split("/").at(-1);
@@ -133,7 +151,11 @@ export async function workflows(given) {
     const mended = await ask(node, "/v1/workflows/orders");
     mended.steps.prepare.env = { ...mended.steps.prepare.env, EDITION: look };
     const version = await page.evaluate(async (body) => {
-      const answer = await fetch("v1/workflows/orders", { method: "PUT", headers: { "Content-Type": "application/json" }, body });
+      const answer = await fetch("v1/workflows/orders", {
+        method: "PUT",
+        headers: { "Content-Type": "application/json" },
+        body,
+      });
       return (await answer.json()).version;
     }, JSON.stringify(mended));
     await click("Continue from here");

@@ -13,7 +13,9 @@ const LOGIN_KEY = "relais.person";
 const CARRIED = "relais.token ";
 
 /** An API token is stored only for this tab. The login of a person ends by itself, so all tabs share it. */
-export const token = signal<string | null>(sessionStorage.getItem(TOKEN_KEY) ?? carriedToken() ?? localStorage.getItem(LOGIN_KEY));
+export const token = signal<string | null>(
+  sessionStorage.getItem(TOKEN_KEY) ?? carriedToken() ?? localStorage.getItem(LOGIN_KEY),
+);
 
 function isLogin(): boolean {
   return token.peek() === localStorage.getItem(LOGIN_KEY);

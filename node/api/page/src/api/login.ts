@@ -13,7 +13,10 @@ interface Pending {
 
 /** Leaves the page for the provider. */
 export async function beginLogin(): Promise<void> {
-  const started = await requestJson<StartedLogin>("v1/login:start", { method: "POST", body: { redirect_uri: ROOT.href } });
+  const started = await requestJson<StartedLogin>("v1/login:start", {
+    method: "POST",
+    body: { redirect_uri: ROOT.href },
+  });
   const pending: Pending = { verifier: started.verifier, returnTo: location.href };
   sessionStorage.setItem(PENDING_KEY, JSON.stringify(pending));
   location.assign(started.url);

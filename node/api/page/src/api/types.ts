@@ -9,7 +9,15 @@ export type { Event as EventData, Node as NodeRow, State as JobState } from "./s
 export type Service = ServiceState & { queue?: string };
 
 export const STATES = [
-  "blocked", "scheduled", "queued", "running", "retrying", "succeeded", "failed", "cancelled", "expired",
+  "blocked",
+  "scheduled",
+  "queued",
+  "running",
+  "retrying",
+  "succeeded",
+  "failed",
+  "cancelled",
+  "expired",
 ] as const satisfies State[];
 
 export const ENDED: ReadonlySet<State> = new Set<State>(["succeeded", "failed", "cancelled", "expired"]);

@@ -35,7 +35,9 @@ const acknowledged = computed<Acknowledged>(() => {
 });
 
 function keep(next: Acknowledged): void {
-  const newest = Object.entries(next.jobs).filter(([, at]) => at > next.until).slice(-JOBS_MAX);
+  const newest = Object.entries(next.jobs)
+    .filter(([, at]) => at > next.until)
+    .slice(-JOBS_MAX);
   localStorage.setItem(key(), JSON.stringify({ until: next.until, jobs: Object.fromEntries(newest) }));
   turn.value += 1;
 }

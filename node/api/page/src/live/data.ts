@@ -71,9 +71,15 @@ async function takeQueues(): Promise<void> {
 
 const parts: Part[] = [
   part(async () => void (cluster.value = await get<Cluster>("v1/cluster")), ["cluster.", "node.", "reset"]),
-  part(async () => takeNodes((await get<{ nodes: NodeRow[] }>("v1/nodes?consistency=local")).nodes), ["cluster.", "node.", "reset"]),
+  part(
+    async () => takeNodes((await get<{ nodes: NodeRow[] }>("v1/nodes?consistency=local")).nodes),
+    ["cluster.", "node.", "reset"],
+  ),
   part(takeQueues, ["job.", "reset"], QUEUES_CALM_MS),
-  part(async () => void (counts.value = await get<JobCounts>("v1/jobs:count?group_by=state&consistency=local")), ["job.", "reset"]),
+  part(
+    async () => void (counts.value = await get<JobCounts>("v1/jobs:count?group_by=state&consistency=local")),
+    ["job.", "reset"],
+  ),
 ];
 
 /** Whether a node in this status reports current figures. */

@@ -171,7 +171,9 @@ export class JobLog {
 
   private skip(gap: LogGap): void {
     this.open[gap.stream] = null;
-    this.note(`${bytes(gap.bytes)} of ${gap.stream} are missing here: of long output, only the beginning and the end are kept`);
+    this.note(
+      `${bytes(gap.bytes)} of ${gap.stream} are missing here: of long output, only the beginning and the end are kept`,
+    );
   }
 
   /** There is one event for each stream, but one note is enough. */

@@ -38,14 +38,20 @@ export function otherNodeAddresses(rows: NodeRow[], own: string | null, at: Loca
   const ownRow = rows.find((row) => row.name === own);
   const isDirect = ownRow !== undefined && origin(addressOf(ownRow)) === at.origin && root.pathname === "/";
   const path = at.pathname.slice(root.pathname.length);
-  const serving = rows.filter((row) => row.name !== own && addressOf(row) !== "" && row.status !== "offline" && row.status !== "left");
+  const serving = rows.filter(
+    (row) => row.name !== own && addressOf(row) !== "" && row.status !== "offline" && row.status !== "left",
+  );
   const order = (row: NodeRow) => (row.status === "online" ? 0 : 1) * 2 + (row.voter ? 0 : 1);
   return serving
     .filter((row) => origin(addressOf(row)) !== null)
     .sort((a, b) => order(a) - order(b) || (a.last_heard_ms ?? 0) - (b.last_heard_ms ?? 0))
     .map((row) => {
       const there = new URL(path + at.search + at.hash, `${addressOf(row).replace(/\/$/, "")}/`);
-      return { name: row.name, href: there.href, direct: isDirect && isLoopback(there.hostname) === isLoopback(at.hostname) };
+      return {
+        name: row.name,
+        href: there.href,
+        direct: isDirect && isLoopback(there.hostname) === isLoopback(at.hostname),
+      };
     });
 }
 

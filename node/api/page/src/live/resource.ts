@@ -22,7 +22,12 @@ export interface ResourceOptions<T> {
   debounceMs?: number;
 }
 
-export function useResource<T>(path: string, events: string[], everyMs: number, { read: own, debounceMs = DEBOUNCE_MS }: ResourceOptions<T> = {}): Resource<T> {
+export function useResource<T>(
+  path: string,
+  events: string[],
+  everyMs: number,
+  { read: own, debounceMs = DEBOUNCE_MS }: ResourceOptions<T> = {},
+): Resource<T> {
   const value = useSignal<T | null>(null);
   const error = useSignal<string | null>(null);
   const turn = useSignal(0);
@@ -34,7 +39,9 @@ export function useResource<T>(path: string, events: string[], everyMs: number, 
       timer = undefined;
       awaitedUntil = Date.now() + PATIENCE_MS;
       try {
-        value.value = await (own === undefined ? requestJson<T>(path, { signal: stop.signal }) : own(path, stop.signal));
+        value.value = await (own === undefined
+          ? requestJson<T>(path, { signal: stop.signal })
+          : own(path, stop.signal));
         error.value = null;
       } catch (thrown) {
         if (!stop.signal.aborted) error.value = errorText(thrown);

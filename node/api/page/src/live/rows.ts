@@ -187,7 +187,8 @@ export class JobRows {
   happened({ name, data }: ClusterEvent): void {
     if (name !== "reset" && !name.startsWith("job.")) return;
     const row = data.job === undefined ? undefined : this.byId.get(data.job);
-    if (row !== undefined && change(row, name, data.state as JobState | undefined, data.node, data.at)) this.soonDrawn();
+    if (row !== undefined && change(row, name, data.state as JobState | undefined, data.node, data.at))
+      this.soonDrawn();
     if (row === undefined || name === "job.forgotten" || this.atTop) this.soonRead();
   }
 
@@ -208,13 +209,16 @@ export class JobRows {
       return;
     }
     // A list that needs many pages is read less often, so that a long search does not keep the node busy.
-    this.timer ??= setTimeout(() => {
-      this.timer = undefined;
-      if (this.isOver || document.hidden) return;
-      // An answer that is on its way may be older than the event.
-      if (this.atTop && this.loading === null) void this.begin();
-      else this.soonRead();
-    }, DEBOUNCE_MS * Math.max(1, this.pages));
+    this.timer ??= setTimeout(
+      () => {
+        this.timer = undefined;
+        if (this.isOver || document.hidden) return;
+        // An answer that is on its way may be older than the event.
+        if (this.atTop && this.loading === null) void this.begin();
+        else this.soonRead();
+      },
+      DEBOUNCE_MS * Math.max(1, this.pages),
+    );
   }
 }
 
@@ -251,21 +255,30 @@ export function testCommandOf(job: Pick<Job, "kind" | "queue" | "labels">): Row[
 /** The list is read as plain JSON, which rounds long numbers. It leaves them out, so that it shows no wrong id. */
 function callOf(job: Job): string {
   if (job.kind !== "external" || !job.requires.task) return "";
-  const unlessRounded = (_: string, value: unknown) => (Number.isInteger(value) && !Number.isSafeInteger(value) ? "…" : value);
+  const unlessRounded = (_: string, value: unknown) =>
+    Number.isInteger(value) && !Number.isSafeInteger(value) ? "…" : value;
   return argumentsOf(JSON.stringify(job.payload, unlessRounded)).slice(0, 120);
 }
 
 /** A job without a name is shown by its command or URL. */
 export function described(job: Pick<Job, "kind" | "payload">): string {
-  const payload = job.payload as { command?: string[]; url?: string; method?: string; query?: unknown } & CopyPayload | null;
-  if (job.kind === "copy" && payload?.from && payload.to) return `${endText(payload.from)} → ${endText(payload.to)}`.slice(0, 120);
+  const payload = job.payload as
+    ({ command?: string[]; url?: string; method?: string; query?: unknown } & CopyPayload) | null;
+  if (job.kind === "copy" && payload?.from && payload.to)
+    return `${endText(payload.from)} → ${endText(payload.to)}`.slice(0, 120);
   if (job.kind === "exec" && Array.isArray(payload?.command)) return payload.command.join(" ").slice(0, 120);
   if (job.kind === "http" && payload?.url) return `${payload.method ?? "GET"} ${payload.url}`.slice(0, 120);
   if (job.kind === "sql" && typeof payload?.query === "string") return payload.query.slice(0, 120);
   return job.kind;
 }
 
-function change(row: Row, name: string, state: JobState | undefined, node: string | undefined, at: string | undefined): boolean {
+function change(
+  row: Row,
+  name: string,
+  state: JobState | undefined,
+  node: string | undefined,
+  at: string | undefined,
+): boolean {
   if (state !== undefined) {
     row.state = state;
     row.finished = name === "job.queued" || name === "job.running" || at === undefined ? null : at;

@@ -15,7 +15,11 @@ import { Prose } from "./widgets";
 export function AccountButton() {
   const open = () => (tokenPrompt.value = "The token is stored only for this tab.");
   const unnamed = link.value === "denied" ? "Sign in" : "Token";
-  return <button type="button" class="quiet" id="account" onClick={open}>{me.value?.is_person ? me.value.name : unnamed}</button>;
+  return (
+    <button type="button" class="quiet" id="account" onClick={open}>
+      {me.value?.is_person ? me.value.name : unnamed}
+    </button>
+  );
 }
 
 export function AccountDialog() {
@@ -35,10 +39,16 @@ function SignedIn({ person, said }: { person: Me; said: string }) {
     <Dialog title={person.name ?? ""} onClose={close}>
       <p>Roles: {describeGrants(person.grants)}</p>
       <p>Groups: {person.groups.join(", ") || "none"}</p>
-      <p role="status">The login ends at {moment(person.expires_at)}. <Prose text={said} /></p>
+      <p role="status">
+        The login ends at {moment(person.expires_at)}. <Prose text={said} />
+      </p>
       <div class="buttons">
-        <button type="button" onClick={close}>Close</button>
-        <button type="button" class="primary" onClick={() => logOut().catch(showFailure)}>Sign out</button>
+        <button type="button" onClick={close}>
+          Close
+        </button>
+        <button type="button" class="primary" onClick={() => logOut().catch(showFailure)}>
+          Sign out
+        </button>
       </div>
     </Dialog>
   );
@@ -49,7 +59,10 @@ function SignIn({ said }: { said: string }) {
   const hasSignOn = useSignal(false);
   useEffect(() => {
     // Without an answer, the dialog still takes a token.
-    requestJson<LoginOffer>("v1/login").then((offer) => (hasSignOn.value = offer.sign_on), () => {});
+    requestJson<LoginOffer>("v1/login").then(
+      (offer) => (hasSignOn.value = offer.sign_on),
+      () => {},
+    );
   }, []);
 
   const use = (value: string | null) => {
@@ -65,14 +78,42 @@ function SignIn({ said }: { said: string }) {
 
   return (
     <Dialog title={hasSignOn.value ? "Sign in" : "API token"} onClose={dismissToken}>
-      <p role="status"><Prose text={said} /></p>
-      {hasSignOn.value && <p class="sign-in"><button type="button" class="primary" onClick={() => beginLogin().catch(showFailure)}>Sign in with your account</button></p>}
+      <p role="status">
+        <Prose text={said} />
+      </p>
+      {hasSignOn.value && (
+        <p class="sign-in">
+          <button type="button" class="primary" onClick={() => beginLogin().catch(showFailure)}>
+            Sign in with your account
+          </button>
+        </p>
+      )}
       <form onSubmit={submit}>
-        <label>{hasSignOn.value ? "Or use an API token" : "Token"}<input type="password" autoComplete="off" value={text.value} onInput={(event) => (text.value = event.currentTarget.value)} required /></label>
-        {!hasSignOn.value && <p class="note">To create a token, run <code>relais token create --role admin</code> on the machine of a node. The roles <code>read</code> and <code>submit</code> allow less.</p>}
+        <label>
+          {hasSignOn.value ? "Or use an API token" : "Token"}
+          <input
+            type="password"
+            autoComplete="off"
+            value={text.value}
+            onInput={(event) => (text.value = event.currentTarget.value)}
+            required
+          />
+        </label>
+        {!hasSignOn.value && (
+          <p class="note">
+            To create a token, run <code>relais token create --role admin</code> on the machine of a node. The roles{" "}
+            <code>read</code> and <code>submit</code> allow less.
+          </p>
+        )}
         <div class="buttons">
-          {token.value !== null && <button type="button" onClick={() => use(null)}>Forget the token</button>}
-          <button type="button" onClick={dismissToken}>Close</button>
+          {token.value !== null && (
+            <button type="button" onClick={() => use(null)}>
+              Forget the token
+            </button>
+          )}
+          <button type="button" onClick={dismissToken}>
+            Close
+          </button>
           <button class={hasSignOn.value ? undefined : "primary"}>Use this token</button>
         </div>
       </form>

@@ -35,7 +35,18 @@ function options(shown: Shown, width: number): uPlot.Options {
     cursor: { y: false, points: { size: 6 }, drag: { x: false, y: false } },
     scales: { y: { range: (_, __, most) => [0, most > 0 ? most * 1.1 : 1] } },
     axes: [
-      { stroke: ink, font, grid, ticks: grid, space: 84, values: [[86_400, "{MM}-{DD}", null, null, null, null, null, null, 1], [60, "{HH}:{mm}", null, null, null, null, null, null, 1], [1, "{HH}:{mm}:{ss}", null, null, null, null, null, null, 1]] },
+      {
+        stroke: ink,
+        font,
+        grid,
+        ticks: grid,
+        space: 84,
+        values: [
+          [86_400, "{MM}-{DD}", null, null, null, null, null, null, 1],
+          [60, "{HH}:{mm}", null, null, null, null, null, null, 1],
+          [1, "{HH}:{mm}:{ss}", null, null, null, null, null, null, 1],
+        ],
+      },
       { stroke: ink, font, grid, ticks: grid, size: 64, values: (_, ticks) => ticks.map(shown.tick ?? shown.text) },
     ],
     series: [
@@ -45,7 +56,12 @@ function options(shown: Shown, width: number): uPlot.Options {
         stroke: colour(line.colour),
         width: 1.8,
         // A single value between two gaps is drawn as a dot.
-        points: { show: true, size: 5, fill: colour(line.colour), filter: (plot: uPlot, place: number) => alone(plot.data[place] ?? []) },
+        points: {
+          show: true,
+          size: 5,
+          fill: colour(line.colour),
+          filter: (plot: uPlot, place: number) => alone(plot.data[place] ?? []),
+        },
         spanGaps: false,
         value: (_: uPlot, value: number | null) => (value === null ? "–" : shown.text(value)),
       })),

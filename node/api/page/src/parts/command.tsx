@@ -31,9 +31,13 @@ export function Command({ label, text }: { label: string; text: string }) {
     <figure class="command">
       <figcaption>
         <span>{label}</span>
-        <button type="button" class="quiet" onClick={copy} aria-label={`Copy the ${label} command`}>{state}</button>
+        <button type="button" class="quiet" onClick={copy} aria-label={`Copy the ${label} command`}>
+          {state}
+        </button>
       </figcaption>
-      <pre tabIndex={0} aria-label={label}><code>{text}</code></pre>
+      <pre tabIndex={0} aria-label={label}>
+        <code>{text}</code>
+      </pre>
     </figure>
   );
 }

@@ -7,7 +7,15 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { errorText } from "../api/client";
 import { Prose } from "./widgets";
 
-export function Dialog({ title, onClose, children }: { title: string; onClose: () => void; children: ComponentChildren }) {
+export function Dialog({
+  title,
+  onClose,
+  children,
+}: {
+  title: string;
+  onClose: () => void;
+  children: ComponentChildren;
+}) {
   const ref = useRef<HTMLDialogElement>(null);
   useEffect(() => {
     const before = document.activeElement;
@@ -21,7 +29,14 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
     };
   }, []);
   return (
-    <dialog ref={ref} aria-labelledby="dialog-title" onCancel={(event) => { event.preventDefault(); onClose(); }}>
+    <dialog
+      ref={ref}
+      aria-labelledby="dialog-title"
+      onCancel={(event) => {
+        event.preventDefault();
+        onClose();
+      }}
+    >
       <h2 id="dialog-title">{title}</h2>
       {children}
     </dialog>
@@ -93,10 +108,18 @@ export function Confirmation() {
   return (
     <Dialog title={asked.title} onClose={close}>
       <div class="dialog-body">{asked.body}</div>
-      {failed && <p class="field-error" role="alert"><Prose text={failed} /></p>}
+      {failed && (
+        <p class="field-error" role="alert">
+          <Prose text={failed} />
+        </p>
+      )}
       <div class="buttons">
-        <button type="button" onClick={close} disabled={busy}>Go back</button>
-        <button type="button" class={asked.danger ? "danger" : "primary"} onClick={act} disabled={busy}>{asked.verb}</button>
+        <button type="button" onClick={close} disabled={busy}>
+          Go back
+        </button>
+        <button type="button" class={asked.danger ? "danger" : "primary"} onClick={act} disabled={busy}>
+          {asked.verb}
+        </button>
       </div>
     </Dialog>
   );
@@ -108,9 +131,13 @@ export function NoticeBar() {
     <div class="notices" role="status" aria-live="polite">
       {said && (
         <div class={said.bad ? "notice bad" : "notice"}>
-          <span><Prose text={said.text} /></span>
+          <span>
+            <Prose text={said.text} />
+          </span>
           {said.href && <a href={said.href}>Show it</a>}
-          <button type="button" class="quiet" aria-label="Dismiss" onClick={() => (notice.value = null)}>×</button>
+          <button type="button" class="quiet" aria-label="Dismiss" onClick={() => (notice.value = null)}>
+            ×
+          </button>
         </div>
       )}
     </div>

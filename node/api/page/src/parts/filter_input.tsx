@@ -11,5 +11,7 @@ export function FilterInput({ field, ...attributes }: { field: string } & Compon
   useLayoutEffect(() => {
     if (input.current !== null) input.current.value = text;
   }, [text]);
-  return <input {...attributes} ref={input} onChange={(event) => setInQuery(field, event.currentTarget.value.trim())} />;
+  return (
+    <input {...attributes} ref={input} onChange={(event) => setInQuery(field, event.currentTarget.value.trim())} />
+  );
 }

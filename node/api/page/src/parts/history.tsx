@@ -8,7 +8,12 @@ import { Empty, Loading, Panel, ErrorMessage } from "./widgets";
 import { Chart, type Line } from "./chart";
 
 /** The ranges to choose from. */
-const RANGES: readonly [string, string][] = [["10m", "10 min"], ["1h", "1 hour"], ["12h", "12 hours"], ["2d", "2 days"]];
+const RANGES: readonly [string, string][] = [
+  ["10m", "10 min"],
+  ["1h", "1 hour"],
+  ["12h", "12 hours"],
+  ["2d", "2 days"],
+];
 /** Nodes add a value every 10 s. */
 const POLL_MS = 10_000;
 
@@ -22,7 +27,11 @@ export function useHistory(range: string, node?: string): HistoryResource {
 export function RangeChoice({ range }: { range: Signal<string> }) {
   return (
     <div class="buttons" role="group" aria-label="Time range of the charts">
-      {RANGES.map(([value, label]) => <button type="button" key={value} aria-pressed={range.value === value} onClick={() => (range.value = value)}>{label}</button>)}
+      {RANGES.map(([value, label]) => (
+        <button type="button" key={value} aria-pressed={range.value === value} onClick={() => (range.value = value)}>
+          {label}
+        </button>
+      ))}
     </div>
   );
 }
@@ -44,15 +53,37 @@ export function HistoryPanel({ id, title, resource, lines, words, empty, text, t
   const { value, error, again } = resource;
   const history = value.value;
   if (history === null) {
-    return <Panel title={title} id={id}>{error.value === null ? <Loading what="the history" /> : <ErrorMessage what={error.value} onAgain={again} />}</Panel>;
+    return (
+      <Panel title={title} id={id}>
+        {error.value === null ? <Loading what="the history" /> : <ErrorMessage what={error.value} onAgain={again} />}
+      </Panel>
+    );
   }
-  if (history.at.length < 2) return <Panel title={title} id={id}><Empty title="No history yet"><p>{history.recorded_by} adds a value every 10 seconds.</p></Empty></Panel>;
+  if (history.at.length < 2)
+    return (
+      <Panel title={title} id={id}>
+        <Empty title="No history yet">
+          <p>{history.recorded_by} adds a value every 10 seconds.</p>
+        </Empty>
+      </Panel>
+    );
   const shown = lines(history);
-  if (!shown.some((line) => line.values.some((one) => one !== null))) return <Panel title={title} id={id}><Empty title={empty} /></Panel>;
+  if (!shown.some((line) => line.values.some((one) => one !== null)))
+    return (
+      <Panel title={title} id={id}>
+        <Empty title={empty} />
+      </Panel>
+    );
   const said = words(history);
   return (
     <Panel title={title} id={id} side={<p class="figure">{said}</p>}>
-      <Chart label={`${title}: ${said}`} at={history.at.map((at) => Date.parse(at) / 1_000)} lines={shown} text={text} {...(tick === undefined ? {} : { tick })} />
+      <Chart
+        label={`${title}: ${said}`}
+        at={history.at.map((at) => Date.parse(at) / 1_000)}
+        lines={shown}
+        text={text}
+        {...(tick === undefined ? {} : { tick })}
+      />
     </Panel>
   );
 }
@@ -85,12 +116,25 @@ function last(values: (number | null)[]): number | null {
 export function Throughput({ resource }: { resource: HistoryResource }) {
   return (
     <HistoryPanel
-      id="throughput" title="Jobs per second" resource={resource} empty="" text={perSecond}
-      words={(history) => `${count(total(history.submitted))} submitted, ${count(total(history.succeeded))} succeeded, ${count(total(history.failed) + total(history.expired))} failed or expired`}
+      id="throughput"
+      title="Jobs per second"
+      resource={resource}
+      empty=""
+      text={perSecond}
+      words={(history) =>
+        `${count(total(history.submitted))} submitted, ${count(total(history.succeeded))} succeeded, ${count(total(history.failed) + total(history.expired))} failed or expired`
+      }
       lines={(history) => [
         { label: "submitted", colour: "--chart-calm", values: rates(history, history.submitted) },
         { label: "succeeded", colour: "--chart-ok", values: rates(history, history.succeeded) },
-        { label: "failed or expired", colour: "--chart-bad", values: rates(history, history.failed.map((value, place) => value + (history.expired[place] ?? 0))) },
+        {
+          label: "failed or expired",
+          colour: "--chart-bad",
+          values: rates(
+            history,
+            history.failed.map((value, place) => value + (history.expired[place] ?? 0)),
+          ),
+        },
       ]}
     />
   );
@@ -100,8 +144,15 @@ export function Throughput({ resource }: { resource: HistoryResource }) {
 export function Depth({ resource }: { resource: HistoryResource }) {
   return (
     <HistoryPanel
-      id="depth" title="Queued and running jobs" resource={resource} empty="" text={count} tick={wholeTick}
-      words={(history) => `${count(last(history.queued))} queued, ${count(last(history.running))} running, ${count(last(history.slots))} slots`}
+      id="depth"
+      title="Queued and running jobs"
+      resource={resource}
+      empty=""
+      text={count}
+      tick={wholeTick}
+      words={(history) =>
+        `${count(last(history.queued))} queued, ${count(last(history.running))} running, ${count(last(history.slots))} slots`
+      }
       lines={(history) => [
         { label: "queued", colour: "--chart-warn", values: history.queued },
         { label: "running", colour: "--chart-calm", values: history.running },
@@ -123,8 +174,15 @@ interface Durations {
 export function DurationChart({ id, title, resource, of, empty }: Durations) {
   return (
     <HistoryPanel
-      id={id} title={title} resource={resource} empty={empty} text={span} tick={brief}
-      words={(history) => `last: half within ${span(last(of(history).p50))}, 95 % within ${span(last(of(history).p95))}`}
+      id={id}
+      title={title}
+      resource={resource}
+      empty={empty}
+      text={span}
+      tick={brief}
+      words={(history) =>
+        `last: half within ${span(last(of(history).p50))}, 95 % within ${span(last(of(history).p95))}`
+      }
       lines={(history) => [
         { label: "50 %", colour: "--chart-calm", values: of(history).p50 },
         { label: "95 %", colour: "--chart-warn", values: of(history).p95 },

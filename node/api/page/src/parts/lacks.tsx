@@ -4,5 +4,9 @@ import { Prose } from "./widgets";
 
 export function Lacks({ of }: { of: { lacks?: string[] } }) {
   if (of.lacks === undefined) return null;
-  return <small class="schedule-warning"><Prose text={`lacks ${of.lacks.join(", ")}`} /></small>;
+  return (
+    <small class="schedule-warning">
+      <Prose text={`lacks ${of.lacks.join(", ")}`} />
+    </small>
+  );
 }

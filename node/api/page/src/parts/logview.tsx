@@ -10,7 +10,10 @@ import { done } from "./dialogs";
 const LINE_PX = 20;
 const OVERSCAN = 20;
 const STATE_WORDS: Record<LogState, string> = {
-  following: "Following the output", paused: "Paused", ended: "End of output", broken: "The output can't be read",
+  following: "Following the output",
+  paused: "Paused",
+  ended: "End of output",
+  broken: "The output can't be read",
 };
 
 interface LogOf {
@@ -31,31 +34,86 @@ export function LogView({ job, attempts }: LogOf) {
   return (
     <>
       <div class="log-tools">
-        {state === "following" && <button type="button" onClick={() => log.pause()}>Pause</button>}
-        {(state === "paused" || state === "broken") && <button type="button" class="primary" onClick={() => log.start()}>Go on</button>}
-        <label class="offscreen" for="log-search">Search the output</label>
-        <input id="log-search" type="search" placeholder="Search the output" value={search.text.value} onInput={(event) => search.find(event.currentTarget.value)} onKeyDown={(event) => { if (event.key === "Enter") search.step(event.shiftKey ? -1 : 1); }} />
-        <button type="button" onClick={() => search.step(-1)} disabled={search.hits.value.length === 0} aria-label="Match before">↑</button>
-        <button type="button" onClick={() => search.step(1)} disabled={search.hits.value.length === 0} aria-label="Next match">↓</button>
-        <span class="muted" role="status">{search.text.value !== "" && (search.hits.value.length === 0 ? "no match" : `${search.at.value + 1} of ${count(search.hits.value.length)}`)}</span>
+        {state === "following" && (
+          <button type="button" onClick={() => log.pause()}>
+            Pause
+          </button>
+        )}
+        {(state === "paused" || state === "broken") && (
+          <button type="button" class="primary" onClick={() => log.start()}>
+            Go on
+          </button>
+        )}
+        <label class="offscreen" for="log-search">
+          Search the output
+        </label>
+        <input
+          id="log-search"
+          type="search"
+          placeholder="Search the output"
+          value={search.text.value}
+          onInput={(event) => search.find(event.currentTarget.value)}
+          onKeyDown={(event) => {
+            if (event.key === "Enter") search.step(event.shiftKey ? -1 : 1);
+          }}
+        />
+        <button
+          type="button"
+          onClick={() => search.step(-1)}
+          disabled={search.hits.value.length === 0}
+          aria-label="Match before"
+        >
+          ↑
+        </button>
+        <button
+          type="button"
+          onClick={() => search.step(1)}
+          disabled={search.hits.value.length === 0}
+          aria-label="Next match"
+        >
+          ↓
+        </button>
+        <span class="muted" role="status">
+          {search.text.value !== "" &&
+            (search.hits.value.length === 0
+              ? "no match"
+              : `${search.at.value + 1} of ${count(search.hits.value.length)}`)}
+        </span>
         <span class="grow" />
-        <label class="inline">Output
+        <label class="inline">
+          Output
           <select value={stream.value} onChange={(event) => (stream.value = event.currentTarget.value as LogStream)}>
-            <option value="merged">both</option><option value="stdout">stdout</option><option value="stderr">stderr</option>
+            <option value="merged">both</option>
+            <option value="stdout">stdout</option>
+            <option value="stderr">stderr</option>
           </select>
         </label>
         {attempts.length > 1 && (
-          <label class="inline">Attempt
-            <select value={attempt.value ?? ""} onChange={(event) => (attempt.value = event.currentTarget.value === "" ? null : Number(event.currentTarget.value))}>
-              <option value="">newest</option>{attempts.map((one) => <option key={one} value={one}>{one}</option>)}
+          <label class="inline">
+            Attempt
+            <select
+              value={attempt.value ?? ""}
+              onChange={(event) =>
+                (attempt.value = event.currentTarget.value === "" ? null : Number(event.currentTarget.value))
+              }
+            >
+              <option value="">newest</option>
+              {attempts.map((one) => (
+                <option key={one} value={one}>
+                  {one}
+                </option>
+              ))}
             </select>
           </label>
         )}
-        <button type="button" onClick={() => void done(() => download(log.path(false), fileName(log)))}>Download</button>
+        <button type="button" onClick={() => void done(() => download(log.path(false), fileName(log)))}>
+          Download
+        </button>
       </div>
       <Lines log={log} goal={search.goal.value} needle={search.text.value} />
       <p class="note" id="log-state" data-state={state}>
-        <span role="status">{STATE_WORDS[state]}</span>{log.error.value && `; ${log.error.value}`}
+        <span role="status">{STATE_WORDS[state]}</span>
+        {log.error.value && `; ${log.error.value}`}
         {log.isCut && "; the output before this is only in the download"}
         {log.missing.value > 0 && `; ${bytes(log.missing.value)} from the middle are no longer stored`}
       </p>
@@ -134,16 +192,37 @@ function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn:
     <div class="log" role="region" aria-label="Lines of output" tabIndex={0} ref={box} onScroll={look}>
       {lines.length === 0 && <p class="muted">{log.state.value === "ended" ? "It wrote nothing." : "Nothing yet."}</p>}
       <div class="log-lines" style={{ height: `${lines.length * LINE_PX}px`, minWidth: `${log.longest}ch` }}>
-        {places.map((place) => <Line key={place + log.dropped} line={lines[place]} place={place} isGoal={goal?.line === place} needle={needle} />)}
+        {places.map((place) => (
+          <Line
+            key={place + log.dropped}
+            line={lines[place]}
+            place={place}
+            isGoal={goal?.line === place}
+            needle={needle}
+          />
+        ))}
       </div>
     </div>
   );
 }
 
-function Line({ line, place, isGoal, needle }: { line: LogLine | undefined; place: number; isGoal: boolean; needle: string }) {
+function Line({
+  line,
+  place,
+  isGoal,
+  needle,
+}: {
+  line: LogLine | undefined;
+  place: number;
+  isGoal: boolean;
+  needle: string;
+}) {
   if (line === undefined) return null;
   return (
-    <div class={`log-line ${line.stream}${isGoal ? " goal" : ""}`} style={{ transform: `translateY(${place * LINE_PX}px)` }}>
+    <div
+      class={`log-line ${line.stream}${isGoal ? " goal" : ""}`}
+      style={{ transform: `translateY(${place * LINE_PX}px)` }}
+    >
       {line.stream === "stderr" && <span class="offscreen">stderr: </span>}
       {marked(shown(line.text), needle)}
     </div>
@@ -153,7 +232,13 @@ function Line({ line, place, isGoal, needle }: { line: LogLine | undefined; plac
 function marked(text: string, needle: string) {
   const at = needle === "" ? -1 : text.toLowerCase().indexOf(needle.toLowerCase());
   if (at < 0) return text;
-  return <>{text.slice(0, at)}<mark>{text.slice(at, at + needle.length)}</mark>{text.slice(at + needle.length)}</>;
+  return (
+    <>
+      {text.slice(0, at)}
+      <mark>{text.slice(at, at + needle.length)}</mark>
+      {text.slice(at + needle.length)}
+    </>
+  );
 }
 
 function fileName(log: JobLog): string {

@@ -22,15 +22,34 @@ export function Timeline({ job }: { job: Job }) {
   return (
     <figure class="timeline">
       <div class="timeline-rows">
-        <div class="timeline-names">{places.map((name) => <span key={name}>{name}</span>)}</div>
-        <svg viewBox={`0 0 ${WIDTH} ${Math.max(1, places.length) * ROW}`} preserveAspectRatio="none" aria-hidden="true" style={{ height: `${Math.max(1, places.length) * ROW}px` }}>
-          {places.map((name, row) => <path key={name} class="timeline-floor" d={`M0 ${row * ROW + ROW / 2}H${WIDTH}`} />)}
+        <div class="timeline-names">
+          {places.map((name) => (
+            <span key={name}>{name}</span>
+          ))}
+        </div>
+        <svg
+          viewBox={`0 0 ${WIDTH} ${Math.max(1, places.length) * ROW}`}
+          preserveAspectRatio="none"
+          aria-hidden="true"
+          style={{ height: `${Math.max(1, places.length) * ROW}px` }}
+        >
+          {places.map((name, row) => (
+            <path key={name} class="timeline-floor" d={`M0 ${row * ROW + ROW / 2}H${WIDTH}`} />
+          ))}
           {job.attempts.map((one) => {
             const from = x(Date.parse(one.started_at));
             const to = x(one.finished_at === null ? end : Date.parse(one.finished_at));
             const tone = toneOf(one.outcome ?? "running");
             return (
-              <rect key={one.number} class={`timeline-bar ${tone}`} x={from} width={Math.max(3, to - from)} y={places.indexOf(where(one)) * ROW + 6} height={ROW - 12} rx="3">
+              <rect
+                key={one.number}
+                class={`timeline-bar ${tone}`}
+                x={from}
+                width={Math.max(3, to - from)}
+                y={places.indexOf(where(one)) * ROW + 6}
+                height={ROW - 12}
+                rx="3"
+              >
                 <title>{`attempt ${one.number} on ${where(one)}: ${one.outcome ?? "running"}`}</title>
               </rect>
             );

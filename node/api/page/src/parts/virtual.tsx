@@ -55,7 +55,14 @@ export function VirtualRows({ count, height, row, onShown }: Virtual) {
   return (
     <div class="virtual" role="rowgroup" ref={box} style={{ height: `${count * height}px` }}>
       {places.map((place) => (
-        <div class="virtual-row" role="row" key={place} data-row={place} aria-rowindex={place + 2} style={{ transform: `translateY(${place * height}px)`, height: `${height}px` }}>
+        <div
+          class="virtual-row"
+          role="row"
+          key={place}
+          data-row={place}
+          aria-rowindex={place + 2}
+          style={{ transform: `translateY(${place * height}px)`, height: `${height}px` }}
+        >
           {row(place)}
         </div>
       ))}

@@ -14,9 +14,27 @@ export type Tone = "ok" | "warn" | "bad" | "busy" | "calm";
 export const MARKED = "marked as done";
 
 const TONES: Record<string, Tone> = {
-  succeeded: "ok", online: "ok", running: "busy", dispatched: "busy", queued: "calm", scheduled: "calm", blocked: "calm",
-  retrying: "warn", waiting: "warn", failed: "bad", expired: "bad", cancelled: "calm", lost: "bad", timed_out: "bad",
-  joining: "busy", suspect: "warn", limited: "warn", draining: "warn", offline: "bad", left: "calm", [MARKED]: "warn",
+  succeeded: "ok",
+  online: "ok",
+  running: "busy",
+  dispatched: "busy",
+  queued: "calm",
+  scheduled: "calm",
+  blocked: "calm",
+  retrying: "warn",
+  waiting: "warn",
+  failed: "bad",
+  expired: "bad",
+  cancelled: "calm",
+  lost: "bad",
+  timed_out: "bad",
+  joining: "busy",
+  suspect: "warn",
+  limited: "warn",
+  draining: "warn",
+  offline: "bad",
+  left: "calm",
+  [MARKED]: "warn",
 };
 
 export function toneOf(word: string): Tone {
@@ -46,7 +64,11 @@ export function useNow(every = 1_000): number {
 export function Ago({ at, tick = 1_000 }: { at: string | null | undefined; tick?: number }) {
   const time = useNow(tick);
   if (!at) return <span class="muted">–</span>;
-  return <time dateTime={at} title={moment(at)}>{relative(at, time)}</time>;
+  return (
+    <time dateTime={at} title={moment(at)}>
+      {relative(at, time)}
+    </time>
+  );
 }
 
 /** The duration of something that may still be running. */
@@ -58,7 +80,13 @@ export function Took({ from, to }: { from: string | null; to: string | null }) {
 
 /** A text of the API. What stands in backticks is code. */
 export function Prose({ text }: { text: string }) {
-  return <>{forPeople(text).split(/`([^`]+)`/).map((part, place) => (place % 2 === 0 ? part : <code key={place}>{part}</code>))}</>;
+  return (
+    <>
+      {forPeople(text)
+        .split(/`([^`]+)`/)
+        .map((part, place) => (place % 2 === 0 ? part : <code key={place}>{part}</code>))}
+    </>
+  );
 }
 
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
@@ -71,22 +99,46 @@ export function Empty({ title, children }: { title: string; children?: Component
 }
 
 export function Loading({ what }: { what: string }) {
-  return <p class="loading" role="status"><span class="spin" aria-hidden="true" />Loading {what} …</p>;
+  return (
+    <p class="loading" role="status">
+      <span class="spin" aria-hidden="true" />
+      Loading {what} …
+    </p>
+  );
 }
 
 export function ErrorMessage({ what, onAgain }: { what: string; onAgain?: () => void }) {
   return (
     <div class="trouble" role="alert">
-      <p><Prose text={what} /></p>
-      {onAgain && <button type="button" onClick={onAgain}>Try again</button>}
+      <p>
+        <Prose text={what} />
+      </p>
+      {onAgain && (
+        <button type="button" onClick={onAgain}>
+          Try again
+        </button>
+      )}
     </div>
   );
 }
 
-export function Panel({ title, side, children, id }: { title: string; side?: ComponentChildren; children: ComponentChildren; id: string }) {
+export function Panel({
+  title,
+  side,
+  children,
+  id,
+}: {
+  title: string;
+  side?: ComponentChildren;
+  children: ComponentChildren;
+  id: string;
+}) {
   return (
     <section class="panel" aria-labelledby={id}>
-      <header><h2 id={id}>{title}</h2>{side}</header>
+      <header>
+        <h2 id={id}>{title}</h2>
+        {side}
+      </header>
       {children}
     </section>
   );
@@ -102,7 +154,11 @@ export function DataTable({ label, children }: { label: string; children: Compon
       [...row.children].forEach((cell, place) => cell.setAttribute("data-column", names[place] ?? ""));
     }
   });
-  return <div class="wide" role="region" aria-label={label} tabIndex={0} ref={box}>{children}</div>;
+  return (
+    <div class="wide" role="region" aria-label={label} tabIndex={0} ref={box}>
+      {children}
+    </div>
+  );
 }
 
 /** A bar with its share in words. */
@@ -120,7 +176,12 @@ export function Meter({ part, whole, label }: { part: number; whole: number; lab
 export function Progress({ text: reported }: { text: string }) {
   const text = progressText(reported);
   const share = progressShare(text);
-  return <span class="progress">{share !== null && <Meter part={share} whole={1} label={`${Math.round(share * 100)} % done`} />}<span class="clip">{text}</span></span>;
+  return (
+    <span class="progress">
+      {share !== null && <Meter part={share} whole={1} label={`${Math.round(share * 100)} % done`} />}
+      <span class="clip">{text}</span>
+    </span>
+  );
 }
 
 /** A line chart without axes. Unknown values are gaps. */

@@ -27,14 +27,29 @@ function hrefOfAlert({ subject, name, whole, job }: Alert): string {
 }
 
 function Field({ label, text }: { label: string; text: Signal<string> }) {
-  return <label>{label}<input value={text.value} onInput={(event) => { text.value = event.currentTarget.value; }} /></label>;
+  return (
+    <label>
+      {label}
+      <input
+        value={text.value}
+        onInput={(event) => {
+          text.value = event.currentTarget.value;
+        }}
+      />
+    </label>
+  );
 }
 
 function dismiss(what: string, ids: string[], onChange: OnChange) {
   const note = signal("");
   confirmed({
     title: `Dismiss ${plural(ids.length, "alert")}?`,
-    body: <><p>{what}. The next failure opens it again.</p><Field label="Note" text={note} /></>,
+    body: (
+      <>
+        <p>{what}. The next failure opens it again.</p>
+        <Field label="Note" text={note} />
+      </>
+    ),
     verb: "Dismiss",
     act: async () => {
       await requestJson("v1/alerts:dismiss", { method: "POST", body: { ids, note: note.value } });
@@ -47,7 +62,11 @@ function dismiss(what: string, ids: string[], onChange: OnChange) {
 /** A queue as a target also has the alerts of its workflows, so this dismisses by id. */
 async function dismissGroup(group: string, onChange: OnChange): Promise<null> {
   const { alerts } = await requestJson<AlertPage>(`v1/alerts?target=${group}`);
-  dismiss(inWords(group), alerts.filter((one) => one.group === group).map((one) => one.id), onChange);
+  dismiss(
+    inWords(group),
+    alerts.filter((one) => one.group === group).map((one) => one.id),
+    onChange,
+  );
   return null;
 }
 
@@ -56,10 +75,21 @@ function silence(target: string, onChange: OnChange) {
   const note = signal("");
   confirmed({
     title: `Silence ${inWords(target)}?`,
-    body: <><p>Open alerts are sent when it ends.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
+    body: (
+      <>
+        <p>Open alerts are sent when it ends.</p>
+        <div class="fields">
+          <Field label="Duration" text={duration} />
+          <Field label="Note" text={note} />
+        </div>
+      </>
+    ),
     verb: "Silence",
     act: async () => {
-      await requestJson("v1/silences", { method: "POST", body: { target, duration: duration.value, note: note.value } });
+      await requestJson("v1/silences", {
+        method: "POST",
+        body: { target, duration: duration.value, note: note.value },
+      });
       onChange();
       return "Silenced.";
     },
@@ -74,10 +104,30 @@ function AlertRow({ alert, onChange }: { alert: Alert; onChange: OnChange }) {
     <li>
       <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />
       <span>{alert.summary}</span>
-      <span class="muted">{alert.error && `${gist(alert.error)}, `}{alert.count > 1 && `${count(alert.count)} times, `}<Ago at={alert.since} /></span>
+      <span class="muted">
+        {alert.error && `${gist(alert.error)}, `}
+        {alert.count > 1 && `${count(alert.count)} times, `}
+        <Ago at={alert.since} />
+      </span>
       <a href={hrefOfAlert(alert)}>Show it</a>
-      {mayChange && <button type="button" aria-label={`Dismiss: ${alert.summary}`} onClick={() => dismiss(alert.summary, [alert.id], onChange)}>Dismiss</button>}
-      {canSilence && mayChange && <button type="button" aria-label={`Silence ${inWords(alert.group)}`} onClick={() => silence(alert.group, onChange)}>Silence</button>}
+      {mayChange && (
+        <button
+          type="button"
+          aria-label={`Dismiss: ${alert.summary}`}
+          onClick={() => dismiss(alert.summary, [alert.id], onChange)}
+        >
+          Dismiss
+        </button>
+      )}
+      {canSilence && mayChange && (
+        <button
+          type="button"
+          aria-label={`Silence ${inWords(alert.group)}`}
+          onClick={() => silence(alert.group, onChange)}
+        >
+          Silence
+        </button>
+      )}
     </li>
   );
 }
@@ -88,11 +138,19 @@ function Group({ name, alerts, onChange }: { name: string; alerts: Alert[]; onCh
 
   return (
     <>
-      {shown.map((alert) => <AlertRow key={alert.id} alert={alert} onChange={onChange} />)}
+      {shown.map((alert) => (
+        <AlertRow key={alert.id} alert={alert} onChange={onChange} />
+      ))}
       {more > 0 && (
         <li class="failure">
-          <span><Prose text={`and ${count(more)} more: \`relais alerts ls --${inWords(name)}\``} /></span>
-          {may("submit") && <button type="button" onClick={() => done(() => dismissGroup(name, onChange))}>Dismiss all of {inWords(name)}</button>}
+          <span>
+            <Prose text={`and ${count(more)} more: \`relais alerts list --${inWords(name)}\``} />
+          </span>
+          {may("submit") && (
+            <button type="button" onClick={() => done(() => dismissGroup(name, onChange))}>
+              Dismiss all of {inWords(name)}
+            </button>
+          )}
         </li>
       )}
     </>
@@ -106,24 +164,40 @@ export function AlertRows({ alerts, total, onChange }: { alerts: Alert[]; total:
 
   return (
     <>
-      {[...totals.keys()].map((name) => <Group key={name} name={name} alerts={newestFirst.filter((one) => one.group === name)} onChange={onChange} />)}
-      {inOtherGroups > 0 && <li><span><Prose text={`and ${count(inOtherGroups)} more: \`relais alerts\``} /></span></li>}
+      {[...totals.keys()].map((name) => (
+        <Group key={name} name={name} alerts={newestFirst.filter((one) => one.group === name)} onChange={onChange} />
+      ))}
+      {inOtherGroups > 0 && (
+        <li>
+          <span>
+            <Prose text={`and ${count(inOtherGroups)} more: \`relais alerts\``} />
+          </span>
+        </li>
+      )}
     </>
   );
 }
 
 export function SilenceRow({ of, onChange }: { of: Silence; onChange: OnChange }) {
-  const lift = () => done(async () => {
-    await requestJson("v1/silences:lift", { method: "POST", body: { target: of.target } });
-    onChange();
-    return null;
-  });
+  const lift = () =>
+    done(async () => {
+      await requestJson("v1/silences:lift", { method: "POST", body: { target: of.target } });
+      onChange();
+      return null;
+    });
 
   return (
     <li>
       <Badge word="silenced" tone="calm" />
-      <span>{inWords(of.target)} until {moment(of.until)}{of.note && `: ${of.note}`}</span>
-      {may("submit") && <button type="button" onClick={lift}>End the silence</button>}
+      <span>
+        {inWords(of.target)} until {moment(of.until)}
+        {of.note && `: ${of.note}`}
+      </span>
+      {may("submit") && (
+        <button type="button" onClick={lift}>
+          End the silence
+        </button>
+      )}
     </li>
   );
 }

@@ -18,7 +18,14 @@ const LONG_WAIT_MS = 5 * 60_000;
 /** A node with less free memory than this is shown. */
 const MEMORY_LOW = 256 << 20;
 
-export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Queue[], schedules: Schedule[] = [], workflows: Workflow[] = [], services: Service[] = []): Item[] {
+export function attention(
+  cluster: Cluster | null,
+  nodes: NodeRow[],
+  queues: Queue[],
+  schedules: Schedule[] = [],
+  workflows: Workflow[] = [],
+  services: Service[] = [],
+): Item[] {
   const items: Item[] = [];
   if (cluster !== null && cluster.status !== "running") {
     const tone = cluster.status === "running (limited)" ? "warn" : "bad";
@@ -27,20 +34,34 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
     items.push({ word: "no spare", tone: "warn", text: `${cluster.survives}` });
   }
   for (const text of cluster?.warnings ?? []) items.push({ word: "warning", tone: "warn", text });
-  for (const row of nodes) if (row.status !== "online" && row.status !== "left" && !isComingOrGoing(row)) items.push(ofNode(row));
+  for (const row of nodes)
+    if (row.status !== "online" && row.status !== "left" && !isComingOrGoing(row)) items.push(ofNode(row));
   for (const row of nodes) {
-    if (row.status !== "online" || row.memory_available_bytes === null || row.memory_available_bytes > MEMORY_LOW) continue;
-    items.push({ word: "low memory", tone: "warn", text: `${row.name} has ${Math.round(row.memory_available_bytes / (1 << 20))} MiB of memory left`, href: hrefOfNode(row.name), link: "Show the node" });
+    if (row.status !== "online" || row.memory_available_bytes === null || row.memory_available_bytes > MEMORY_LOW)
+      continue;
+    items.push({
+      word: "low memory",
+      tone: "warn",
+      text: `${row.name} has ${Math.round(row.memory_available_bytes / (1 << 20))} MiB of memory left`,
+      href: hrefOfNode(row.name),
+      link: "Show the node",
+    });
   }
   for (const row of queues) {
     const item = ofQueue(row);
     if (item !== null) items.push(item);
   }
-  const ofTrouble = (word: string, kind: string, name: string, href: string, lacks?: string[]): Item => (
-    { word, tone: ["failing", "late", "down", "incomplete"].includes(word) ? "bad" : "warn", text: `${kind} ${name}${lacks ? ` lacks ${lacks.join(", ")}` : ""}`, href, link: `Show the ${kind}` }
-  );
-  for (const { name, status, lacks } of schedules) items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name }), lacks));
-  for (const { name, status, lacks } of workflows) items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name), lacks));
+  const ofTrouble = (word: string, kind: string, name: string, href: string, lacks?: string[]): Item => ({
+    word,
+    tone: ["failing", "late", "down", "incomplete"].includes(word) ? "bad" : "warn",
+    text: `${kind} ${name}${lacks ? ` lacks ${lacks.join(", ")}` : ""}`,
+    href,
+    link: `Show the ${kind}`,
+  });
+  for (const { name, status, lacks } of schedules)
+    items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name }), lacks));
+  for (const { name, status, lacks } of workflows)
+    items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name), lacks));
   for (const { name, status, lacks, rolled_back } of services) {
     const isBack = rolled_back !== null && (status === "healthy" || status === "updating");
     items.push(ofTrouble(isBack ? "rolled back" : status, "service", name, hrefOf("services"), lacks));
@@ -50,7 +71,11 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
 }
 
 /** Whether an alert says all that the status of a schedule, a workflow or a service would. */
-export function isExplained(kind: string, { name, status, lacks }: Schedule | Workflow | Service, alerts: Alert[]): boolean {
+export function isExplained(
+  kind: string,
+  { name, status, lacks }: Schedule | Workflow | Service,
+  alerts: Alert[],
+): boolean {
   const event = status === "failing" ? "failed" : "late";
   const isAlertStatus = ["failing", "late", "down"].includes(status);
   return isAlertStatus && !lacks && alerts.some((one) => one.group === `${kind}/${name}` && one.event === event);
@@ -63,21 +88,42 @@ function isComingOrGoing(row: NodeRow): boolean {
 
 function ofNode(row: NodeRow): Item {
   const tone: Tone = row.status === "offline" ? "bad" : row.status === "joining" ? "busy" : "warn";
-  return { word: row.status, tone, text: `${row.name}${row.reason ? `: ${row.reason}` : ""}`, href: hrefOfNode(row.name), link: "Show the node" };
+  return {
+    word: row.status,
+    tone,
+    text: `${row.name}${row.reason ? `: ${row.reason}` : ""}`,
+    href: hrefOfNode(row.name),
+    link: "Show the node",
+  };
 }
 
 function ofQueue(row: Queue): Item | null {
   const link = { href: hrefOf("jobs", { queue: row.name, state: "queued" }), link: "Show its jobs" };
   if (row.unschedulable) {
     const { jobs, reason } = row.unschedulable;
-    return { word: "can't run", tone: "bad", text: `no node can run ${plural(jobs, "job")} of queue ${row.name}: ${reason}`, ...link };
+    return {
+      word: "can't run",
+      tone: "bad",
+      text: `no node can run ${plural(jobs, "job")} of queue ${row.name}: ${reason}`,
+      ...link,
+    };
   }
   if (row.paused && row.queued > 0) {
-    return { word: "paused", tone: "warn", text: `queue ${row.name} is paused, with ${plural(row.queued, "queued job")}`, ...link };
+    return {
+      word: "paused",
+      tone: "warn",
+      text: `queue ${row.name} is paused, with ${plural(row.queued, "queued job")}`,
+      ...link,
+    };
   }
   if (row.queued > 0 && (row.oldest_age_ms ?? 0) > LONG_WAIT_MS) {
     const held = row.held_by === null ? "" : `, held by its ${row.held_by} limit`;
-    return { word: "waiting", tone: "warn", text: `the oldest job of queue ${row.name} has waited for ${span(row.oldest_age_ms)}${held}`, ...link };
+    return {
+      word: "waiting",
+      tone: "warn",
+      text: `the oldest job of queue ${row.name} has waited for ${span(row.oldest_age_ms)}${held}`,
+      ...link,
+    };
   }
   return null;
 }

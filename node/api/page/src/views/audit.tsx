@@ -13,25 +13,55 @@ export function Audit() {
   const action = useSignal("");
   const path = `v1/audit?${new URLSearchParams({ limit: String(SHOWN), action: action.value, consistency: "local" })}`;
   const { value, error, again } = useResource<AuditPage>(path, ["reset"], POLL_MS);
-  if (value.value === null) return error.value === null ? <Loading what="changes" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  if (value.value === null)
+    return error.value === null ? <Loading what="changes" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const { entries, next_cursor: more } = value.value;
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div class="bar">
-        <label>Action contains<input id="audit-action" type="search" value={action.value} onInput={(event) => (action.value = event.currentTarget.value.trim())} /></label>
-        <p class="figure" role="status">{more === null ? plural(entries.length, "entry", "entries") : <>The newest {count(entries.length)} entries. <code>relais audit -o csv</code> has all.</>}</p>
+        <label>
+          Action contains
+          <input
+            id="audit-action"
+            type="search"
+            value={action.value}
+            onInput={(event) => (action.value = event.currentTarget.value.trim())}
+          />
+        </label>
+        <p class="figure" role="status">
+          {more === null ? (
+            plural(entries.length, "entry", "entries")
+          ) : (
+            <>
+              The newest {count(entries.length)} entries. <code>relais audit -o csv</code> has all.
+            </>
+          )}
+        </p>
       </div>
-      {entries.length === 0 ? <Empty title="No changes" /> : (
+      {entries.length === 0 ? (
+        <Empty title="No changes" />
+      ) : (
         <DataTable label="Changes">
           <table>
             <thead>
               <tr>
-                <th scope="col">Time</th><th scope="col">Token</th><th scope="col">Address</th><th scope="col">Action</th>
-                <th scope="col">Target</th><th scope="col">Result</th><th scope="col" class="num">Count</th>
+                <th scope="col">Time</th>
+                <th scope="col">Token</th>
+                <th scope="col">Address</th>
+                <th scope="col">Action</th>
+                <th scope="col">Target</th>
+                <th scope="col">Result</th>
+                <th scope="col" class="num">
+                  Count
+                </th>
               </tr>
             </thead>
-            <tbody>{entries.map((entry) => <Row key={entry.id} entry={entry} />)}</tbody>
+            <tbody>
+              {entries.map((entry) => (
+                <Row key={entry.id} entry={entry} />
+              ))}
+            </tbody>
           </table>
         </DataTable>
       )}
@@ -42,12 +72,16 @@ export function Audit() {
 function Row({ entry }: { entry: AuditEntry }) {
   return (
     <tr>
-      <td><Ago at={entry.time} /></td>
+      <td>
+        <Ago at={entry.time} />
+      </td>
       <td>{entry.token ?? <span class="muted">none</span>}</td>
       <td>{entry.address ?? <span class="muted">unknown</span>}</td>
       <td>{entry.action}</td>
       <td class="target">{entry.target}</td>
-      <td><Badge word={entry.result} tone={entry.result === "done" ? "ok" : "bad"} /></td>
+      <td>
+        <Badge word={entry.result} tone={entry.result === "done" ? "ok" : "bad"} />
+      </td>
       <td class="num">{count(entry.count)}</td>
     </tr>
   );

@@ -22,7 +22,11 @@ export function LastDeploy({ of }: { of: Service }) {
   if (of.deploy?.state !== "running" || of.status === "stopped" || of.status === "unknown") return null;
 
   const done = of.instances.filter((one) => one.proven && !one.outdated).length;
-  return <small>Deploy {of.deploy.number}: {done} of {of.instances.length} have stayed healthy.</small>;
+  return (
+    <small>
+      Deploy {of.deploy.number}: {done} of {of.instances.length} have stayed healthy.
+    </small>
+  );
 }
 
 /** The history is fetched only while it is open. */
@@ -31,7 +35,11 @@ export function DeployHistory(props: Props) {
   if (props.of.deploy === null) return null;
 
   return (
-    <details onToggle={(event) => { isOpen.value = event.currentTarget.open; }}>
+    <details
+      onToggle={(event) => {
+        isOpen.value = event.currentTarget.open;
+      }}
+    >
       <summary aria-label={`Deploys of ${props.of.name}`}>Deploys</summary>
       {isOpen.value && <DeployList {...props} />}
     </details>
@@ -39,21 +47,27 @@ export function DeployHistory(props: Props) {
 }
 
 function DeployList({ of, onChange }: Props) {
-  const { value, error, again } = useResource<DeployPage>(`v1/services/${of.name}/deploys?consistency=local`, ["service.", "reset"], POLL_MS);
-  if (value.value === null) return error.value === null ? <Loading what="deploys" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  const { value, error, again } = useResource<DeployPage>(
+    `v1/services/${of.name}/deploys?consistency=local`,
+    ["service.", "reset"],
+    POLL_MS,
+  );
+  if (value.value === null)
+    return error.value === null ? <Loading what="deploys" /> : <ErrorMessage what={error.value} onAgain={again} />;
 
-  const rollBack = (to: number) => confirmed({
-    title: `Roll ${of.name} back to deploy ${to}?`,
-    body: <p>The service gets that definition again. Its instances are replaced, one after the other.</p>,
-    verb: "Roll back",
-    danger: false,
-    act: async () => {
-      await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
-      again();
-      onChange();
-      return `${of.name} is rolling back.`;
-    },
-  });
+  const rollBack = (to: number) =>
+    confirmed({
+      title: `Roll ${of.name} back to deploy ${to}?`,
+      body: <p>The service gets that definition again. Its instances are replaced, one after the other.</p>,
+      verb: "Roll back",
+      danger: false,
+      act: async () => {
+        await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
+        again();
+        onChange();
+        return `${of.name} is rolling back.`;
+      },
+    });
   const isCurrent = (deploy: Deploy) => deploy.number === of.deploy?.number || deploy.number === of.deploy?.restores;
 
   return (
@@ -61,12 +75,19 @@ function DeployList({ of, onChange }: Props) {
       {value.value.deploys.map((deploy) => (
         <p key={deploy.number}>
           {deploy.number} <Badge word={deploy.state} tone={TONES[deploy.state]} /> {deploy.cause.replace("_", " ")}
-          {deploy.restores !== null && ` to ${deploy.restores}`} <span class="muted"><Ago at={deploy.started_at} /></span>{" "}
+          {deploy.restores !== null && ` to ${deploy.restores}`}{" "}
+          <span class="muted">
+            <Ago at={deploy.started_at} />
+          </span>{" "}
           {deploy.state === "succeeded" && !isCurrent(deploy) && may("submit", of.queue ?? "default") && (
-            <button type="button" onClick={() => rollBack(deploy.number)}>Roll back to {deploy.number}</button>
+            <button type="button" onClick={() => rollBack(deploy.number)}>
+              Roll back to {deploy.number}
+            </button>
           )}
           {deploy.error !== null && (
-            <small><Prose text={deploy.error} /> {deploy.job !== null && <a href={hrefOfJob(deploy.job)}>Its output</a>}</small>
+            <small>
+              <Prose text={deploy.error} /> {deploy.job !== null && <a href={hrefOfJob(deploy.job)}>Its output</a>}
+            </small>
           )}
         </p>
       ))}

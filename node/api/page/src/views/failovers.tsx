@@ -16,14 +16,21 @@ const PHASES = [
 ] as const;
 
 export function Failovers() {
-  const { value, error, again } = useResource<{ failovers: Failover[] }>("v1/cluster/failovers?consistency=local", ["cluster.", "reset"], 10_000);
-  if (value.value === null) return error.value === null ? <Loading what="failovers" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  const { value, error, again } = useResource<{ failovers: Failover[] }>(
+    "v1/cluster/failovers?consistency=local",
+    ["cluster.", "reset"],
+    10_000,
+  );
+  if (value.value === null)
+    return error.value === null ? <Loading what="failovers" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const all = value.value.failovers;
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {all.length === 0 && <Empty title="No failovers yet" />}
-      {all.map((one) => <One key={`${one.generation}.${one.epoch}`} one={one} />)}
+      {all.map((one) => (
+        <One key={`${one.generation}.${one.epoch}`} one={one} />
+      ))}
     </>
   );
 }
@@ -34,21 +41,34 @@ function One({ one }: { one: Failover }) {
   return (
     <section class="panel" aria-labelledby={id}>
       <header>
-        <h2 id={id}>Epoch {one.epoch}: {one.from === null ? one.to : `${one.from} → ${one.to}`}</h2>
-        <p class="figure"><Badge word={one.cause} tone={one.cause === "start" || one.cause.includes("hand") ? "calm" : "warn"} /> {moment(one.suspected_at)}, <Ago at={one.suspected_at} /></p>
+        <h2 id={id}>
+          Epoch {one.epoch}: {one.from === null ? one.to : `${one.from} → ${one.to}`}
+        </h2>
+        <p class="figure">
+          <Badge word={one.cause} tone={one.cause === "start" || one.cause.includes("hand") ? "calm" : "warn"} />{" "}
+          {moment(one.suspected_at)}, <Ago at={one.suspected_at} />
+        </p>
       </header>
-      <p class="unavailable"><b>{count(one.unavailable_ms)} ms</b> without a dispatcher</p>
+      <p class="unavailable">
+        <b>{count(one.unavailable_ms)} ms</b> without a dispatcher
+      </p>
       <Phases one={one} />
       <p class={lost ? "" : "muted"}>
         {one.jobs.running === null ? "" : `${plural(one.jobs.running, "running job")}: `}
-        {count(one.jobs.kept)} kept running, {count(one.jobs.adopted)} adopted, {count(one.jobs.retried)} retried, {plural(one.jobs.lost_attempts, "attempt")} lost, {count(one.jobs.duplicate)} ran twice
+        {count(one.jobs.kept)} kept running, {count(one.jobs.adopted)} adopted, {count(one.jobs.retried)} retried,{" "}
+        {plural(one.jobs.lost_attempts, "attempt")} lost, {count(one.jobs.duplicate)} ran twice
       </p>
       {one.fates.length > 0 && (
         <details>
           <summary>{plural(one.fates.length, "job")} affected</summary>
           <ul class="fates">
             {one.fates.map((fate) => (
-              <li key={fate.job + fate.fate}><a class="mono" href={hrefOfJob(fate.job)} title={fate.job}>{shortId(fate.job)}</a> <span>on {fate.node}</span> <Badge word={fate.fate} tone={FATE_TONE[fate.fate] ?? "calm"} /></li>
+              <li key={fate.job + fate.fate}>
+                <a class="mono" href={hrefOfJob(fate.job)} title={fate.job}>
+                  {shortId(fate.job)}
+                </a>{" "}
+                <span>on {fate.node}</span> <Badge word={fate.fate} tone={FATE_TONE[fate.fate] ?? "calm"} />
+              </li>
             ))}
           </ul>
           {one.fates_left_out > 0 && <p class="note">{plural(one.fates_left_out, "more job")} not in this list.</p>}
@@ -65,17 +85,38 @@ function Phases({ one }: { one: Failover }) {
     return at === null ? [] : [{ key, label, at }];
   });
   // The first job may come long after; that says nothing about the failover.
-  const end = Math.max(1, one.unavailable_ms, ...known.filter((phase) => phase.key !== "first_dispatch" || phase.at <= one.unavailable_ms * 4).map((phase) => phase.at));
+  const end = Math.max(
+    1,
+    one.unavailable_ms,
+    ...known
+      .filter((phase) => phase.key !== "first_dispatch" || phase.at <= one.unavailable_ms * 4)
+      .map((phase) => phase.at),
+  );
   return (
     <div class="phases">
       <svg viewBox="0 0 1000 16" preserveAspectRatio="none" aria-hidden="true">
         <rect class="meter-all" width="1000" height="16" />
         {known.slice(1).map((phase, place) => {
           const from = (known[place]?.at ?? 0) / end;
-          return <rect key={phase.key} class={`phase-${phase.key}`} x={from * 1000} width={Math.max(2, (Math.min(phase.at, end) / end - from) * 1000)} height="16" />;
+          return (
+            <rect
+              key={phase.key}
+              class={`phase-${phase.key}`}
+              x={from * 1000}
+              width={Math.max(2, (Math.min(phase.at, end) / end - from) * 1000)}
+              height="16"
+            />
+          );
         })}
       </svg>
-      <ol>{known.map((phase) => <li key={phase.key}><i class={`swatch phase-${phase.key}`} aria-hidden="true" />{phase.label} <b>{phase.key === "suspected" ? "0" : `+${count(phase.at)}`} ms</b></li>)}</ol>
+      <ol>
+        {known.map((phase) => (
+          <li key={phase.key}>
+            <i class={`swatch phase-${phase.key}`} aria-hidden="true" />
+            {phase.label} <b>{phase.key === "suspected" ? "0" : `+${count(phase.at)}`} ms</b>
+          </li>
+        ))}
+      </ol>
     </div>
   );
 }

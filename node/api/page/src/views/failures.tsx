@@ -15,7 +15,13 @@ const POLL_MS = 20_000;
 
 export function Failures() {
   const filter = useMemo(() => asked(query.peek()).toString(), [query.value.toString()]);
-  return <><Ways /><Filter view="failures" /><Groups key={filter} filter={filter} /></>;
+  return (
+    <>
+      <Ways />
+      <Filter view="failures" />
+      <Groups key={filter} filter={filter} />
+    </>
+  );
 }
 
 function Groups({ filter }: { filter: string }) {
@@ -30,14 +36,28 @@ function Groups({ filter }: { filter: string }) {
   };
   return (
     <>
-      {page.truncated && <p class="warning">Only the newest failures are counted. Narrow the filter to see the others.</p>}
-      {page.groups.length === 0 ? <Empty title="No failed jobs to group" /> : (
-        <ul class="panel failure-groups">{page.groups.map((group) => <Group key={group.id} group={group} onRetry={() => retry(group)} />)}</ul>
+      {page.truncated && (
+        <p class="warning">Only the newest failures are counted. Narrow the filter to see the others.</p>
+      )}
+      {page.groups.length === 0 ? (
+        <Empty title="No failed jobs to group" />
+      ) : (
+        <ul class="panel failure-groups">
+          {page.groups.map((group) => (
+            <Group key={group.id} group={group} onRetry={() => retry(group)} />
+          ))}
+        </ul>
       )}
       <p class="note">
         Errors that differ only in ids and numbers are in one group.
         {page.more_groups > 0 && ` Left out ${plural(page.more_groups, "smaller group")}.`}
-        {page.left_out > 0 && <> Left out {plural(page.left_out, "job")} of workflows and services; see the <a href={hrefOf("runs", { state: "failed" })}>failed runs</a>.</>}
+        {page.left_out > 0 && (
+          <>
+            {" "}
+            Left out {plural(page.left_out, "job")} of workflows and services; see the{" "}
+            <a href={hrefOf("runs", { state: "failed" })}>failed runs</a>.
+          </>
+        )}
       </p>
     </>
   );
@@ -50,13 +70,31 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
       <div>
         <h2>{group.name}</h2>
         <p class="job-error">{gist(group.error)}</p>
-        <small>Queue {group.queue} · last <Ago at={group.last_failed_at} />{group.count > 1 && <> · first <Ago at={group.first_failed_at} /></>}</small>
+        <small>
+          Queue {group.queue} · last <Ago at={group.last_failed_at} />
+          {group.count > 1 && (
+            <>
+              {" "}
+              · first <Ago at={group.first_failed_at} />
+            </>
+          )}
+        </small>
         <details>
           <summary>Newest jobs</summary>
-          <p class="buttons">{group.jobs.map((id) => <a key={id} class="mono" href={hrefOfJob(id)}>{shortId(id)}</a>)}</p>
+          <p class="buttons">
+            {group.jobs.map((id) => (
+              <a key={id} class="mono" href={hrefOfJob(id)}>
+                {shortId(id)}
+              </a>
+            ))}
+          </p>
         </details>
       </div>
-      {may("submit", group.queue) && <button type="button" onClick={onRetry}>Retry {count(group.count)} …</button>}
+      {may("submit", group.queue) && (
+        <button type="button" onClick={onRetry}>
+          Retry {count(group.count)} …
+        </button>
+      )}
     </li>
   );
 }

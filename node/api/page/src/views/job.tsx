@@ -6,7 +6,15 @@ import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { requestJson, requestText, RequestError, token, url, errorText } from "../api/client";
 import { argumentsOf, readJob } from "../api/job";
-import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, type JobStory } from "../api/types";
+import {
+  type Attempt,
+  ENDED,
+  type ExactJob,
+  type Explanation,
+  type Group,
+  type Job as JobRow,
+  type JobStory,
+} from "../api/types";
 import { curl, relais } from "../commands";
 import { bytes, count, gist, instant, plural, moment, span } from "../format";
 import { pretty } from "../json";
@@ -14,7 +22,20 @@ import { acknowledge, isOpen } from "../live/acknowledged";
 import { listen } from "../live/connection";
 import { useResource } from "../live/resource";
 import { described, testCommandOf } from "../live/rows";
-import { Ago, Badge, Empty, Loading, Meter, Panel, Progress, Prose, MARKED, Took, ErrorMessage, DataTable } from "../parts/widgets";
+import {
+  Ago,
+  Badge,
+  Empty,
+  Loading,
+  Meter,
+  Panel,
+  Progress,
+  Prose,
+  MARKED,
+  Took,
+  ErrorMessage,
+  DataTable,
+} from "../parts/widgets";
 import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
@@ -96,7 +117,17 @@ export function JobView({ id }: { id: string }) {
   const failed = error.value;
   if (job.value === null) {
     if (failed === null) return <Loading what="the job" />;
-    if (failed instanceof RequestError && failed.status === 404) return <Empty title="There is no such job"><p><Prose text={failed.message} /></p><p><a href={hrefOf("jobs")}>All jobs</a></p></Empty>;
+    if (failed instanceof RequestError && failed.status === 404)
+      return (
+        <Empty title="There is no such job">
+          <p>
+            <Prose text={failed.message} />
+          </p>
+          <p>
+            <a href={hrefOf("jobs")}>All jobs</a>
+          </p>
+        </Empty>
+      );
     return <ErrorMessage what={failed.message} onAgain={retry} />;
   }
   const one = job.value;
@@ -108,33 +139,78 @@ export function JobView({ id }: { id: string }) {
       {failed && <ErrorMessage what={failed.message} onAgain={retry} />}
       <Head job={one} canRetry={why.value?.can_retry ?? false} />
       <section class="panel why" aria-label="Explanation">
-        <p><b>Why: </b><Prose text={why.value?.why.replace(message, () => gist(message)) ?? "…"} /></p>
-        {message.includes("\n") && <pre tabIndex={0} aria-label="Error"><code>{message}</code></pre>}
+        <p>
+          <b>Why: </b>
+          <Prose text={why.value?.why.replace(message, () => gist(message)) ?? "…"} />
+        </p>
+        {message.includes("\n") && (
+          <pre tabIndex={0} aria-label="Error">
+            <code>{message}</code>
+          </pre>
+        )}
         {why.value && <Relatives job={one} explanation={why.value} />}
-        {one.progress && <p class="job-progress"><b>Progress: </b><Progress text={one.progress} /></p>}
-        {one.checkpoint && one.kind !== "copy" && <p class="job-progress"><b>Checkpoint: </b><span class="progress"><span class="clip">{one.checkpoint}</span></span></p>}
+        {one.progress && (
+          <p class="job-progress">
+            <b>Progress: </b>
+            <Progress text={one.progress} />
+          </p>
+        )}
+        {one.checkpoint && one.kind !== "copy" && (
+          <p class="job-progress">
+            <b>Checkpoint: </b>
+            <span class="progress">
+              <span class="clip">{one.checkpoint}</span>
+            </span>
+          </p>
+        )}
         {one.kind === "copy" && one.state === "succeeded" && <CopiedRange result={one.result} />}
         {one.group && <GroupProgress id={one.group} index={one.array?.index ?? null} />}
       </section>
-      <Panel title="Attempts" id="attempts"><Attempts job={one} forgotten={story.value?.forgotten_attempts ?? 0} /></Panel>
+      <Panel title="Attempts" id="attempts">
+        <Attempts job={one} forgotten={story.value?.forgotten_attempts ?? 0} />
+      </Panel>
       <Panel title="Output" id="output">
         {one.kind === "copy" ? <CopiedFiles job={one}>{output}</CopiedFiles> : output}
       </Panel>
       <div class="columns">
-        <Panel title="Events" id="events"><Events story={story.value} /></Panel>
-        <Panel title="Details" id="facts"><Facts job={one} /></Panel>
+        <Panel title="Events" id="events">
+          <Events story={story.value} />
+        </Panel>
+        <Panel title="Details" id="facts">
+          <Facts job={one} />
+        </Panel>
       </div>
       <div class="columns">
-        <Panel title="Payload" id="payload"><Json text={one.exact.payload} label="Payload" /></Panel>
-        <Panel title="Result" id="result">{one.exact.result === null ? <Empty title="No result"><p>A job can write one to the file in RELAIS_RESULT_FILE.</p></Empty> : <Json text={one.exact.result} label="Result" />}</Panel>
+        <Panel title="Payload" id="payload">
+          <Json text={one.exact.payload} label="Payload" />
+        </Panel>
+        <Panel title="Result" id="result">
+          {one.exact.result === null ? (
+            <Empty title="No result">
+              <p>A job can write one to the file in RELAIS_RESULT_FILE.</p>
+            </Empty>
+          ) : (
+            <Json text={one.exact.result} label="Result" />
+          )}
+        </Panel>
       </div>
       {(one.exact.metadata !== "{}" || one.exact.input !== null) && (
         <div class="columns">
-          {one.exact.input !== null && <Panel title="Input from the array" id="input"><Json text={one.exact.input} label="Input from the array" /></Panel>}
-          {one.exact.metadata !== "{}" && <Panel title="Metadata" id="metadata"><Json text={one.exact.metadata} label="Metadata" /></Panel>}
+          {one.exact.input !== null && (
+            <Panel title="Input from the array" id="input">
+              <Json text={one.exact.input} label="Input from the array" />
+            </Panel>
+          )}
+          {one.exact.metadata !== "{}" && (
+            <Panel title="Metadata" id="metadata">
+              <Json text={one.exact.metadata} label="Metadata" />
+            </Panel>
+          )}
         </div>
       )}
-      <Panel title="The same as a command" id="same"><Commands job={one} canRetry={why.value?.can_retry ?? false} /></Panel>
+      <Panel title="The same as a command" id="same">
+        <Commands job={one} canRetry={why.value?.can_retry ?? false} />
+      </Panel>
     </>
   );
 }
@@ -144,12 +220,20 @@ function NodeOutcomes({ nodes }: { nodes: NonNullable<Group["nodes"]> }) {
   return (
     <DataTable label="Outcome on each node">
       <table>
-        <thead><tr><th>Node</th><th>Outcome</th><th>Reason</th></tr></thead>
+        <thead>
+          <tr>
+            <th>Node</th>
+            <th>Outcome</th>
+            <th>Reason</th>
+          </tr>
+        </thead>
         <tbody>
           {nodes.map((one) => (
             <tr key={one.node}>
               <td>{one.job ? <a href={hrefOfJob(one.job)}>{one.node}</a> : one.node}</td>
-              <td><Badge word={one.outcome} /></td>
+              <td>
+                <Badge word={one.outcome} />
+              </td>
               <td>{one.reason}</td>
             </tr>
           ))}
@@ -167,8 +251,15 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
   if (group.nodes) return <NodeOutcomes nodes={group.nodes} />;
   const said = `${count(group.ended)} of ${plural(group.total, "job")} ended`;
   return (
-    <p class="job-progress"><b>Array: </b>
-      <span class="progress"><Meter part={group.ended} whole={group.total} label={said} /><span>{said}; {index !== null && `this is number ${count(index)}. `}<a href={hrefOf("jobs", { group: id })}>Show all</a></span></span>
+    <p class="job-progress">
+      <b>Array: </b>
+      <span class="progress">
+        <Meter part={group.ended} whole={group.total} label={said} />
+        <span>
+          {said}; {index !== null && `this is number ${count(index)}. `}
+          <a href={hrefOf("jobs", { group: id })}>Show all</a>
+        </span>
+      </span>
     </p>
   );
 }
@@ -179,20 +270,52 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
     <div class="job-head">
       <div>
         <p class="job-title">{job.name ?? described(job)}</p>
-        {job.requires.task && <p class="mono call" id="call">{job.requires.task}({argumentsOf(job.exact.payload)})</p>}
+        {job.requires.task && (
+          <p class="mono call" id="call">
+            {job.requires.task}({argumentsOf(job.exact.payload)})
+          </p>
+        )}
         <p class="mono muted">{job.id}</p>
-        {testCommandOf(job) !== null && <p class="note">A <code>relais</code> {testCommandOf(job)} made this job.</p>}
+        {testCommandOf(job) !== null && (
+          <p class="note">
+            A <code>relais</code> {testCommandOf(job)} made this job.
+          </p>
+        )}
       </div>
       <p class="job-state" id="job-state" data-state={job.state}>
         <Badge word={job.marked_done ? MARKED : job.state} />
         {job.cancel_requested && !ENDED.has(job.state) && <Badge word="cancel requested" tone="warn" />}
-        {job.error && <span class="job-error"><Prose text={gist(job.error.message)} /></span>}
+        {job.error && (
+          <span class="job-error">
+            <Prose text={gist(job.error.message)} />
+          </span>
+        )}
       </p>
       <div class="buttons">
-        {canRetry && mayChange && <button type="button" class="primary" onClick={() => retryJob(job)}>Retry</button>}
-        {!ENDED.has(job.state) && mayChange && <button type="button" onClick={() => cancelJob(job)}>Cancel …</button>}
-        {job.state === "failed" && isOpen(job) && <button type="button" title="It no longer needs attention. This is stored in your browser." onClick={() => acknowledge(job)}>Acknowledge</button>}
-        {mayDescribe(job) && <a class="button" href={hrefOf("submit", { like: job.id })}>Clone</a>}
+        {canRetry && mayChange && (
+          <button type="button" class="primary" onClick={() => retryJob(job)}>
+            Retry
+          </button>
+        )}
+        {!ENDED.has(job.state) && mayChange && (
+          <button type="button" onClick={() => cancelJob(job)}>
+            Cancel …
+          </button>
+        )}
+        {job.state === "failed" && isOpen(job) && (
+          <button
+            type="button"
+            title="It no longer needs attention. This is stored in your browser."
+            onClick={() => acknowledge(job)}
+          >
+            Acknowledge
+          </button>
+        )}
+        {mayDescribe(job) && (
+          <a class="button" href={hrefOf("submit", { like: job.id })}>
+            Clone
+          </a>
+        )}
       </div>
     </div>
   );
@@ -201,7 +324,11 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
 function retryJob(job: JobRow): void {
   confirmed({
     title: "Run this job again?",
-    body: <p>It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.</p>,
+    body: (
+      <p>
+        It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.
+      </p>
+    ),
     verb: "Retry it",
     act: async () => {
       await requestJson(pathOf(job.id, ":retry"), { method: "POST" });
@@ -216,8 +343,13 @@ function cancelJob(job: JobRow): void {
     title: "Cancel this job?",
     body: (
       <>
-        <p>{job.state === "running" ? `It runs on ${job.node ?? job.worker} and is told to stop.` : "It will not start."}</p>
-        <label>Reason (optional)<input maxLength={500} onInput={(event) => (reason = event.currentTarget.value)} /></label>
+        <p>
+          {job.state === "running" ? `It runs on ${job.node ?? job.worker} and is told to stop.` : "It will not start."}
+        </p>
+        <label>
+          Reason (optional)
+          <input maxLength={500} onInput={(event) => (reason = event.currentTarget.value)} />
+        </label>
       </>
     ),
     verb: "Cancel it",
@@ -236,8 +368,29 @@ function Attempts({ job, forgotten }: { job: JobRow; forgotten: number }) {
       <Timeline job={job} />
       <DataTable label="Table of attempts">
         <table>
-          <thead><tr><th scope="col">Attempt</th><th scope="col">Where</th><th scope="col">Outcome</th><th scope="col">Exit</th><th scope="col">Started</th><th scope="col" class="num">Took</th><th scope="col" class="num">CPU time</th><th scope="col" class="num">Peak memory</th></tr></thead>
-          <tbody>{job.attempts.map((one) => <AttemptRow key={one.number} one={one} />)}</tbody>
+          <thead>
+            <tr>
+              <th scope="col">Attempt</th>
+              <th scope="col">Where</th>
+              <th scope="col">Outcome</th>
+              <th scope="col">Exit</th>
+              <th scope="col">Started</th>
+              <th scope="col" class="num">
+                Took
+              </th>
+              <th scope="col" class="num">
+                CPU time
+              </th>
+              <th scope="col" class="num">
+                Peak memory
+              </th>
+            </tr>
+          </thead>
+          <tbody>
+            {job.attempts.map((one) => (
+              <AttemptRow key={one.number} one={one} />
+            ))}
+          </tbody>
         </table>
       </DataTable>
       {forgotten > 0 && <p class="note">{count(forgotten)} earlier attempts are no longer recorded.</p>}
@@ -248,12 +401,30 @@ function Attempts({ job, forgotten }: { job: JobRow; forgotten: number }) {
 function AttemptRow({ one }: { one: Attempt }) {
   return (
     <tr>
-      <th scope="row" title={`epoch ${one.epoch}, fencing token ${one.fence}`}>{one.number}</th>
-      <td>{where(one)}{one.resumed_from && <small>resumed from {one.resumed_from.slice(0, 40)}</small>}</td>
-      <td><Badge word={one.outcome ?? "running"} />{one.error && <small><Prose text={gist(one.error.message)} /></small>}</td>
+      <th scope="row" title={`epoch ${one.epoch}, fencing token ${one.fence}`}>
+        {one.number}
+      </th>
+      <td>
+        {where(one)}
+        {one.resumed_from && <small>resumed from {one.resumed_from.slice(0, 40)}</small>}
+      </td>
+      <td>
+        <Badge word={one.outcome ?? "running"} />
+        {one.error && (
+          <small>
+            <Prose text={gist(one.error.message)} />
+          </small>
+        )}
+      </td>
       <td>{one.signal !== null ? `signal ${one.signal}` : (one.exit_code ?? "–")}</td>
-      <td><time dateTime={one.started_at} title={moment(one.started_at)}>{instant(one.started_at)}</time></td>
-      <td class="num"><Took from={one.started_at} to={one.finished_at} /></td>
+      <td>
+        <time dateTime={one.started_at} title={moment(one.started_at)}>
+          {instant(one.started_at)}
+        </time>
+      </td>
+      <td class="num">
+        <Took from={one.started_at} to={one.finished_at} />
+      </td>
       <td class="num">{span(one.cpu_ms)}</td>
       <td class="num">{bytes(one.peak_memory_bytes)}</td>
     </tr>
@@ -263,15 +434,31 @@ function AttemptRow({ one }: { one: Attempt }) {
 function Events({ story }: { story: JobStory | null }) {
   if (story === null) return <Loading what="events" />;
   const rest = (one: JobStory["events"][number]) =>
-    [one.attempt && `attempt ${one.attempt}`, (one.node ?? one.worker) && `on ${one.node ?? one.worker}`, one.outcome, one.state !== one.event && one.state, one.reason, one.error && gist(one.error.message)]
+    [
+      one.attempt && `attempt ${one.attempt}`,
+      (one.node ?? one.worker) && `on ${one.node ?? one.worker}`,
+      one.outcome,
+      one.state !== one.event && one.state,
+      one.reason,
+      one.error && gist(one.error.message),
+    ]
       .filter(Boolean)
       .join(", ");
   return (
     <ol class="events">
       {story.events.map((one, place) => (
         <li key={place}>
-          <time dateTime={one.at} title={moment(one.at)}>{instant(one.at)}</time>
-          <span><b>{one.event.replaceAll("_", " ")}</b> <Prose text={rest(one)} />{one.due_at && <>due <Ago at={one.due_at} /></>}</span>
+          <time dateTime={one.at} title={moment(one.at)}>
+            {instant(one.at)}
+          </time>
+          <span>
+            <b>{one.event.replaceAll("_", " ")}</b> <Prose text={rest(one)} />
+            {one.due_at && (
+              <>
+                due <Ago at={one.due_at} />
+              </>
+            )}
+          </span>
         </li>
       ))}
     </ol>
@@ -279,8 +466,22 @@ function Events({ story }: { story: JobStory | null }) {
 }
 
 function Facts({ job }: { job: JobRow }) {
-  const fact = (name: string, value: ComponentChildren) => value !== null && value !== undefined && value !== "" && <div key={name}><dt>{name}</dt><dd>{value}</dd></div>;
-  const needs = [`${job.requires.slots} slot${job.requires.slots === 1 ? "" : "s"}`, job.requires.cpu !== null && `${job.requires.cpu} cores`, job.requires.memory, job.requires.task, ...Object.entries({ ...job.requires.labels, ...job.requires.resources }).map(([key, value]) => `${key}=${value}`)];
+  const fact = (name: string, value: ComponentChildren) =>
+    value !== null &&
+    value !== undefined &&
+    value !== "" && (
+      <div key={name}>
+        <dt>{name}</dt>
+        <dd>{value}</dd>
+      </div>
+    );
+  const needs = [
+    `${job.requires.slots} slot${job.requires.slots === 1 ? "" : "s"}`,
+    job.requires.cpu !== null && `${job.requires.cpu} cores`,
+    job.requires.memory,
+    job.requires.task,
+    ...Object.entries({ ...job.requires.labels, ...job.requires.resources }).map(([key, value]) => `${key}=${value}`),
+  ];
   return (
     <dl class="facts">
       {fact("Kind", job.kind)}
@@ -288,24 +489,59 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Task", job.requires.task && <a href={hrefOf("jobs", { task: job.requires.task })}>{job.requires.task}</a>)}
       {fact("Priority", String(job.priority))}
       {fact("Share", job.share)}
-      {fact("Debounce", job.debounce && `${job.debounce.key}: waits ${job.debounce.delay}${job.debounce.max_wait ? `, at most ${job.debounce.max_wait}` : ""}`)}
-      {fact("Created", <>{moment(job.created_at)} (<Ago at={job.created_at} />)</>)}
+      {fact(
+        "Debounce",
+        job.debounce &&
+          `${job.debounce.key}: waits ${job.debounce.delay}${job.debounce.max_wait ? `, at most ${job.debounce.max_wait}` : ""}`,
+      )}
+      {fact(
+        "Created",
+        <>
+          {moment(job.created_at)} (<Ago at={job.created_at} />)
+        </>,
+      )}
       {fact("Due", job.due_at && <Ago at={job.due_at} />)}
       {fact("Started", job.started_at && moment(job.started_at))}
       {fact("Ended", job.finished_at && moment(job.finished_at))}
-      {fact("Waited", job.queued_at && job.attempts.length === 1 && job.attempts[0] && span(Date.parse(job.attempts[0].started_at) - Date.parse(job.queued_at)))}
+      {fact(
+        "Waited",
+        job.queued_at &&
+          job.attempts.length === 1 &&
+          job.attempts[0] &&
+          span(Date.parse(job.attempts[0].started_at) - Date.parse(job.queued_at)),
+      )}
       {fact("Exit code", job.exit_code === null ? null : String(job.exit_code))}
       {fact("Time limit", job.timeout)}
       {fact("Grace period", job.grace)}
       {fact("Attempts", `at most ${count(job.retry.max_attempts)} failed, ${count(job.retry.max_lost)} lost`)}
       {fact("Requires", needs.filter(Boolean).join(", "))}
       {fact("Placement", job.placement)}
-      {fact("Schedule", job.schedule && <><a href={hrefOf("schedules", { name: job.schedule })}>{job.schedule}</a>{job.scheduled_at && `, for ${moment(job.scheduled_at)}`}</>)}
+      {fact(
+        "Schedule",
+        job.schedule && (
+          <>
+            <a href={hrefOf("schedules", { name: job.schedule })}>{job.schedule}</a>
+            {job.scheduled_at && `, for ${moment(job.scheduled_at)}`}
+          </>
+        ),
+      )}
       {fact("Service", job.service && <a href={hrefOf("services")}>{job.service}</a>)}
-      {fact("Step", job.run && <>{job.step} of <a href={hrefOfWorkflowRun(job.run)}>this {job.trial ? "trial" : "run"}</a></>)}
+      {fact(
+        "Step",
+        job.run && (
+          <>
+            {job.step} of <a href={hrefOfWorkflowRun(job.run)}>this {job.trial ? "trial" : "run"}</a>
+          </>
+        ),
+      )}
       {fact("Group", job.group && <a href={hrefOf("jobs", { group: job.group })}>{job.group}</a>)}
       {fact("Number in the array", job.array && String(job.array.index))}
-      {fact("Labels", Object.entries(job.labels).map(([key, value]) => `${key}=${value}`).join(", "))}
+      {fact(
+        "Labels",
+        Object.entries(job.labels)
+          .map(([key, value]) => `${key}=${value}`)
+          .join(", "),
+      )}
       {fact("Fencing token", job.attempts.at(-1)?.fence)}
       {fact("Submitted by", job.submitted_by)}
       {fact("Stored on", job.durability === "majority" ? "a majority of the voters" : "one node")}
@@ -315,7 +551,11 @@ function Facts({ job }: { job: JobRow }) {
 }
 
 function Json({ text, label }: { text: string; label: string }) {
-  return <pre tabIndex={0} aria-label={label}><code>{pretty(text)}</code></pre>;
+  return (
+    <pre tabIndex={0} aria-label={label}>
+      <code>{pretty(text)}</code>
+    </pre>
+  );
 }
 
 function Commands({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
@@ -325,11 +565,24 @@ function Commands({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
       <Command label="curl, to show it" text={curl({ method: "GET", url: url(pathOf(job.id)), hasToken })} />
       <Command label="relais, to show it" text={relais("job", job.id)} />
       <Command label="relais, to follow its output" text={relais("logs", "-f", job.id)} />
-      {canRetry && <Command label="curl, to run it again" text={curl({ method: "POST", url: url(pathOf(job.id, ":retry")), hasToken, body: {} })} />}
+      {canRetry && (
+        <Command
+          label="curl, to run it again"
+          text={curl({ method: "POST", url: url(pathOf(job.id, ":retry")), hasToken, body: {} })}
+        />
+      )}
       {canRetry && <Command label="relais, to run it again" text={relais("retry", job.id)} />}
-      {!ENDED.has(job.state) && <Command label="curl, to cancel it" text={curl({ method: "POST", url: url(pathOf(job.id, ":cancel")), hasToken, body: { reason: "" } })} />}
+      {!ENDED.has(job.state) && (
+        <Command
+          label="curl, to cancel it"
+          text={curl({ method: "POST", url: url(pathOf(job.id, ":cancel")), hasToken, body: { reason: "" } })}
+        />
+      )}
       {!ENDED.has(job.state) && <Command label="relais, to cancel it" text={relais("cancel", job.id)} />}
-      <Command label="curl, to clone it" text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })} />
+      <Command
+        label="curl, to clone it"
+        text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })}
+      />
     </>
   );
 }

@@ -61,8 +61,12 @@ function Tabs() {
     else next.set("state", value);
     return (
       <li key={value}>
-        <a href={hrefOf("jobs") + (next.size > 0 ? `?${next}` : "")} aria-current={state === value ? "page" : undefined}>
-          {label}{number !== undefined && <span class="count">{count(number)}</span>}
+        <a
+          href={hrefOf("jobs") + (next.size > 0 ? `?${next}` : "")}
+          aria-current={state === value ? "page" : undefined}
+        >
+          {label}
+          {number !== undefined && <span class="count">{count(number)}</span>}
         </a>
       </li>
     );
@@ -87,16 +91,26 @@ function Bulk({ list }: { list: JobRows }) {
     return (
       <div class="bulk" id="selection">
         <span role="status">{plural(chosen, "job")} selected:</span>
-        {ACTIONS.map((action) => <button type="button" key={action.verb} onClick={() => actOnSelected(action, list)}>{action.verb} …</button>)}
-        <button type="button" class="quiet" onClick={clearSelection}>Clear selection</button>
+        {ACTIONS.map((action) => (
+          <button type="button" key={action.verb} onClick={() => actOnSelected(action, list)}>
+            {action.verb} …
+          </button>
+        ))}
+        <button type="button" class="quiet" onClick={clearSelection}>
+          Clear selection
+        </button>
       </div>
     );
   }
   return (
     <div class="bulk">
       <span class="muted">All matching jobs:</span>
-      <button type="button" disabled={!mayRetry} onClick={() => void bulk("retry", asked(query.peek()))}>Retry all …</button>
-      <button type="button" disabled={!mayCancel} onClick={() => void bulk("cancel", asked(query.peek()))}>Cancel all …</button>
+      <button type="button" disabled={!mayRetry} onClick={() => void bulk("retry", asked(query.peek()))}>
+        Retry all …
+      </button>
+      <button type="button" disabled={!mayCancel} onClick={() => void bulk("cancel", asked(query.peek()))}>
+        Cancel all …
+      </button>
     </div>
   );
 }
@@ -114,7 +128,9 @@ function actOnSelected(action: Action, list: JobRows): void {
       selectOnly(refused);
       await Promise.all([list.begin(), refresh()]);
       const changed = `${plural(ids.length - refused.length, "job")} ${action.past}.`;
-      return refused.length === 0 ? changed : `${changed} ${plural(refused.length, "job")} unchanged and still selected: ${errorText(why)}`;
+      return refused.length === 0
+        ? changed
+        : `${changed} ${plural(refused.length, "job")} unchanged and still selected: ${errorText(why)}`;
     },
   });
 }
@@ -128,12 +144,19 @@ function List({ list }: { list: JobRows }) {
   }, []);
   void list.turn.value;
   const state = list.state.value;
-  if (state === "failed" && list.rows.length === 0) return <ErrorMessage what={list.error.value} onAgain={() => void list.begin()} />;
+  if (state === "failed" && list.rows.length === 0)
+    return <ErrorMessage what={list.error.value} onAgain={() => void list.begin()} />;
   if (list.rows.length === 0 && !list.complete.value) return <Loading what="jobs" />;
   if (list.rows.length === 0) {
     return (
       <Empty title={query.value.size > 0 ? "No matching jobs" : "No jobs yet"}>
-        <p>{query.value.size > 0 ? <a href={hrefOf("jobs")}>Show all jobs</a> : may("submit") && <a href={hrefOf("submit")}>Submit a job</a>}</p>
+        <p>
+          {query.value.size > 0 ? (
+            <a href={hrefOf("jobs")}>Show all jobs</a>
+          ) : (
+            may("submit") && <a href={hrefOf("submit")}>Submit a job</a>
+          )}
+        </p>
       </Empty>
     );
   }
@@ -144,13 +167,30 @@ function List({ list }: { list: JobRows }) {
   };
   return (
     <>
-      <p class="offscreen" role="status">{list.news.value ? "There are newer jobs." : ""}</p>
-      {list.news.value && <button type="button" class="news primary" onClick={() => scrollTo({ top: 0 })}>Newer jobs: to the top</button>}
-      <div class="joblist" role="table" aria-label="Jobs, newest first" aria-rowcount={list.complete.value ? list.rows.length + 1 : -1}>
+      <p class="offscreen" role="status">
+        {list.news.value ? "There are newer jobs." : ""}
+      </p>
+      {list.news.value && (
+        <button type="button" class="news primary" onClick={() => scrollTo({ top: 0 })}>
+          Newer jobs: to the top
+        </button>
+      )}
+      <div
+        class="joblist"
+        role="table"
+        aria-label="Jobs, newest first"
+        aria-rowcount={list.complete.value ? list.rows.length + 1 : -1}
+      >
         <div role="rowgroup" class="joblist-head">
           <div role="row" aria-rowindex={1}>
-            <span role="columnheader" class="job-select"><SelectAll rows={list.rows} /></span>
-            {["Job", "State", "Queue", "Node", "Created", "Duration"].map((name) => <span role="columnheader" key={name}>{name}</span>)}
+            <span role="columnheader" class="job-select">
+              <SelectAll rows={list.rows} />
+            </span>
+            {["Job", "State", "Queue", "Node", "Created", "Duration"].map((name) => (
+              <span role="columnheader" key={name}>
+                {name}
+              </span>
+            ))}
           </div>
         </div>
         <VirtualRows
@@ -169,7 +209,15 @@ function List({ list }: { list: JobRows }) {
 function SelectAll({ rows }: { rows: Row[] }) {
   const ids = rows.filter((row) => !row.isArray && may("submit", row.queue)).map((row) => row.id);
   const all = ids.length > 0 && selected.value.size >= ids.length;
-  return <input type="checkbox" checked={all} disabled={!may("submit")} aria-label="Select all loaded jobs" onChange={() => selectOnly(all ? [] : ids)} />;
+  return (
+    <input
+      type="checkbox"
+      checked={all}
+      disabled={!may("submit")}
+      aria-label="Select all loaded jobs"
+      onChange={() => selectOnly(all ? [] : ids)}
+    />
+  );
 }
 
 function Cells({ row }: { row: Row | undefined }) {
@@ -177,16 +225,48 @@ function Cells({ row }: { row: Row | undefined }) {
   if (row.isArray) return <ArrayCells key={row.id} row={row} state={query.value.get("state") ?? ""} />;
   return (
     <>
-      <span role="cell" class="job-select"><input type="checkbox" checked={selected.value.has(row.id)} disabled={!may("submit", row.queue)} aria-label={`Select ${row.name}`} onChange={(event) => select(row.id, event.currentTarget.checked)} /></span>
-      <span role="cell" class="job-name">
-        <a data-main href={hrefOfJob(row.id)}>{row.name}</a>
-        <small title={row.id}>{row.index !== null && <b>#{row.index} </b>}{shortId(row.id)}{row.isTrial && <Badge word="trial" tone="calm" />}{row.test !== null && <Badge word={row.test} tone="calm" />}{row.call && <span title={row.call}> ({row.call})</span>}</small>
+      <span role="cell" class="job-select">
+        <input
+          type="checkbox"
+          checked={selected.value.has(row.id)}
+          disabled={!may("submit", row.queue)}
+          aria-label={`Select ${row.name}`}
+          onChange={(event) => select(row.id, event.currentTarget.checked)}
+        />
       </span>
-      <span role="cell" class="job-standing"><Badge word={row.isMarkedDone ? MARKED : row.state} />{row.attempt > 1 && <small>attempt {row.attempt}</small>}{row.state === "running" && row.progress !== null && <Progress text={row.progress} />}</span>
-      <span role="cell" class="clip job-queue">{row.queue}</span>
-      <span role="cell" class="clip job-node">{row.node ?? "–"}</span>
-      <span role="cell" class="job-created"><Ago at={row.created} tick={5_000} /></span>
-      <span role="cell" class="job-took">{row.finished !== null && row.started !== null ? span(Date.parse(row.finished) - Date.parse(row.started)) : <Took from={row.state === "running" ? row.started : null} to={null} />}</span>
+      <span role="cell" class="job-name">
+        <a data-main href={hrefOfJob(row.id)}>
+          {row.name}
+        </a>
+        <small title={row.id}>
+          {row.index !== null && <b>#{row.index} </b>}
+          {shortId(row.id)}
+          {row.isTrial && <Badge word="trial" tone="calm" />}
+          {row.test !== null && <Badge word={row.test} tone="calm" />}
+          {row.call && <span title={row.call}> ({row.call})</span>}
+        </small>
+      </span>
+      <span role="cell" class="job-standing">
+        <Badge word={row.isMarkedDone ? MARKED : row.state} />
+        {row.attempt > 1 && <small>attempt {row.attempt}</small>}
+        {row.state === "running" && row.progress !== null && <Progress text={row.progress} />}
+      </span>
+      <span role="cell" class="clip job-queue">
+        {row.queue}
+      </span>
+      <span role="cell" class="clip job-node">
+        {row.node ?? "–"}
+      </span>
+      <span role="cell" class="job-created">
+        <Ago at={row.created} tick={5_000} />
+      </span>
+      <span role="cell" class="job-took">
+        {row.finished !== null && row.started !== null ? (
+          span(Date.parse(row.finished) - Date.parse(row.started))
+        ) : (
+          <Took from={row.state === "running" ? row.started : null} to={null} />
+        )}
+      </span>
     </>
   );
 }
@@ -194,5 +274,13 @@ function Cells({ row }: { row: Row | undefined }) {
 function Foot({ list }: { list: JobRows }) {
   const shown = `${count(list.rows.length)} shown`;
   if (list.state.value === "failed") return <ErrorMessage what={list.error.value} onAgain={() => void list.more()} />;
-  return <p class="foot muted" role="status">{list.complete.value ? `${shown}; there are no more` : list.state.value === "more" ? `${shown}, loading more …` : `${shown}; scroll for more`}</p>;
+  return (
+    <p class="foot muted" role="status">
+      {list.complete.value
+        ? `${shown}; there are no more`
+        : list.state.value === "more"
+          ? `${shown}, loading more …`
+          : `${shown}; scroll for more`}
+    </p>
+  );
 }

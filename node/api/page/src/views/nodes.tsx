@@ -5,7 +5,18 @@ import type { NodeRow } from "../api/types";
 import { bytes, count, plural, rate, roundTrip, span } from "../format";
 import { cluster, dataError, isReporting, lastReports, nodes, refresh } from "../live/data";
 import { load } from "../live/load";
-import { Ago, Empty, Loading, Meter, Prose, Sparkline, StateBadge, ErrorMessage, useNow, DataTable } from "../parts/widgets";
+import {
+  Ago,
+  Empty,
+  Loading,
+  Meter,
+  Prose,
+  Sparkline,
+  StateBadge,
+  ErrorMessage,
+  useNow,
+  DataTable,
+} from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { mayEverywhere } from "../rights";
 import { hrefOfNode } from "../router";
@@ -13,29 +24,67 @@ import { Workers } from "./workers";
 
 export function Nodes() {
   const rows = nodes.value;
-  if (rows === null) return dataError.value === null ? <Loading what="nodes" /> : <ErrorMessage what={dataError.value} onAgain={refresh} />;
+  if (rows === null)
+    return dataError.value === null ? (
+      <Loading what="nodes" />
+    ) : (
+      <ErrorMessage what={dataError.value} onAgain={refresh} />
+    );
   if (rows.length === 0) return <Empty title="No nodes yet" />;
   const newest = Math.max(0, ...rows.map((row) => row.journal_index ?? 0));
   return (
     <>
       <div class="bar">
-        <p class="figure">{rows.filter((row) => row.status === "online").length} of {rows.length} online; the dispatcher is {cluster.value?.dispatcher ?? "none"}</p>
-        {mayEverywhere("admin") && <button type="button" onClick={() => handOver(null)}>Move the dispatcher role …</button>}
+        <p class="figure">
+          {rows.filter((row) => row.status === "online").length} of {rows.length} online; the dispatcher is{" "}
+          {cluster.value?.dispatcher ?? "none"}
+        </p>
+        {mayEverywhere("admin") && (
+          <button type="button" onClick={() => handOver(null)}>
+            Move the dispatcher role …
+          </button>
+        )}
       </div>
       <DataTable label="Nodes">
         <table class="nodes">
           <thead>
             <tr>
-              <th scope="col">Name</th><th scope="col">Role</th><th scope="col">Status</th><th scope="col">Slots</th>
-              <th scope="col">CPU</th><th scope="col" class="num">Memory free</th><th scope="col" class="num">Network</th>
-              <th scope="col" class="num">Journal lag</th><th scope="col" class="num">Round trip</th><th scope="col" class="num">Last heard</th>
-              <th scope="col"><span class="offscreen">Actions</span></th>
+              <th scope="col">Name</th>
+              <th scope="col">Role</th>
+              <th scope="col">Status</th>
+              <th scope="col">Slots</th>
+              <th scope="col">CPU</th>
+              <th scope="col" class="num">
+                Memory free
+              </th>
+              <th scope="col" class="num">
+                Network
+              </th>
+              <th scope="col" class="num">
+                Journal lag
+              </th>
+              <th scope="col" class="num">
+                Round trip
+              </th>
+              <th scope="col" class="num">
+                Last heard
+              </th>
+              <th scope="col">
+                <span class="offscreen">Actions</span>
+              </th>
             </tr>
           </thead>
-          <tbody>{rows.map((row) => <Row key={row.id} row={row} newest={newest} />)}</tbody>
+          <tbody>
+            {rows.map((row) => (
+              <Row key={row.id} row={row} newest={newest} />
+            ))}
+          </tbody>
         </table>
       </DataTable>
-      <p class="note">Journal lag is the number of entries behind the most recent node. The round trip is the longest one to a voter. The CPU charts cover the last two minutes.</p>
+      <p class="note">
+        Journal lag is the number of entries behind the most recent node. The round trip is the longest one to a voter.
+        The CPU charts cover the last two minutes.
+      </p>
       <Workers />
     </>
   );
@@ -57,18 +106,67 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
       <th scope="row">
         <a href={hrefOfNode(row.name)}>{row.name}</a>
         <small>version {row.version}</small>
-        {Object.keys(row.labels).length > 0 && <small>{Object.entries(row.labels).map(([key, value]) => `${key}=${value}`).join(" ")}</small>}
+        {Object.keys(row.labels).length > 0 && (
+          <small>
+            {Object.entries(row.labels)
+              .map(([key, value]) => `${key}=${value}`)
+              .join(" ")}
+          </small>
+        )}
       </th>
-      <td>{row.role === "dispatcher+worker" ? <b>dispatcher<wbr />+worker</b> : row.role}{row.voter && row.role !== "witness" && <small>voter</small>}{row.worker_only && <small>{row.ephemeral ? "ephemeral" : "worker-only"}</small>}</td>
-      <td><StateBadge state={row.status} />{row.reason && <small><Prose text={row.reason} /></small>}{row.suspended?.map(({ queue }) => <small key={queue}>suspended for queue {queue}</small>)}{dated && <small>figures <Ago at={dated} /></small>}</td>
-      <td class="slots"><span>{shown.slots_used} of {shown.slots}</span><Meter part={shown.slots_used} whole={shown.slots} label={`${shown.slots_used} of ${shown.slots} slots in use`} /></td>
-      <td class="load"><span>{cpu}</span><Sparkline samples={samples} most={100} label={`CPU of ${row.name}, now ${cpu}`} /></td>
+      <td>
+        {row.role === "dispatcher+worker" ? (
+          <b>
+            dispatcher
+            <wbr />
+            +worker
+          </b>
+        ) : (
+          row.role
+        )}
+        {row.voter && row.role !== "witness" && <small>voter</small>}
+        {row.worker_only && <small>{row.ephemeral ? "ephemeral" : "worker-only"}</small>}
+      </td>
+      <td>
+        <StateBadge state={row.status} />
+        {row.reason && (
+          <small>
+            <Prose text={row.reason} />
+          </small>
+        )}
+        {row.suspended?.map(({ queue }) => (
+          <small key={queue}>suspended for queue {queue}</small>
+        ))}
+        {dated && (
+          <small>
+            figures <Ago at={dated} />
+          </small>
+        )}
+      </td>
+      <td class="slots">
+        <span>
+          {shown.slots_used} of {shown.slots}
+        </span>
+        <Meter
+          part={shown.slots_used}
+          whole={shown.slots}
+          label={`${shown.slots_used} of ${shown.slots} slots in use`}
+        />
+      </td>
+      <td class="load">
+        <span>{cpu}</span>
+        <Sparkline samples={samples} most={100} label={`CPU of ${row.name}, now ${cpu}`} />
+      </td>
       <td class="num">{bytes(shown.memory_available_bytes)}</td>
-      <td class="num"><span class="block">in {rate(shown.net_in_bytes_per_second)}</span>out {rate(shown.net_out_bytes_per_second)}</td>
+      <td class="num">
+        <span class="block">in {rate(shown.net_in_bytes_per_second)}</span>out {rate(shown.net_out_bytes_per_second)}
+      </td>
       <td class="num">{lag === null ? "–" : lag <= 0 ? "none" : count(lag)}</td>
       <td class="num">{roundTrips.length === 0 ? "–" : roundTrip(Math.max(...roundTrips))}</td>
       <td class="num">{heardMs === null ? "–" : heardMs < 1 ? "now" : `${span(heardMs)} ago`}</td>
-      <td class="acts"><NodeActions row={row} /></td>
+      <td class="acts">
+        <NodeActions row={row} />
+      </td>
     </tr>
   );
 }
@@ -79,12 +177,18 @@ export function NodeActions({ row, onDone }: { row: NodeRow; onDone?: () => void
   return (
     <>
       {row.draining ? (
-        <button type="button" onClick={() => drain(row, false, onDone)} aria-label={`Undrain ${row.name}`}>Undrain</button>
+        <button type="button" onClick={() => drain(row, false, onDone)} aria-label={`Undrain ${row.name}`}>
+          Undrain
+        </button>
       ) : (
-        <button type="button" onClick={() => drain(row, true, onDone)} aria-label={`Drain ${row.name}`}>Drain</button>
+        <button type="button" onClick={() => drain(row, true, onDone)} aria-label={`Drain ${row.name}`}>
+          Drain
+        </button>
       )}
       {row.status === "online" && row.role === "worker" && row.voter && (
-        <button type="button" onClick={() => handOver(row.name)} aria-label={`Make dispatcher: ${row.name}`}>Make dispatcher</button>
+        <button type="button" onClick={() => handOver(row.name)} aria-label={`Make dispatcher: ${row.name}`}>
+          Make dispatcher
+        </button>
       )}
     </>
   );
@@ -94,8 +198,14 @@ function drain(row: NodeRow, on: boolean, onDone?: () => void): void {
   confirmed({
     title: on ? `Drain ${row.name}?` : `Undrain ${row.name}?`,
     body: on ? (
-      <p>It takes no new jobs. {row.running === 0 ? "No job runs there." : `Its ${plural(row.running, "running job")} can finish.`} {row.role === "dispatcher+worker" && "It stays the dispatcher."}</p>
-    ) : <p>It takes new jobs again.</p>,
+      <p>
+        It takes no new jobs.{" "}
+        {row.running === 0 ? "No job runs there." : `Its ${plural(row.running, "running job")} can finish.`}{" "}
+        {row.role === "dispatcher+worker" && "It stays the dispatcher."}
+      </p>
+    ) : (
+      <p>It takes new jobs again.</p>
+    ),
     verb: on ? "Drain it" : "Undrain it",
     act: async () => {
       await requestJson(`v1/nodes/${encodeURIComponent(row.name)}:${on ? "drain" : "undrain"}`, { method: "POST" });
@@ -112,14 +222,20 @@ function handOver(to: string | null): void {
   confirmed({
     title: to === null ? "Move the dispatcher role?" : `Make ${to} the dispatcher?`,
     body: (
-      <p>The role moves from {now?.dispatcher ?? "the dispatcher"} to {to ?? `the best candidate${best ? `, now ${best.name}` : ""}`}. Running jobs continue. Submits wait for a few milliseconds.</p>
+      <p>
+        The role moves from {now?.dispatcher ?? "the dispatcher"} to{" "}
+        {to ?? `the best candidate${best ? `, now ${best.name}` : ""}`}. Running jobs continue. Submits wait for a few
+        milliseconds.
+      </p>
     ),
     verb: "Move the role",
     act: async () => {
-      const said = await requestJson<{ dispatcher: string }>("v1/cluster:handover", { method: "POST", body: to === null ? {} : { to } });
+      const said = await requestJson<{ dispatcher: string }>("v1/cluster:handover", {
+        method: "POST",
+        body: to === null ? {} : { to },
+      });
       await refresh();
       return `${said.dispatcher} is the dispatcher.`;
     },
   });
 }
-

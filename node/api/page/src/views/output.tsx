@@ -33,23 +33,50 @@ export function OutputSearch() {
     turn.value += 1;
   };
   const box = (name: string, label: string) => (
-    <label class="check"><input type="checkbox" checked={address.has(name)} onChange={() => setInQuery(name, address.has(name) ? "" : "true")} /> {label}</label>
+    <label class="check">
+      <input
+        type="checkbox"
+        checked={address.has(name)}
+        onChange={() => setInQuery(name, address.has(name) ? "" : "true")}
+      />{" "}
+      {label}
+    </label>
   );
 
   return (
     <>
       <Ways />
-      <form class="output-form" onSubmit={(event) => { event.preventDefault(); submit(event.currentTarget); }}>
-        <label class="grow">Text in the output<input name="pattern" type="search" defaultValue={pattern} required /></label>
+      <form
+        class="output-form"
+        onSubmit={(event) => {
+          event.preventDefault();
+          submit(event.currentTarget);
+        }}
+      >
+        <label class="grow">
+          Text in the output
+          <input name="pattern" type="search" defaultValue={pattern} required />
+        </label>
         <button class="primary">Search</button>
         {box("regex", "Regular expression")}
         {box("case", "Match case")}
       </form>
       <Filter view="output" />
       {SCOPES.filter((name) => address.has(name)).map((name) => (
-        <p key={name} class="bar"><span>Only in the {name} <b>{address.get(name)}</b></span><button type="button" onClick={() => setInQuery(name, "")}>Search everywhere</button></p>
+        <p key={name} class="bar">
+          <span>
+            Only in the {name} <b>{address.get(name)}</b>
+          </span>
+          <button type="button" onClick={() => setInQuery(name, "")}>
+            Search everywhere
+          </button>
+        </p>
       ))}
-      {pattern === "" ? <Empty title="What has a job printed?"><p>The newest jobs are searched first.</p></Empty> : (
+      {pattern === "" ? (
+        <Empty title="What has a job printed?">
+          <p>The newest jobs are searched first.</p>
+        </Empty>
+      ) : (
         <Results key={`${turn.value} ${search}`} search={search} needle={address.has("regex") ? "" : pattern} />
       )}
     </>
@@ -67,7 +94,10 @@ function Results({ search, needle }: { search: string; needle: string }) {
     isBusy.value = true;
     error.value = null;
     try {
-      const page = await requestJson<LogSearch>(`v1/logs:search?${search}${cursor ? `&cursor=${encodeURIComponent(cursor)}` : ""}`, { signal: stop.signal });
+      const page = await requestJson<LogSearch>(
+        `v1/logs:search?${search}${cursor ? `&cursor=${encodeURIComponent(cursor)}` : ""}`,
+        { signal: stop.signal },
+      );
       pages.value = [...pages.value, page];
     } catch (thrown) {
       error.value = errorText(thrown);
@@ -83,11 +113,30 @@ function Results({ search, needle }: { search: string; needle: string }) {
   const searched = pages.value.reduce((sum, page) => sum + page.searched_jobs, 0);
   return (
     <>
-      {pages.value.length > 0 && <p class="bar" role="status" id="found">{plural(matches.length, "line")} found in {plural(searched, "searched job")}.{cursor && " More is left to search."}</p>}
+      {pages.value.length > 0 && (
+        <p class="bar" role="status" id="found">
+          {plural(matches.length, "line")} found in {plural(searched, "searched job")}.
+          {cursor && " More is left to search."}
+        </p>
+      )}
       <Unsearched all={pages.value.flatMap((page) => page.not_searched)} />
-      {matches.length > 0 && <ul class="panel matches">{[...byAttempt(matches)].map(([key, lines]) => <Lines key={key} lines={lines} needle={needle} />)}</ul>}
+      {matches.length > 0 && (
+        <ul class="panel matches">
+          {[...byAttempt(matches)].map(([key, lines]) => (
+            <Lines key={key} lines={lines} needle={needle} />
+          ))}
+        </ul>
+      )}
       {error.value !== null && <ErrorMessage what={error.value} onAgain={() => void readOn()} />}
-      {isBusy.value ? <Loading what="matches" /> : cursor && <button type="button" onClick={() => void readOn()}>Search further</button>}
+      {isBusy.value ? (
+        <Loading what="matches" />
+      ) : (
+        cursor && (
+          <button type="button" onClick={() => void readOn()}>
+            Search further
+          </button>
+        )
+      )}
     </>
   );
 }
@@ -106,8 +155,20 @@ function Lines({ lines, needle }: { lines: LogMatch[]; needle: string }) {
   if (first === undefined) return null;
   return (
     <li>
-      <p><a href={hrefOfJob(first.job)}>{first.name || "Job"}</a> <span class="note">{shortId(first.job)}, attempt {first.attempt}</span></p>
-      {lines.map((one, at) => <p key={at} class="match mono"><span class="muted">{one.stream}:{one.line}</span><span>{marked(one.text, needle)}</span></p>)}
+      <p>
+        <a href={hrefOfJob(first.job)}>{first.name || "Job"}</a>{" "}
+        <span class="note">
+          {shortId(first.job)}, attempt {first.attempt}
+        </span>
+      </p>
+      {lines.map((one, at) => (
+        <p key={at} class="match mono">
+          <span class="muted">
+            {one.stream}:{one.line}
+          </span>
+          <span>{marked(one.text, needle)}</span>
+        </p>
+      ))}
     </li>
   );
 }
@@ -115,16 +176,28 @@ function Lines({ lines, needle }: { lines: LogMatch[]; needle: string }) {
 function marked(text: string, needle: string) {
   const at = needle === "" ? -1 : text.toLowerCase().indexOf(needle.toLowerCase());
   if (at < 0) return text;
-  return <>{text.slice(0, at)}<mark>{text.slice(at, at + needle.length)}</mark>{text.slice(at + needle.length)}</>;
+  return (
+    <>
+      {text.slice(0, at)}
+      <mark>{text.slice(at, at + needle.length)}</mark>
+      {text.slice(at + needle.length)}
+    </>
+  );
 }
 
 function Unsearched({ all }: { all: NotSearched[] }) {
   if (all.length === 0) return null;
   return (
     <details class="warning">
-      <summary>Output of {plural(new Set(all.map((one) => one.job)).size, "job")} was not searched, or only in part</summary>
+      <summary>
+        Output of {plural(new Set(all.map((one) => one.job)).size, "job")} was not searched, or only in part
+      </summary>
       <ul>
-        {all.slice(0, UNSEARCHED_SHOWN).map((one, at) => <li key={at}><a href={hrefOfJob(one.job)}>{shortId(one.job)}</a>, attempt {one.attempt}: <Prose text={one.reason} /></li>)}
+        {all.slice(0, UNSEARCHED_SHOWN).map((one, at) => (
+          <li key={at}>
+            <a href={hrefOfJob(one.job)}>{shortId(one.job)}</a>, attempt {one.attempt}: <Prose text={one.reason} />
+          </li>
+        ))}
         {all.length > UNSEARCHED_SHOWN && <li>and {all.length - UNSEARCHED_SHOWN} more</li>}
       </ul>
     </details>

@@ -22,7 +22,12 @@ const SCHEDULES_POLL_MS = 10_000;
 const FAILURES_SHOWN = 5;
 const ALERTS_MAX = 100;
 
-const STATUS_TONE: Record<string, Tone> = { running: "ok", "running (limited)": "warn", "no dispatcher": "bad", offline: "bad" };
+const STATUS_TONE: Record<string, Tone> = {
+  running: "ok",
+  "running (limited)": "warn",
+  "no dispatcher": "bad",
+  offline: "bad",
+};
 
 export function statusTone(status: string): Tone {
   return STATUS_TONE[status] ?? "warn";
@@ -30,7 +35,11 @@ export function statusTone(status: string): Tone {
 
 export function Overview() {
   if (cluster.value === null) {
-    return dataError.value === null ? <Loading what="the cluster" /> : <ErrorMessage what={dataError.value} onAgain={refresh} />;
+    return dataError.value === null ? (
+      <Loading what="the cluster" />
+    ) : (
+      <ErrorMessage what={dataError.value} onAgain={refresh} />
+    );
   }
   return (
     <>
@@ -55,13 +64,49 @@ function Standing() {
       <dl>
         <div class="stat wide-stat">
           <dt>Status</dt>
-          <dd><Badge word={now.status} tone={statusTone(now.status)} />{now.reason && <small><Prose text={now.reason} /></small>}</dd>
+          <dd>
+            <Badge word={now.status} tone={statusTone(now.status)} />
+            {now.reason && (
+              <small>
+                <Prose text={now.reason} />
+              </small>
+            )}
+          </dd>
         </div>
-        <div class="stat"><dt>Dispatcher</dt><dd id="dispatcher">{now.dispatcher ?? "none"}<small title={`epoch ${now.epoch}, generation ${now.generation}`}>hands out the jobs</small></dd></div>
-        <div class="stat"><dt>Nodes online</dt><dd>{now.nodes.online} of {now.nodes.registered}<small>mode {now.mode}</small></dd></div>
-        <div class="stat"><dt>High availability</dt><dd>{now.high_availability && !now.on_one_machine ? "yes" : "no"}{now.on_one_machine && <small>all nodes share one machine</small>}</dd></div>
-        <div class="stat"><dt>Running jobs</dt><dd>{count(running)}<small>{slots === undefined ? "" : `of ${plural(slots, "slot")}`}</small></dd></div>
-        <div class="stat full"><dt>Survives</dt><dd class="prose"><Prose text={now.survives} /></dd></div>
+        <div class="stat">
+          <dt>Dispatcher</dt>
+          <dd id="dispatcher">
+            {now.dispatcher ?? "none"}
+            <small title={`epoch ${now.epoch}, generation ${now.generation}`}>hands out the jobs</small>
+          </dd>
+        </div>
+        <div class="stat">
+          <dt>Nodes online</dt>
+          <dd>
+            {now.nodes.online} of {now.nodes.registered}
+            <small>mode {now.mode}</small>
+          </dd>
+        </div>
+        <div class="stat">
+          <dt>High availability</dt>
+          <dd>
+            {now.high_availability && !now.on_one_machine ? "yes" : "no"}
+            {now.on_one_machine && <small>all nodes share one machine</small>}
+          </dd>
+        </div>
+        <div class="stat">
+          <dt>Running jobs</dt>
+          <dd>
+            {count(running)}
+            <small>{slots === undefined ? "" : `of ${plural(slots, "slot")}`}</small>
+          </dd>
+        </div>
+        <div class="stat full">
+          <dt>Survives</dt>
+          <dd class="prose">
+            <Prose text={now.survives} />
+          </dd>
+        </div>
       </dl>
     </section>
   );
@@ -94,25 +139,48 @@ function Attention() {
   // Single jobs without a channel have no alert, so failed jobs have a row of their own.
   const failed = counts.value?.groups["failed"] ?? 0;
   const named = new Set([...alerts, ...(dismissed.value.value?.alerts ?? [])].flatMap((one) => [one.job, one.whole]));
-  const failures = useFailures(failed)?.filter((job) => !named.has(job.run ?? job.group ?? job.id) && !named.has(job.id)) ?? null;
+  const failures =
+    useFailures(failed)?.filter((job) => !named.has(job.run ?? job.group ?? job.id) && !named.has(job.id)) ?? null;
   const open = failures?.filter(isOpen) ?? [];
 
   const isEmpty = [all, alerts, silences, open].every((rows) => rows.length === 0);
-  const nothing = failures === null || listed.value.value === null ? <Loading what="alerts" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
+  const nothing =
+    failures === null || listed.value.value === null ? (
+      <Loading what="alerts" />
+    ) : (
+      <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>
+    );
   return (
     <Panel title="Needs attention" id="attention">
       {listed.error.value !== null && <ErrorMessage what={listed.error.value} />}
-      {isEmpty ? nothing : (
+      {isEmpty ? (
+        nothing
+      ) : (
         <ul class="attention">
           {all.map((one) => (
-            <li key={one.text}><Badge word={one.word} tone={one.tone} /><span><Prose text={one.text} /></span>{one.href && <a href={one.href}>{one.link}</a>}</li>
+            <li key={one.text}>
+              <Badge word={one.word} tone={one.tone} />
+              <span>
+                <Prose text={one.text} />
+              </span>
+              {one.href && <a href={one.href}>{one.link}</a>}
+            </li>
           ))}
           <AlertRows alerts={alerts} total={listed.value.value?.total ?? 0} onChange={onChange} />
-          {open.length > 0 && <Failures open={open} isPart={failed > FAILURES_MAX && open.length === failures?.length} />}
-          {silences.map((one) => <SilenceRow key={one.target} of={one} onChange={onChange} />)}
+          {open.length > 0 && (
+            <Failures open={open} isPart={failed > FAILURES_MAX && open.length === failures?.length} />
+          )}
+          {silences.map((one) => (
+            <SilenceRow key={one.target} of={one} onChange={onChange} />
+          ))}
         </ul>
       )}
-      {failures !== null && failures.length > 0 && open.length === 0 && <p class="note">{plural(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
+      {failures !== null && failures.length > 0 && open.length === 0 && (
+        <p class="note">
+          {plural(failed, "failed job")}, acknowledged in this browser.{" "}
+          <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a>
+        </p>
+      )}
     </Panel>
   );
 }
@@ -120,7 +188,10 @@ function Attention() {
 /** The newest of the cluster's `failed` jobs. Null until they are read. */
 function useFailures(failed: number): Job[] | null {
   const path = `v1/jobs?state=failed&limit=${Math.min(Math.max(failed, 1), FAILURES_MAX)}&consistency=local`;
-  const { value } = useResource<JobPage>(path, ["job.failed", "reset"], 30_000, { read: readFullPage, debounceMs: 2_000 });
+  const { value } = useResource<JobPage>(path, ["job.failed", "reset"], 30_000, {
+    read: readFullPage,
+    debounceMs: 2_000,
+  });
   return failed === 0 ? [] : (value.value?.jobs ?? null);
 }
 
@@ -128,16 +199,30 @@ function Failures({ open, isPart }: { open: Job[]; isPart: boolean }) {
   return (
     <>
       <li id="failures">
-        <Badge word="failed" tone="bad" /><span>{isPart ? `${count(open.length)} or more jobs` : plural(open.length, "job")} failed</span>
+        <Badge word="failed" tone="bad" />
+        <span>{isPart ? `${count(open.length)} or more jobs` : plural(open.length, "job")} failed</span>
         <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a>
         {open.length > 1 && <a href={hrefOf("failures")}>Group them by error</a>}
-        <button type="button" onClick={() => acknowledgeAll(open)}>{open.length === 1 ? "Acknowledge" : "Acknowledge all"}</button>
+        <button type="button" onClick={() => acknowledgeAll(open)}>
+          {open.length === 1 ? "Acknowledge" : "Acknowledge all"}
+        </button>
       </li>
       {open.slice(0, FAILURES_SHOWN).map((job) => (
         <li key={job.id} class="failure">
           <a href={hrefOfJob(job.id)}>{job.name ?? described(job)}</a>
-          <span class="muted">{gist(job.error?.message ?? "")}, <Ago at={job.finished_at} /></span>
-          {open.length > 1 && <button type="button" class="quiet" aria-label={`Acknowledge ${job.name ?? job.id}`} onClick={() => acknowledge(job)}>Acknowledge</button>}
+          <span class="muted">
+            {gist(job.error?.message ?? "")}, <Ago at={job.finished_at} />
+          </span>
+          {open.length > 1 && (
+            <button
+              type="button"
+              class="quiet"
+              aria-label={`Acknowledge ${job.name ?? job.id}`}
+              onClick={() => acknowledge(job)}
+            >
+              Acknowledge
+            </button>
+          )}
         </li>
       ))}
     </>
@@ -150,12 +235,27 @@ function History() {
   const recordedBy = resource.value.value?.recorded_by;
   return (
     <>
-      <div class="bar"><p class="figure">{recordedBy && `History of the cluster, recorded by ${recordedBy}`}</p><RangeChoice range={range} /></div>
+      <div class="bar">
+        <p class="figure">{recordedBy && `History of the cluster, recorded by ${recordedBy}`}</p>
+        <RangeChoice range={range} />
+      </div>
       <div class="columns">
         <Throughput resource={resource} />
         <Depth resource={resource} />
-        <DurationChart id="waits" title="Waiting time before the start" resource={resource} of={(history) => history.wait_ms} empty="No job started in this time" />
-        <DurationChart id="runs" title="Run time of attempts" resource={resource} of={(history) => history.run_ms} empty="No attempt ended in this time" />
+        <DurationChart
+          id="waits"
+          title="Waiting time before the start"
+          resource={resource}
+          of={(history) => history.wait_ms}
+          empty="No job started in this time"
+        />
+        <DurationChart
+          id="runs"
+          title="Run time of attempts"
+          resource={resource}
+          of={(history) => history.run_ms}
+          empty="No attempt ended in this time"
+        />
       </div>
     </>
   );
@@ -166,19 +266,56 @@ function Depths() {
   const deepest = Math.max(1, ...(rows ?? []).map((row) => row.queued + row.running));
   const shown = [...(rows ?? [])].sort((a, b) => b.queued + b.running - a.queued - a.running).slice(0, 8);
   return (
-    <Panel title="Queues" id="depths" side={<a href={hrefOf("queues")}>{queueCount.value > 8 ? `All ${count(queueCount.value)} queues` : "All queues"}</a>}>
-      {rows === null ? <Loading what="queues" /> : rows.length === 0 ? (
-        <Empty title="No queues yet"><p>Queues are created on first use.</p></Empty>
+    <Panel
+      title="Queues"
+      id="depths"
+      side={
+        <a href={hrefOf("queues")}>{queueCount.value > 8 ? `All ${count(queueCount.value)} queues` : "All queues"}</a>
+      }
+    >
+      {rows === null ? (
+        <Loading what="queues" />
+      ) : rows.length === 0 ? (
+        <Empty title="No queues yet">
+          <p>Queues are created on first use.</p>
+        </Empty>
       ) : (
         <table class="plain">
-          <thead><tr><th scope="col">Queue</th><th scope="col" class="num">Queued</th><th scope="col" class="num">Running</th><th scope="col">Depth</th><th scope="col" class="num">Oldest</th></tr></thead>
+          <thead>
+            <tr>
+              <th scope="col">Queue</th>
+              <th scope="col" class="num">
+                Queued
+              </th>
+              <th scope="col" class="num">
+                Running
+              </th>
+              <th scope="col">Depth</th>
+              <th scope="col" class="num">
+                Oldest
+              </th>
+            </tr>
+          </thead>
           <tbody>
             {shown.map((row) => (
               <tr key={row.name}>
-                <th scope="row"><a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a>{row.paused && <Badge word="paused" tone="warn" />}</th>
+                <th scope="row">
+                  <a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a>
+                  {row.paused && <Badge word="paused" tone="warn" />}
+                </th>
                 <td class="num">{count(row.queued)}</td>
                 <td class="num">{count(row.running)}</td>
-                <td><svg class="depth" viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true"><rect class="meter-part" width={(row.running / deepest) * 100} height="8" /><rect class="meter-wait" x={(row.running / deepest) * 100} width={(row.queued / deepest) * 100} height="8" /></svg></td>
+                <td>
+                  <svg class="depth" viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true">
+                    <rect class="meter-part" width={(row.running / deepest) * 100} height="8" />
+                    <rect
+                      class="meter-wait"
+                      x={(row.running / deepest) * 100}
+                      width={(row.queued / deepest) * 100}
+                      height="8"
+                    />
+                  </svg>
+                </td>
                 <td class="num">{span(row.oldest_age_ms)}</td>
               </tr>
             ))}
@@ -193,9 +330,15 @@ function Succession() {
   const order = cluster.value?.succession ?? [];
   return (
     <Panel title="Next dispatcher" id="succession" side={<a href={hrefOf("failovers")}>Failovers</a>}>
-      {order.length === 0 ? <Empty title="Unknown on this node" /> : (
+      {order.length === 0 ? (
+        <Empty title="Unknown on this node" />
+      ) : (
         <ol class="succession">
-          {order.map((one) => <li key={one.name}><b>{one.name}</b> <span>{one.why}</span></li>)}
+          {order.map((one) => (
+            <li key={one.name}>
+              <b>{one.name}</b> <span>{one.why}</span>
+            </li>
+          ))}
         </ol>
       )}
     </Panel>

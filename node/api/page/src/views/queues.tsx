@@ -23,10 +23,19 @@ export function Queues() {
   const edited = useSignal<Queue | null>(null);
   const name = useSignal("");
   const read = () => readQueues(name.peek());
-  const { value, error, again } = useResource<QueuePage>(queuesPath(name.value), ["job.", "reset"], POLL_MS, { read, debounceMs: 1_000 });
-  if (value.value === null) return error.value === null ? <Loading what="queues" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  const { value, error, again } = useResource<QueuePage>(queuesPath(name.value), ["job.", "reset"], POLL_MS, {
+    read,
+    debounceMs: 1_000,
+  });
+  if (value.value === null)
+    return error.value === null ? <Loading what="queues" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const { queues, total = queues.length } = value.value;
-  if (queues.length === 0 && name.value === "") return <Empty title="No queues yet"><p>Queues are created on first use. {may("submit") && <a href={hrefOf("submit")}>Submit a job</a>}</p></Empty>;
+  if (queues.length === 0 && name.value === "")
+    return (
+      <Empty title="No queues yet">
+        <p>Queues are created on first use. {may("submit") && <a href={hrefOf("submit")}>Submit a job</a>}</p>
+      </Empty>
+    );
   const isPart = total > queues.length;
   // Sorted by importance, the rows would move while the user reads them.
   const rows = isPart ? queues : queues.toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -35,20 +44,57 @@ export function Queues() {
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {(total > FEW || name.value !== "") && (
         <div class="bar">
-          <label>Name contains<input id="queue-name" type="search" value={name.value} onInput={(event) => (name.value = event.currentTarget.value.trim())} /></label>
-          <p class="figure" role="status">{isPart ? `${count(queues.length)} of ${plural(total, "queue")}: first those with jobs that can't run, then those with the most jobs` : plural(total, "queue")}</p>
+          <label>
+            Name contains
+            <input
+              id="queue-name"
+              type="search"
+              value={name.value}
+              onInput={(event) => (name.value = event.currentTarget.value.trim())}
+            />
+          </label>
+          <p class="figure" role="status">
+            {isPart
+              ? `${count(queues.length)} of ${plural(total, "queue")}: first those with jobs that can't run, then those with the most jobs`
+              : plural(total, "queue")}
+          </p>
         </div>
       )}
       <DataTable label="Queues">
         <table>
           <thead>
             <tr>
-              <th scope="col">Queue</th><th scope="col" class="num">Queued</th><th scope="col" class="num">Running</th>
-              <th scope="col" class="num">Scheduled</th><th scope="col" class="num">Retrying</th><th scope="col" class="num">Oldest</th>
-              <th scope="col">Limits</th><th scope="col" class="num">Weight</th><th scope="col">Blocked by</th><th scope="col"><span class="offscreen">Actions</span></th>
+              <th scope="col">Queue</th>
+              <th scope="col" class="num">
+                Queued
+              </th>
+              <th scope="col" class="num">
+                Running
+              </th>
+              <th scope="col" class="num">
+                Scheduled
+              </th>
+              <th scope="col" class="num">
+                Retrying
+              </th>
+              <th scope="col" class="num">
+                Oldest
+              </th>
+              <th scope="col">Limits</th>
+              <th scope="col" class="num">
+                Weight
+              </th>
+              <th scope="col">Blocked by</th>
+              <th scope="col">
+                <span class="offscreen">Actions</span>
+              </th>
             </tr>
           </thead>
-          <tbody>{rows.map((row) => <Row key={row.name} row={row} onEdit={() => (edited.value = row)} onChange={again} />)}</tbody>
+          <tbody>
+            {rows.map((row) => (
+              <Row key={row.name} row={row} onEdit={() => (edited.value = row)} onChange={again} />
+            ))}
+          </tbody>
         </table>
       </DataTable>
       {edited.value && <Edit queue={edited.value} onChange={again} onClose={() => (edited.value = null)} />}
@@ -70,10 +116,14 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
     row.retention.age !== null && `kept ${row.retention.age}`,
     row.retention.count !== null && `${count(row.retention.count)} kept`,
   ].filter(Boolean);
-  const inState = (state: string, number: number) => (number === 0 ? "0" : <a href={hrefOf("jobs", { state, queue: row.name })}>{count(number)}</a>);
+  const inState = (state: string, number: number) =>
+    number === 0 ? "0" : <a href={hrefOf("jobs", { state, queue: row.name })}>{count(number)}</a>;
   return (
     <tr>
-      <th scope="row"><a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a><Shares of={row} /></th>
+      <th scope="row">
+        <a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a>
+        <Shares of={row} />
+      </th>
       <td class="num">{inState("queued", row.queued)}</td>
       <td class="num">{inState("running", row.running)}</td>
       <td class="num">{inState("scheduled", row.scheduled)}</td>
@@ -84,13 +134,40 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
       <td class="blocked">
         {row.held_by === null && !row.unschedulable && <span class="muted">nothing</span>}
         {row.held_by !== null && <Badge word={row.held_by} tone="warn" />}
-        {row.opens_at && <small>until <Ago at={row.opens_at} /></small>}
-        {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: <Prose text={row.unschedulable.reason} /></small></>}
+        {row.opens_at && (
+          <small>
+            until <Ago at={row.opens_at} />
+          </small>
+        )}
+        {row.unschedulable && (
+          <>
+            <Badge word="can't run" tone="bad" />
+            <small>
+              {plural(row.unschedulable.jobs, "job")}: <Prose text={row.unschedulable.reason} />
+            </small>
+          </>
+        )}
       </td>
       <td class="acts">
-        {may("admin", row.name) && <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>}
-        {may("admin", row.name) && <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>Edit …</button>}
-        {may("admin", row.name) && <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>Purge …</button>}
+        {may("admin", row.name) && (
+          <button
+            type="button"
+            onClick={() => void pause(row, onChange)}
+            aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}
+          >
+            {row.paused ? "Resume" : "Pause"}
+          </button>
+        )}
+        {may("admin", row.name) && (
+          <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>
+            Edit …
+          </button>
+        )}
+        {may("admin", row.name) && (
+          <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>
+            Purge …
+          </button>
+        )}
       </td>
     </tr>
   );
@@ -101,7 +178,11 @@ function Shares({ of: { shares = [] } }: { of: Queue }) {
   return (
     <details>
       <summary>Largest shares</summary>
-      {shares.map((share) => <small key={share.name}>{share.name || "no share"}: {count(share.queued)} queued, {count(share.running)} running</small>)}
+      {shares.map((share) => (
+        <small key={share.name}>
+          {share.name || "no share"}: {count(share.queued)} queued, {count(share.running)} running
+        </small>
+      ))}
     </details>
   );
 }
@@ -110,7 +191,9 @@ async function pause(row: Queue, onChange: () => void): Promise<void> {
   await done(async () => {
     await requestJson(pathOf(row, row.paused ? ":resume" : ":pause"), { method: "POST" });
     onChange();
-    return row.paused ? `${row.name} is resumed.` : `${row.name} is paused: none of its jobs start until it is resumed.`;
+    return row.paused
+      ? `${row.name} is resumed.`
+      : `${row.name} is paused: none of its jobs start until it is resumed.`;
   });
 }
 
@@ -144,15 +227,28 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
   const error = useSignal<string | null>(null);
   const now = form.value;
   const wrong: Partial<Record<keyof typeof now, string>> = {};
-  for (const name of ["concurrency", "rateCount"] as const) if (now[name] !== "" && !WHOLE.test(now[name])) wrong[name] = "must be a whole number from 1, or empty";
+  for (const name of ["concurrency", "rateCount"] as const)
+    if (now[name] !== "" && !WHOLE.test(now[name])) wrong[name] = "must be a whole number from 1, or empty";
   if (now.keep !== "" && !/^\d+$/.test(now.keep)) wrong.keep = "must be a whole number, or empty";
   if (!WHOLE.test(now.weight)) wrong.weight = "must be a whole number from 1";
-  for (const name of ["ratePer", "age"] as const) if (now[name] !== "" && !isDuration(now[name])) wrong[name] = "must be a duration such as 90s or 1h30m, or empty";
+  for (const name of ["ratePer", "age"] as const)
+    if (now[name] !== "" && !isDuration(now[name])) wrong[name] = "must be a duration such as 90s or 1h30m, or empty";
   if ((now.rateCount === "") !== (now.ratePer === "")) wrong.ratePer ??= "enter both values of the rate, or neither";
   const field = (name: keyof typeof now, label: string, hint: string) => (
     <div>
-      <label>{label}<input value={now[name]} placeholder={hint} aria-invalid={wrong[name] !== undefined} aria-describedby={`${name}-wrong`} onInput={(event) => (form.value = { ...now, [name]: event.currentTarget.value.trim() })} /></label>
-      <p class="field-error" id={`${name}-wrong`}>{wrong[name]}</p>
+      <label>
+        {label}
+        <input
+          value={now[name]}
+          placeholder={hint}
+          aria-invalid={wrong[name] !== undefined}
+          aria-describedby={`${name}-wrong`}
+          onInput={(event) => (form.value = { ...now, [name]: event.currentTarget.value.trim() })}
+        />
+      </label>
+      <p class="field-error" id={`${name}-wrong`}>
+        {wrong[name]}
+      </p>
     </div>
   );
   const number = (text: string) => (text === "" ? null : Number(text));
@@ -164,7 +260,9 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     const wanted = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
     const stored = { ...queue, rate: queue.rate && { count: queue.rate.count, per: queue.rate.per } };
     // What the cluster's admin sends becomes the ceiling, so a limit that the team has lowered is not sent back.
-    const changed = Object.entries(wanted).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(stored[name as keyof Queue]));
+    const changed = Object.entries(wanted).filter(
+      ([name, value]) => JSON.stringify(value) !== JSON.stringify(stored[name as keyof Queue]),
+    );
     try {
       await requestJson(pathOf(queue), { method: "PATCH", body: Object.fromEntries(changed) });
       onChange();
@@ -185,8 +283,17 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
           {field("age", "Ended jobs are kept for", "cluster default")}
           {field("keep", "at most this number", "cluster default")}
         </div>
-        {error.value && <p class="field-error" role="alert">{error.value}</p>}
-        <div class="buttons"><button type="button" onClick={onClose}>Go back</button><button class="primary">Save</button></div>
+        {error.value && (
+          <p class="field-error" role="alert">
+            {error.value}
+          </p>
+        )}
+        <div class="buttons">
+          <button type="button" onClick={onClose}>
+            Go back
+          </button>
+          <button class="primary">Save</button>
+        </div>
       </form>
     </Dialog>
   );

@@ -29,8 +29,14 @@ export function Schedules() {
   /** The schedule in the form; a new one has no name yet. */
   const edited = useSignal<{ name: string | null } | null>(null);
   const limit = useSignal(ROWS_STEP);
-  const { value, error, again } = useResource<{ schedules: Schedule[] }>("v1/schedules?consistency=local", ["schedule.", "reset"], POLL_MS, { debounceMs: 1_000 });
-  if (value.value === null) return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  const { value, error, again } = useResource<{ schedules: Schedule[] }>(
+    "v1/schedules?consistency=local",
+    ["schedule.", "reset"],
+    POLL_MS,
+    { debounceMs: 1_000 },
+  );
+  if (value.value === null)
+    return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
   if (edited.value !== null) {
     const close = (changed: boolean) => {
       edited.value = null;
@@ -45,29 +51,66 @@ export function Schedules() {
   return (
     <>
       <div class="bar">
-        <p class="figure">{all.length > 0 && plural(all.length, "schedule")}{troubled > 0 && `, ${count(troubled)} ${troubled === 1 ? "needs" : "need"} attention`}</p>
+        <p class="figure">
+          {all.length > 0 && plural(all.length, "schedule")}
+          {troubled > 0 && `, ${count(troubled)} ${troubled === 1 ? "needs" : "need"} attention`}
+        </p>
         <div class="buttons">
-          {all.length > 0 && <input type="search" aria-label="Find a schedule" placeholder="Find a schedule" value={name} onInput={(event) => swap(new URLSearchParams(event.currentTarget.value === "" ? {} : { name: event.currentTarget.value }))} />}
-          {may("submit") && <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button>}
+          {all.length > 0 && (
+            <input
+              type="search"
+              aria-label="Find a schedule"
+              placeholder="Find a schedule"
+              value={name}
+              onInput={(event) =>
+                swap(new URLSearchParams(event.currentTarget.value === "" ? {} : { name: event.currentTarget.value }))
+              }
+            />
+          )}
+          {may("submit") && (
+            <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>
+              New schedule
+            </button>
+          )}
         </div>
       </div>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {all.length === 0 && <Empty title="No schedules yet"><p>A schedule submits a job at the times of a cron expression, or at an interval.</p></Empty>}
+      {all.length === 0 && (
+        <Empty title="No schedules yet">
+          <p>A schedule submits a job at the times of a cron expression, or at an interval.</p>
+        </Empty>
+      )}
       {all.length > 0 && rows.length === 0 && <Empty title="No schedule has such a name" />}
       {rows.length > 0 && (
         <DataTable label="Schedules">
           <table class="schedules">
             <thead>
               <tr>
-                <th scope="col">Schedule</th><th scope="col">Status</th><th scope="col">Last runs</th><th scope="col">Last success</th>
-                <th scope="col">Next</th><th scope="col"><span class="offscreen">Actions</span></th>
+                <th scope="col">Schedule</th>
+                <th scope="col">Status</th>
+                <th scope="col">Last runs</th>
+                <th scope="col">Last success</th>
+                <th scope="col">Next</th>
+                <th scope="col">
+                  <span class="offscreen">Actions</span>
+                </th>
               </tr>
             </thead>
-            <tbody>{rows.slice(0, limit.value).map((row) => <Row key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />)}</tbody>
+            <tbody>
+              {rows.slice(0, limit.value).map((row) => (
+                <Row key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />
+              ))}
+            </tbody>
           </table>
         </DataTable>
       )}
-      {rows.length > limit.value && <p class="note"><button type="button" onClick={() => (limit.value += ROWS_STEP)}>Show more</button></p>}
+      {rows.length > limit.value && (
+        <p class="note">
+          <button type="button" onClick={() => (limit.value += ROWS_STEP)}>
+            Show more
+          </button>
+        </p>
+      )}
     </>
   );
 }
@@ -75,33 +118,66 @@ export function Schedules() {
 function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; onEdit: () => void }) {
   const isOpen = useSignal(false);
   const verb = row.paused ? "Resume" : "Pause";
-  const toggle = () => done(async () => {
-    await requestJson(pathOf(row.name, `:${verb.toLowerCase()}`), { method: "POST" });
-    onChange();
-    return `${row.name} is ${row.paused ? "resumed" : "paused"}.`;
-  });
+  const toggle = () =>
+    done(async () => {
+      await requestJson(pathOf(row.name, `:${verb.toLowerCase()}`), { method: "POST" });
+      onChange();
+      return `${row.name} is ${row.paused ? "resumed" : "paused"}.`;
+    });
   return (
     <>
       <tr id={`schedule-${row.name}`}>
         <th scope="row">
-          <button type="button" class="disclosure" aria-expanded={isOpen.value} onClick={() => (isOpen.value = !isOpen.value)}>{row.name}</button>
+          <button
+            type="button"
+            class="disclosure"
+            aria-expanded={isOpen.value}
+            onClick={() => (isOpen.value = !isOpen.value)}
+          >
+            {row.name}
+          </button>
           <small>{row.description}</small>
         </th>
         <td class="schedule-status">
-          <Badge word={row.status} tone={STATUS_TONE[row.status]} /><Lacks of={row} />
+          <Badge word={row.status} tone={STATUS_TONE[row.status]} />
+          <Lacks of={row} />
           {row.consecutive_failures > 1 && <small>{count(row.consecutive_failures)} in a row</small>}
           {row.warnings !== undefined && <small class="schedule-warning">has a warning</small>}
         </td>
-        <td class="schedule-runs"><Strip row={row} /></td>
-        <td class="when"><Ago at={row.last_success_at} tick={TICK_MS} /></td>
-        <td class="when"><Ago at={row.next[0]} tick={TICK_MS} /></td>
+        <td class="schedule-runs">
+          <Strip row={row} />
+        </td>
+        <td class="when">
+          <Ago at={row.last_success_at} tick={TICK_MS} />
+        </td>
+        <td class="when">
+          <Ago at={row.next[0]} tick={TICK_MS} />
+        </td>
         <td class="acts">
-          {may("submit", row.job.queue) && <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>Run now</button>}
-          {may("submit", row.job.queue) && <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>{verb}</button>}
-          {mayDescribe(row.job) && <button type="button" aria-label={`Edit ${row.name}`} onClick={onEdit}>Edit</button>}
+          {may("submit", row.job.queue) && (
+            <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>
+              Run now
+            </button>
+          )}
+          {may("submit", row.job.queue) && (
+            <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>
+              {verb}
+            </button>
+          )}
+          {mayDescribe(row.job) && (
+            <button type="button" aria-label={`Edit ${row.name}`} onClick={onEdit}>
+              Edit
+            </button>
+          )}
         </td>
       </tr>
-      {isOpen.value && <tr class="schedule-details"><td colSpan={6}><Details row={row} onDelete={() => remove(row, onChange)} /></td></tr>}
+      {isOpen.value && (
+        <tr class="schedule-details">
+          <td colSpan={6}>
+            <Details row={row} onDelete={() => remove(row, onChange)} />
+          </td>
+        </tr>
+      )}
     </>
   );
 }

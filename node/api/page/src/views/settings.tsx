@@ -11,7 +11,14 @@ import { hrefOf, where } from "../router";
 
 const POLL_MS = 10_000;
 /** The tabs, each with the command that creates such a thing. */
-const TABS: Record<string, string> = { cluster: "cluster set", secrets: "secrets set", connections: "connections set", channels: "channels set", tokens: "token create", logins: "sign-on set" };
+const TABS: Record<string, string> = {
+  cluster: "cluster set",
+  secrets: "secrets set",
+  connections: "connections set",
+  channels: "channels set",
+  tokens: "token create",
+  logins: "sign-on set",
+};
 const ADMIN_TABS = ["tokens", "logins"];
 /** The fields of a definition that have a column of their own, or are not worth one. */
 const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_at", "last_used_by", "warnings"];
@@ -20,22 +27,38 @@ const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_a
 type Table = [string[], ComponentChildren[][]];
 
 export function Settings() {
-  const tabs = Object.keys(TABS).filter((one) => (one === "cluster" ? mayEverywhere("admin") : may("admin") || !ADMIN_TABS.includes(one)));
+  const tabs = Object.keys(TABS).filter((one) =>
+    one === "cluster" ? mayEverywhere("admin") : may("admin") || !ADMIN_TABS.includes(one),
+  );
   const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? tabs[0] ?? "";
   return (
     <>
       <nav class="tabs" aria-label="Kinds of settings">
-        <ul>{tabs.map((one) => <li key={one}><a href={hrefOf("settings", { tab: one })} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
+        <ul>
+          {tabs.map((one) => (
+            <li key={one}>
+              <a href={hrefOf("settings", { tab: one })} aria-current={one === tab ? "page" : undefined}>
+                {one}
+              </a>
+            </li>
+          ))}
+        </ul>
       </nav>
       <Tab key={tab} tab={tab} />
-      <p class="note"><code>relais {TABS[tab]} --help</code> explains how to set them.</p>
+      <p class="note">
+        <code>relais {TABS[tab]} --help</code> explains how to set them.
+      </p>
     </>
   );
 }
 
 function Tab({ tab }: { tab: string }) {
   const path = tab === "cluster" ? "v1/cluster/settings" : `v1/${tab}`;
-  const { value: { value }, error, again } = useResource<Record<string, unknown>>(path, ["reset"], POLL_MS);
+  const {
+    value: { value },
+    error,
+    again,
+  } = useResource<Record<string, unknown>>(path, ["reset"], POLL_MS);
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value === null) return <Loading what={tab} />;
   const [columns, rows] = tableOf(tab, value, again);
@@ -43,10 +66,28 @@ function Tab({ tab }: { tab: string }) {
   return (
     <DataTable label={`Table of ${tab}`}>
       <table>
-        <thead><tr>{columns.map((name) => <th key={name} scope="col">{name}</th>)}<th scope="col"><span class="offscreen">Actions</span></th></tr></thead>
+        <thead>
+          <tr>
+            {columns.map((name) => (
+              <th key={name} scope="col">
+                {name}
+              </th>
+            ))}
+            <th scope="col">
+              <span class="offscreen">Actions</span>
+            </th>
+          </tr>
+        </thead>
         <tbody>
           {rows.map(([name, ...cells], place) => (
-            <tr key={place}><th scope="row">{name}</th>{cells.map((cell, column) => <td key={column} class={column === cells.length - 1 ? "acts" : "target"}>{cell}</td>)}</tr>
+            <tr key={place}>
+              <th scope="row">{name}</th>
+              {cells.map((cell, column) => (
+                <td key={column} class={column === cells.length - 1 ? "acts" : "target"}>
+                  {cell}
+                </td>
+              ))}
+            </tr>
           ))}
         </tbody>
       </table>
@@ -62,24 +103,63 @@ function tableOf(tab: string, value: Record<string, unknown>, again: () => void)
 }
 
 /** A button that asks before it sends its request. With `input`, it asks for a text, too. */
-function change(verb: string, name: string, effect: string, send: (text: string) => Promise<unknown>, after: () => void, input?: { type: "text" | "password"; value: string }) {
+function change(
+  verb: string,
+  name: string,
+  effect: string,
+  send: (text: string) => Promise<unknown>,
+  after: () => void,
+  input?: { type: "text" | "password"; value: string },
+) {
   const ask = () => {
     let text = input?.value ?? "";
-    const field = input && <label>New value<input type={input.type as "text"} autoComplete="off" defaultValue={text} onInput={(event) => (text = event.currentTarget.value)} /></label>;
+    const field = input && (
+      <label>
+        New value
+        <input
+          type={input.type as "text"}
+          autoComplete="off"
+          defaultValue={text}
+          onInput={(event) => (text = event.currentTarget.value)}
+        />
+      </label>
+    );
     const act = async () => {
       await send(text);
       after();
       return `${name} is ${verb.toLowerCase()}d.`;
     };
-    confirmed({ title: `${verb} ${name}?`, body: <><p>{effect}</p>{field}</>, verb: `${verb} it`, danger: input === undefined, act });
+    confirmed({
+      title: `${verb} ${name}?`,
+      body: (
+        <>
+          <p>{effect}</p>
+          {field}
+        </>
+      ),
+      verb: `${verb} it`,
+      danger: input === undefined,
+      act,
+    });
   };
-  return <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb} …</button>;
+  return (
+    <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>
+      {verb} …
+    </button>
+  );
 }
 
 function ofCluster(settings: Record<string, unknown>, again: () => void): Table {
   const row = ([name, value]: [string, unknown]) => {
     const send = (text: string) => requestJson("v1/cluster/settings", { method: "PATCH", body: { [name]: text } });
-    return [name, String(value), change("Change", name, "The change applies to all nodes at once.", send, again, { type: "text", value: String(value) })];
+    return [
+      name,
+      String(value),
+      change("Change", name, "The change applies to all nodes at once.", send, again, {
+        type: "text",
+        value: String(value),
+      }),
+    ];
   };
   return [["Setting", "Value"], Object.entries(settings).map(row)];
 }
@@ -88,10 +168,28 @@ function ofTokens(tokens: Token[], again: () => void): Table {
   const row = (token: Token) => {
     const [name, send] = [token.name ?? token.id, () => requestJson(`v1/tokens/${token.id}`, { method: "DELETE" })];
     const expires = token.expires_at === null ? "never" : <Ago at={token.expires_at} />;
-    const role = token.worker_only ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}` : (token.role ?? token.kind);
+    const role = token.worker_only
+      ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}`
+      : (token.role ?? token.kind);
     const grants = token.grants?.length ? describeGrants(token.grants) : token.queues?.join(", ");
-    const limits = <div>{grants}{token.isolation_warning && <small><Prose text={token.isolation_warning} /></small>}</div>;
-    return [name, role, limits, token.created_by, expires, change("Revoke", name, "It stops working at once.", send, again)];
+    const limits = (
+      <div>
+        {grants}
+        {token.isolation_warning && (
+          <small>
+            <Prose text={token.isolation_warning} />
+          </small>
+        )}
+      </div>
+    );
+    return [
+      name,
+      role,
+      limits,
+      token.created_by,
+      expires,
+      change("Revoke", name, "It stops working at once.", send, again),
+    ];
   };
   return [["Name", "Role", "Grants", "Created by", "Expires"], tokens.map(row)];
 }
@@ -99,7 +197,13 @@ function ofTokens(tokens: Token[], again: () => void): Table {
 function ofLogins(logins: Login[], again: () => void): Table {
   const row = (login: Login) => {
     const send = () => requestJson(`v1/logins/${encodeURIComponent(login.name)}`, { method: "DELETE" });
-    const revoke = change("Revoke", login.name, "All their logins end. They can sign in again as long as a rule lets them.", send, again);
+    const revoke = change(
+      "Revoke",
+      login.name,
+      "All their logins end. They can sign in again as long as a rule lets them.",
+      send,
+      again,
+    );
     return [login.name, describeGrants(login.grants), <Ago key="expires" at={login.expires_at} />, revoke];
   };
   return [["Person", "Grants", "Expires"], logins.map(row)];
@@ -109,21 +213,58 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
   const row = (one: Definition) => {
     const path = `v1/${tab}/${encodeURIComponent(one.name)}`;
     const own = Object.entries({ ...one.nodes, ...one }).filter(([field]) => !COMMON.includes(field));
-    const fields = own.map(([field, value]) => <span key={field} class="block">{field}: {typeof value === "string" ? value : JSON.stringify(value)}</span>);
+    const fields = own.map(([field, value]) => (
+      <span key={field} class="block">
+        {field}: {typeof value === "string" ? value : JSON.stringify(value)}
+      </span>
+    ));
     const test = async () => {
       const { error } = await requestJson<ChannelTest>(`${path}:test`, { method: "POST" });
       if (error !== null) throw new Error(error);
       return `${one.name} has taken a message.`;
     };
-    const warnings = one.warnings?.map(({ detail }) => <small key={detail} class="field-error"><Prose text={detail} /></small>);
+    const warnings = one.warnings?.map(({ detail }) => (
+      <small key={detail} class="field-error">
+        <Prose text={detail} />
+      </small>
+    ));
     const actions = mayManage(one.queues) && (
       <>
-        {tab === "channels" && <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>Test</button>}
-        {tab === "secrets" && change("Change", one.name, "Attempts that start from now on get it.", (value) => requestJson(path, { method: "PUT", body: { value } }), again, { type: "password", value: "" })}
-        {change("Delete", one.name, "Work that needs it will fail.", () => requestJson(path, { method: "DELETE" }), again)}
+        {tab === "channels" && (
+          <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>
+            Test
+          </button>
+        )}
+        {tab === "secrets" &&
+          change(
+            "Change",
+            one.name,
+            "Attempts that start from now on get it.",
+            (value) => requestJson(path, { method: "PUT", body: { value } }),
+            again,
+            { type: "password", value: "" },
+          )}
+        {change(
+          "Delete",
+          one.name,
+          "Work that needs it will fail.",
+          () => requestJson(path, { method: "DELETE" }),
+          again,
+        )}
       </>
     );
-    return [one.name, <div key="fields">{fields}<small>version {one.version}</small>{warnings}</div>, one.queues.join(", ") || "all", <Ago key="changed" at={one.updated_at} />, <Ago key="used" at={one.last_used_at} />, actions];
+    return [
+      one.name,
+      <div key="fields">
+        {fields}
+        <small>version {one.version}</small>
+        {warnings}
+      </div>,
+      one.queues.join(", ") || "all",
+      <Ago key="changed" at={one.updated_at} />,
+      <Ago key="used" at={one.last_used_at} />,
+      actions,
+    ];
   };
   return [["Name", "Details", "Queues", "Changed", "Last used"], all.map(row)];
 }

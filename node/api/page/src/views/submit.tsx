@@ -24,7 +24,9 @@ export function Submit() {
   const trouble = useSignal<string[]>([]);
   const busy = useSignal(false);
   const original = useSignal<Original | null>(null);
-  const built = useComputed(() => (original.value === null ? build(form.value) : buildClone(original.value, form.value)));
+  const built = useComputed(() =>
+    original.value === null ? build(form.value) : buildClone(original.value, form.value),
+  );
   const model = where.value.query.get("like");
   useEffect(() => {
     if (original.peek() !== null) form.value = BLANK;
@@ -50,7 +52,8 @@ export function Submit() {
     refused.value = rest;
   };
   const leave = (name: string) => (touched.value = new Set([...touched.peek(), name]));
-  const errorOf = (name: keyof Form) => refused.value[name] ?? (touched.value.has(name) ? built.value.errors[name] : undefined);
+  const errorOf = (name: keyof Form) =>
+    refused.value[name] ?? (touched.value.has(name) ? built.value.errors[name] : undefined);
   const parts: Parts = { now, change, leave, errorOf };
 
   const submit = async (event: Event) => {
@@ -64,7 +67,10 @@ export function Submit() {
     busy.value = true;
     trouble.value = [];
     try {
-      const job = await requestJson<Job & { first_id?: string; deduplicated?: boolean }>(path, { method: "POST", body: built.value.spec });
+      const job = await requestJson<Job & { first_id?: string; deduplicated?: boolean }>(path, {
+        method: "POST",
+        body: built.value.spec,
+      });
       showNotice(job.deduplicated ? "This job has the same key, so no new one is submitted." : "The job is submitted.");
       go(hrefOfJob(job.first_id ?? job.id));
     } catch (error) {
@@ -94,20 +100,34 @@ export function Submit() {
           <div class="stack">
             {original.value !== null && (
               <p class="note">
-                The clone has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
-                webhook. “(left out)” keeps a hidden value; only an admin can keep one and change what the job does.
+                The clone has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't
+                change here, such as its user, files and webhook. “(left out)” keeps a hidden value; only an admin can
+                keep one and change what the job does.
               </p>
             )}
             <What {...parts} />
           </div>
         </Panel>
-        <Panel title="Options" id="how"><How {...parts} /></Panel>
+        <Panel title="Options" id="how">
+          <How {...parts} />
+        </Panel>
       </div>
       <div class="submit-side">
         <Panel title="The same as a command" id="same">
-          <Command label="curl" text={curl({ method: "POST", url: url(path), body: built.value.spec, hasToken: token.value !== null })} />
-          {trouble.value.map((one) => <p class="field-error" role="alert" key={one}>{one}</p>)}
-          <div class="buttons"><button class="primary" disabled={busy.value}>{busy.value ? "Submitting …" : "Submit the job"}</button></div>
+          <Command
+            label="curl"
+            text={curl({ method: "POST", url: url(path), body: built.value.spec, hasToken: token.value !== null })}
+          />
+          {trouble.value.map((one) => (
+            <p class="field-error" role="alert" key={one}>
+              {one}
+            </p>
+          ))}
+          <div class="buttons">
+            <button class="primary" disabled={busy.value}>
+              {busy.value ? "Submitting …" : "Submit the job"}
+            </button>
+          </div>
         </Panel>
       </div>
     </form>
@@ -144,20 +164,46 @@ function Field({ name, label, hint, lines, type, list, now, change, leave, error
     <div>
       <label for={`field-${name}`}>{label}</label>
       {lines === undefined ? (
-        <input {...shared} type={type ?? "text"} list={list} onInput={(event) => change(name, event.currentTarget.value)} />
+        <input
+          {...shared}
+          type={type ?? "text"}
+          list={list}
+          onInput={(event) => change(name, event.currentTarget.value)}
+        />
       ) : (
-        <textarea {...shared} rows={lines} spellcheck={false} onInput={(event) => change(name, event.currentTarget.value)} />
+        <textarea
+          {...shared}
+          rows={lines}
+          spellcheck={false}
+          onInput={(event) => change(name, event.currentTarget.value)}
+        />
       )}
-      {error && <p class="field-error" id={`error-${name}`}>{error}</p>}
+      {error && (
+        <p class="field-error" id={`error-${name}`}>
+          {error}
+        </p>
+      )}
     </div>
   );
 }
 
-function Choice({ name, label, children, now, change }: Parts & { name: keyof Form; label: string; children: ComponentChildren }) {
+function Choice({
+  name,
+  label,
+  children,
+  now,
+  change,
+}: Parts & { name: keyof Form; label: string; children: ComponentChildren }) {
   return (
     <div>
       <label for={`field-${name}`}>{label}</label>
-      <select id={`field-${name}`} value={String(now[name])} onChange={(event) => change(name, event.currentTarget.value)}>{children}</select>
+      <select
+        id={`field-${name}`}
+        value={String(now[name])}
+        onChange={(event) => change(name, event.currentTarget.value)}
+      >
+        {children}
+      </select>
     </div>
   );
 }
@@ -169,18 +215,40 @@ export function What(parts: Parts) {
     <div class="stack">
       {submitLimits() && <p class="note">You may {submitLimits()}.</p>}
       <Choice {...parts} name="kind" label="Kind">
-        <option value="exec">exec: run a command</option><option value="http">http: send a request</option>
+        <option value="exec">exec: run a command</option>
+        <option value="http">http: send a request</option>
         <option value="copy">copy: copy files</option>
-        <option value="noop">noop: do nothing, for tests</option><option value="external">external: for external workers</option>
+        <option value="noop">noop: do nothing, for tests</option>
+        <option value="external">external: for external workers</option>
         <option value="other">another kind</option>
       </Choice>
       {now.kind === "exec" && (
         <>
-          <Field {...parts} name="command" label={now.shell ? "Shell command" : "Command and arguments"} hint={now.shell ? "echo hello | tr a-z A-Z" : "python3 report.py --day 'last monday'"} lines={3} />
-          <label class="check"><input type="checkbox" checked={now.shell} onChange={(event) => change("shell", event.currentTarget.checked)} /> Run in a shell (sh -c)</label>
-          <details><summary>Environment, folder, standard input</summary>
+          <Field
+            {...parts}
+            name="command"
+            label={now.shell ? "Shell command" : "Command and arguments"}
+            hint={now.shell ? "echo hello | tr a-z A-Z" : "python3 report.py --day 'last monday'"}
+            lines={3}
+          />
+          <label class="check">
+            <input
+              type="checkbox"
+              checked={now.shell}
+              onChange={(event) => change("shell", event.currentTarget.checked)}
+            />{" "}
+            Run in a shell (sh -c)
+          </label>
+          <details>
+            <summary>Environment, folder, standard input</summary>
             <div class="stack">
-              <Field {...parts} name="env" label="Environment: KEY=VALUE on each line" hint={'PGPASSWORD={"secret": "db-password"}'} lines={3} />
+              <Field
+                {...parts}
+                name="env"
+                label="Environment: KEY=VALUE on each line"
+                hint={'PGPASSWORD={"secret": "db-password"}'}
+                lines={3}
+              />
               <Field {...parts} name="cwd" label="Folder" hint="a new private folder" />
               <Field {...parts} name="stdin" label="Standard input" lines={2} />
             </div>
@@ -189,7 +257,13 @@ export function What(parts: Parts) {
       )}
       {now.kind === "http" && (
         <>
-          <Choice {...parts} name="method" label="Method">{METHODS.map((one) => <option key={one} value={one}>{one}</option>)}</Choice>
+          <Choice {...parts} name="method" label="Method">
+            {METHODS.map((one) => (
+              <option key={one} value={one}>
+                {one}
+              </option>
+            ))}
+          </Choice>
           <Field {...parts} name="url" label="URL" hint="https://example.org/hook" />
           <Field {...parts} name="headers" label="Headers: one on each line, such as Accept: text/csv" lines={2} />
           <Field {...parts} name="body" label="Body" lines={3} />
@@ -197,19 +271,46 @@ export function What(parts: Parts) {
       )}
       {now.kind === "copy" && (
         <>
-          <Field {...parts} name="from" label="Source: CONNECTION:PATH, a path on the node, or a URL" hint="share:export/" />
+          <Field
+            {...parts}
+            name="from"
+            label="Source: CONNECTION:PATH, a path on the node, or a URL"
+            hint="share:export/"
+          />
           <Field {...parts} name="to" label="Target" hint="lake:orders/{date}/" />
           <Choice {...parts} name="mode" label="Mode">
-            <option value="copy">copy new and changed files</option><option value="sync">sync: also delete files that the source lacks</option>
-            <option value="move">move: delete them from the source</option><option value="check">check: only compare</option>
+            <option value="copy">copy new and changed files</option>
+            <option value="sync">sync: also delete files that the source lacks</option>
+            <option value="move">move: delete them from the source</option>
+            <option value="check">check: only compare</option>
           </Choice>
-          <Field {...parts} name="include" label="Only these files: one pattern on each line" hint="**/*.csv" lines={2} />
-          <label class="check"><input type="checkbox" checked={now.dryRun} onChange={(event) => change("dryRun", event.currentTarget.checked)} /> Dry run: only say what would be done</label>
+          <Field
+            {...parts}
+            name="include"
+            label="Only these files: one pattern on each line"
+            hint="**/*.csv"
+            lines={2}
+          />
+          <label class="check">
+            <input
+              type="checkbox"
+              checked={now.dryRun}
+              onChange={(event) => change("dryRun", event.currentTarget.checked)}
+            />{" "}
+            Dry run: only say what would be done
+          </label>
         </>
       )}
-      {now.kind === "noop" && <div class="fields"><Field {...parts} name="sleep" label="Duration" hint="0s" /><Field {...parts} name="failTimes" label="Failing attempts" hint="0" /></div>}
+      {now.kind === "noop" && (
+        <div class="fields">
+          <Field {...parts} name="sleep" label="Duration" hint="0s" />
+          <Field {...parts} name="failTimes" label="Failing attempts" hint="0" />
+        </div>
+      )}
       {now.kind === "other" && <Field {...parts} name="otherKind" label="Name of the kind" hint="greet" />}
-      {(now.kind === "other" || now.kind === "external") && <Field {...parts} name="payload" label="Payload (JSON)" lines={6} />}
+      {(now.kind === "other" || now.kind === "external") && (
+        <Field {...parts} name="payload" label="Payload (JSON)" lines={6} />
+      )}
     </div>
   );
 }
@@ -226,9 +327,14 @@ export function How({ isScheduled = false, ...parts }: Parts & { isScheduled?: b
         <Field {...parts} name="attempts" label="Maximum number of attempts" hint="1" />
         <Field {...parts} name="labels" label="Labels" hint="team=data, zone=eu" />
       </div>
-      <datalist id="known-queues">{queues.value?.map((row) => <option key={row.name} value={row.name} />)}</datalist>
+      <datalist id="known-queues">
+        {queues.value?.map((row) => (
+          <option key={row.name} value={row.name} />
+        ))}
+      </datalist>
       {!isScheduled && <Start {...parts} />}
-      <details><summary>{isScheduled ? "Requirements" : "Requirements and idempotency key"}</summary>
+      <details>
+        <summary>{isScheduled ? "Requirements" : "Requirements and idempotency key"}</summary>
         <div class="fields">
           <Field {...parts} name="slots" label="Slots" hint="1" />
           <Field {...parts} name="cpu" label="Cores" hint="not reserved" />
@@ -245,10 +351,14 @@ function Start(parts: Parts) {
   return (
     <div class="fields">
       <Choice {...parts} name="start" label="Start">
-        <option value="now">as soon as possible</option><option value="delay">after a delay</option><option value="at">at a time</option>
+        <option value="now">as soon as possible</option>
+        <option value="delay">after a delay</option>
+        <option value="at">at a time</option>
       </Choice>
       {now.start === "delay" && <Field {...parts} name="delay" label="Delay" hint="10m" />}
-      {now.start === "at" && <Field {...parts} name="at" label="Time, in this browser's time zone" type="datetime-local" />}
+      {now.start === "at" && (
+        <Field {...parts} name="at" label="Time, in this browser's time zone" type="datetime-local" />
+      )}
     </div>
   );
 }

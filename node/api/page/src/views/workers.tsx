@@ -13,7 +13,14 @@ export function Workers() {
     <Panel title="External workers" id="workers">
       <DataTable label="Live workers">
         <table>
-          <thead><tr><th scope="col">Name</th><th scope="col">Running</th><th scope="col">Queues</th><th scope="col">Offers</th></tr></thead>
+          <thead>
+            <tr>
+              <th scope="col">Name</th>
+              <th scope="col">Running</th>
+              <th scope="col">Queues</th>
+              <th scope="col">Offers</th>
+            </tr>
+          </thead>
           <tbody>
             {rows.map((row) => (
               <tr key={row.name}>

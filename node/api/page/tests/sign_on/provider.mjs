@@ -20,12 +20,15 @@ function configuration(redirectUris) {
   const deviceFlow = {
     enabled: true,
     userCodeInputSource: (context, form) => show(context, form),
-    userCodeConfirmSource: (context, form) => show(context, `${form}<button form="op.deviceConfirmForm">Confirm</button>`),
+    userCodeConfirmSource: (context, form) =>
+      show(context, `${form}<button form="op.deviceConfirmForm">Confirm</button>`),
     successSource: (context) => show(context, "Done"),
   };
 
   return {
-    clients: [{ client_id: "relais", client_secret: CLIENT_SECRET, redirect_uris: redirectUris, grant_types: grantTypes }],
+    clients: [
+      { client_id: "relais", client_secret: CLIENT_SECRET, redirect_uris: redirectUris, grant_types: grantTypes },
+    ],
     jwks: { keys: [{ ...key, kid: randomUUID() }] },
     cookies: { keys: ["for tests"] },
     pkce: { required: () => true },
@@ -46,7 +49,10 @@ async function askForName(provider, request, response) {
 
   const grant = new provider.Grant({ accountId, clientId: "relais" });
   grant.addOIDCScope("openid email profile");
-  await provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });
+  await provider.interactionFinished(request, response, {
+    login: { accountId },
+    consent: { grantId: await grant.save() },
+  });
 }
 
 export async function startProvider(tls, redirectUris) {

@@ -40,21 +40,37 @@ export function CopiedFiles({ job, children }: { job: Job; children: ComponentCh
       <div class="copied">
         <DataTable label="The last files">
           <table>
-            <thead><tr><th scope="col">File</th><th scope="col">Action</th><th scope="col" class="num">Size</th><th scope="col">Details</th></tr></thead>
+            <thead>
+              <tr>
+                <th scope="col">File</th>
+                <th scope="col">Action</th>
+                <th scope="col" class="num">
+                  Size
+                </th>
+                <th scope="col">Details</th>
+              </tr>
+            </thead>
             <tbody>
               {files.map((file, place) => (
                 <tr key={place}>
                   <td class="target">{file.path}</td>
-                  <td><Badge word={file.action} tone={TONES[file.action] ?? "calm"} /></td>
+                  <td>
+                    <Badge word={file.action} tone={TONES[file.action] ?? "calm"} />
+                  </td>
                   <td class="num">{bytes(file.bytes)}</td>
-                  <td>{file.error ?? file.reason ?? (file.verified && `verified by ${file.verified.replace("_", " ")}`)}</td>
+                  <td>
+                    {file.error ?? file.reason ?? (file.verified && `verified by ${file.verified.replace("_", " ")}`)}
+                  </td>
                 </tr>
               ))}
             </tbody>
           </table>
         </DataTable>
       </div>
-      <details open={job.state === "failed"}><summary>These are the last files. Show the whole output</summary>{children}</details>
+      <details open={job.state === "failed"}>
+        <summary>These are the last files. Show the whole output</summary>
+        {children}
+      </details>
     </>
   );
 }

@@ -11,5 +11,11 @@ export function CopiedRange({ result }: { result: unknown }) {
   const { cursor, range } = (result ?? {}) as CopyResult;
   if (!range) return null;
   const read = range.to === null ? "nothing new" : `from ${range.from ?? "the start"} up to ${range.to}`;
-  return <p class="job-progress"><b>Read: </b><span>{read}</span>{cursor && <a href={hrefOf("cursors", { search: cursor })}>Cursor {cursor}</a>}</p>;
+  return (
+    <p class="job-progress">
+      <b>Read: </b>
+      <span>{read}</span>
+      {cursor && <a href={hrefOf("cursors", { search: cursor })}>Cursor {cursor}</a>}
+    </p>
+  );
 }

@@ -18,14 +18,31 @@ export function ArrayCells({ row, state }: { row: Row; state: string }) {
     <>
       <span role="cell" class="job-select" />
       <span role="cell" class="job-name">
-        <a data-main href={hrefOf("jobs", { group: row.id, state })}>▸ {row.name}</a>
-        <small>array{group && ` of ${plural(group.total, "job")}`}{failed > 0 && `, ${count(failed)} failed`}{leftOut > 0 && `, ${plural(leftOut, "node")} left out`}</small>
+        <a data-main href={hrefOf("jobs", { group: row.id, state })}>
+          ▸ {row.name}
+        </a>
+        <small>
+          array{group && ` of ${plural(group.total, "job")}`}
+          {failed > 0 && `, ${count(failed)} failed`}
+          {leftOut > 0 && `, ${plural(leftOut, "node")} left out`}
+        </small>
       </span>
-      <span role="cell" class="job-standing">{group && <StateBadge state={group.state} />}{group?.state === "running" && <Progress text={`${group.ended} of ${group.total}`} />}</span>
-      <span role="cell" class="clip job-queue">{row.queue}</span>
-      <span role="cell" class="clip job-node">–</span>
-      <span role="cell" class="job-created"><Ago at={group?.created_at ?? row.created} tick={5_000} /></span>
-      <span role="cell" class="job-took"><Took from={group?.created_at ?? null} to={group?.finished_at ?? null} /></span>
+      <span role="cell" class="job-standing">
+        {group && <StateBadge state={group.state} />}
+        {group?.state === "running" && <Progress text={`${group.ended} of ${group.total}`} />}
+      </span>
+      <span role="cell" class="clip job-queue">
+        {row.queue}
+      </span>
+      <span role="cell" class="clip job-node">
+        –
+      </span>
+      <span role="cell" class="job-created">
+        <Ago at={group?.created_at ?? row.created} tick={5_000} />
+      </span>
+      <span role="cell" class="job-took">
+        <Took from={group?.created_at ?? null} to={group?.finished_at ?? null} />
+      </span>
     </>
   );
 }

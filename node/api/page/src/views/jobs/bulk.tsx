@@ -7,18 +7,35 @@ import { refresh } from "../../live/data";
 import { confirmed, done } from "../../parts/dialogs";
 
 /** Counts the matching jobs, asks for confirmation with that number, and then runs the action. */
-export async function bulk(verb: "retry" | "cancel", filter: URLSearchParams, about?: { words: string; onChange: () => void }): Promise<void> {
+export async function bulk(
+  verb: "retry" | "cancel",
+  filter: URLSearchParams,
+  about?: { words: string; onChange: () => void },
+): Promise<void> {
   if (filter.size === 0) filter.set("all", "true");
   const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
   await done(async () => {
     const { matched, left_out } = await requestJson<BulkResult>(path(true), { method: "POST" });
-    const leftOut = (left_out ?? []).map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`).join("");
+    const leftOut = (left_out ?? [])
+      .map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`)
+      .join("");
     if (matched === 0) return `There is no matching job to ${verb}.${leftOut}`;
     const jobs = plural(matched, "job");
-    const said = [...filter].filter(([name]) => name !== "all").map(([name, value]) => `${name} ${value}`).join(", ") || "no filter: all jobs";
+    const said =
+      [...filter]
+        .filter(([name]) => name !== "all")
+        .map(([name, value]) => `${name} ${value}`)
+        .join(", ") || "no filter: all jobs";
     confirmed({
       title: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}?`,
-      body: <p>{verb === "retry" ? `${jobs} will be queued again.` : `${jobs} will be cancelled. Running jobs are told to stop.`}{leftOut} <span class="muted">({about?.words ?? said})</span></p>,
+      body: (
+        <p>
+          {verb === "retry"
+            ? `${jobs} will be queued again.`
+            : `${jobs} will be cancelled. Running jobs are told to stop.`}
+          {leftOut} <span class="muted">({about?.words ?? said})</span>
+        </p>
+      ),
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",
       act: async () => {

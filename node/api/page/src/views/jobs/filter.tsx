@@ -8,15 +8,39 @@ import { nodes, queueCount, queues } from "../../live/data";
 import { FilterInput } from "../../parts/filter_input";
 import { hrefOf, setInQuery, where } from "../../router";
 
-const WAYS = [["jobs", "List"], ["failures", "Grouped failures"], ["output", "Search of output"]] as const;
+const WAYS = [
+  ["jobs", "List"],
+  ["failures", "Grouped failures"],
+  ["output", "Search of output"],
+] as const;
 type Way = (typeof WAYS)[number][0];
 
-const FIELDS = ["search", "state", "queue", "name", "task", "node", "label", "group", "schedule", "since", "until"] as const;
+const FIELDS = [
+  "search",
+  "state",
+  "queue",
+  "name",
+  "task",
+  "node",
+  "label",
+  "group",
+  "schedule",
+  "since",
+  "until",
+] as const;
 type Field = (typeof FIELDS)[number];
 
-const SINCE: readonly [string, string][] = [["", "any time"], ["15m", "15 minutes"], ["1h", "1 hour"], ["24h", "24 hours"], ["7d", "7 days"]];
+const SINCE: readonly [string, string][] = [
+  ["", "any time"],
+  ["15m", "15 minutes"],
+  ["1h", "1 hour"],
+  ["24h", "24 hours"],
+  ["7d", "7 days"],
+];
 
-export const query = computed(() => (WAYS.some(([view]) => view === where.value.view) ? where.value.query : new URLSearchParams()));
+export const query = computed(() =>
+  WAYS.some(([view]) => view === where.value.view) ? where.value.query : new URLSearchParams(),
+);
 
 /** The filter as the API takes it: a length of time is counted back from now. */
 export function asked(of: URLSearchParams): URLSearchParams {
@@ -37,47 +61,114 @@ export function filteredBeyondState(of: URLSearchParams): boolean {
 
 export function Filter({ view }: { view: Way }) {
   const value = (field: Field) => query.value.get(field) ?? "";
-  const chosen = (field: Field) => (event: Event) => setInQuery(field, (event.currentTarget as HTMLSelectElement).value);
+  const chosen = (field: Field) => (event: Event) =>
+    setInQuery(field, (event.currentTarget as HTMLSelectElement).value);
   const since = value("since");
   const choices = SINCE.some(([one]) => one === since) ? SINCE : [...SINCE, [since, since] as const];
   const clean = FIELDS.every((field) => field === "state" || value(field) === "");
   return (
     <form class="filter" role="search" aria-label="Filter jobs" onSubmit={(event) => event.preventDefault()}>
-      <label class="search">{view === "output" ? "Only jobs with" : "Search"}<FilterInput field="search" id="filter-search" type="search" placeholder="id, name, argument, error … …" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error. Press / to search." /></label>
-      {value("name") !== "" && <label>Name contains<FilterInput field="name" /></label>}
-      <label>Queue
+      <label class="search">
+        {view === "output" ? "Only jobs with" : "Search"}
+        <FilterInput
+          field="search"
+          id="filter-search"
+          type="search"
+          placeholder="id, name, argument, error … …"
+          title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error. Press / to search."
+        />
+      </label>
+      {value("name") !== "" && (
+        <label>
+          Name contains
+          <FilterInput field="name" />
+        </label>
+      )}
+      <label>
+        Queue
         {queueCount.value > (queues.value?.length ?? 0) ? (
           <FilterInput field="queue" list="filter-queues" placeholder="all" />
         ) : (
           <select value={value("queue")} onChange={chosen("queue")}>
             <option value="">all</option>
-            {names(queues.value?.map((row) => row.name), value("queue")).map((one) => <option key={one} value={one}>{one}</option>)}
+            {names(
+              queues.value?.map((row) => row.name),
+              value("queue"),
+            ).map((one) => (
+              <option key={one} value={one}>
+                {one}
+              </option>
+            ))}
           </select>
         )}
       </label>
-      <datalist id="filter-queues">{queues.value?.map((row) => <option key={row.name} value={row.name} />)}</datalist>
-      <label>Node
+      <datalist id="filter-queues">
+        {queues.value?.map((row) => (
+          <option key={row.name} value={row.name} />
+        ))}
+      </datalist>
+      <label>
+        Node
         <select value={value("node")} onChange={chosen("node")}>
           <option value="">all</option>
-          {names(nodes.value?.map((row) => row.name), value("node")).map((one) => <option key={one} value={one}>{one}</option>)}
+          {names(
+            nodes.value?.map((row) => row.name),
+            value("node"),
+          ).map((one) => (
+            <option key={one} value={one}>
+              {one}
+            </option>
+          ))}
         </select>
       </label>
       {view === "output" && (
-        <label>State
+        <label>
+          State
           <select value={value("state")} onChange={chosen("state")}>
             <option value="">all</option>
-            {STATES.map((one) => <option key={one} value={one}>{one}</option>)}
+            {STATES.map((one) => (
+              <option key={one} value={one}>
+                {one}
+              </option>
+            ))}
           </select>
         </label>
       )}
-      <label>Task<FilterInput field="task" placeholder="all" title="The whole name of a task" /></label>
-      <label>Label<FilterInput field="label" placeholder="team:data" pattern="[^:]+:.*" title="KEY:VALUE" /></label>
-      <label>Created within
-        <select value={since} onChange={chosen("since")}>{choices.map(([one, said]) => <option key={one} value={one}>{said}</option>)}</select>
+      <label>
+        Task
+        <FilterInput field="task" placeholder="all" title="The whole name of a task" />
       </label>
-      {value("schedule") !== "" && <label>Schedule<FilterInput field="schedule" /></label>}
-      {value("group") !== "" && <label>Group<FilterInput field="group" /></label>}
-      {!clean && <a class="button" href={hrefOf(view, { state: value("state"), pattern: query.value.get("pattern") ?? "" })}>Clear</a>}
+      <label>
+        Label
+        <FilterInput field="label" placeholder="team:data" pattern="[^:]+:.*" title="KEY:VALUE" />
+      </label>
+      <label>
+        Created within
+        <select value={since} onChange={chosen("since")}>
+          {choices.map(([one, said]) => (
+            <option key={one} value={one}>
+              {said}
+            </option>
+          ))}
+        </select>
+      </label>
+      {value("schedule") !== "" && (
+        <label>
+          Schedule
+          <FilterInput field="schedule" />
+        </label>
+      )}
+      {value("group") !== "" && (
+        <label>
+          Group
+          <FilterInput field="group" />
+        </label>
+      )}
+      {!clean && (
+        <a class="button" href={hrefOf(view, { state: value("state"), pattern: query.value.get("pattern") ?? "" })}>
+          Clear
+        </a>
+      )}
     </form>
   );
 }
@@ -91,12 +182,18 @@ function names(known: string[] | undefined, chosen: string): string[] {
 /** Links between the three views, which keep the filter. */
 export function Ways() {
   const href = (view: Way) => {
-    const kept = [...query.value].filter(([name]) => FIELDS.some((field) => field === name) && !(view === "failures" && name === "state"));
+    const kept = [...query.value].filter(
+      ([name]) => FIELDS.some((field) => field === name) && !(view === "failures" && name === "state"),
+    );
     return hrefOf(view) + (kept.length > 0 ? `?${new URLSearchParams(kept)}` : "");
   };
   return (
     <nav class="ways" aria-label="Ways to find jobs">
-      {WAYS.map(([view, label]) => <a key={view} class="button" href={href(view)} aria-current={where.value.view === view ? "page" : undefined}>{label}</a>)}
+      {WAYS.map(([view, label]) => (
+        <a key={view} class="button" href={href(view)} aria-current={where.value.view === view ? "page" : undefined}>
+          {label}
+        </a>
+      ))}
     </nav>
   );
 }

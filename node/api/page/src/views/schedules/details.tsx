@@ -12,27 +12,62 @@ import { may } from "../../rights";
 const POLL_MS = 5_000;
 
 export function Details({ row, onDelete }: { row: Schedule; onDelete: () => void }) {
-  const history = useResource<{ firings: Firing[] }>(pathOf(row.name, "/firings?consistency=local"), [], POLL_MS).value.value?.firings;
+  const history = useResource<{ firings: Firing[] }>(pathOf(row.name, "/firings?consistency=local"), [], POLL_MS).value
+    .value?.firings;
   const { fired, triggered, skipped, missed, refused } = row.counts;
   return (
     <div class="schedule-parts">
       <div class="stack">
-        {row.warnings?.map((one) => <p class="warning" key={one.detail}><Prose text={one.detail} /></p>)}
-        <p><code>{row.every === null ? row.cron : `every ${row.every}`}</code> <span class="muted">{row.time_zone}</span></p>
-        <p>Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed times: {row.missed}; overlap: {row.overlap}.</p>
-        <p>{row.channels.length === 0 ? "No channel hears of its trouble." : `Alerts go to ${row.channels.join(", ")}.`}{row.alert?.late && ` It is late after ${row.alert.late}.`}</p>
-        <p class="muted">{count(fired)} fired, {count(triggered)} by hand, {count(skipped)} skipped, {count(missed)} missed, {count(refused)} refused</p>
-        <p>{may("submit", row.job.queue) && <button type="button" aria-label={`Delete ${row.name}`} onClick={onDelete}>Delete …</button>}</p>
+        {row.warnings?.map((one) => (
+          <p class="warning" key={one.detail}>
+            <Prose text={one.detail} />
+          </p>
+        ))}
+        <p>
+          <code>{row.every === null ? row.cron : `every ${row.every}`}</code> <span class="muted">{row.time_zone}</span>
+        </p>
+        <p>
+          Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed
+          times: {row.missed}; overlap: {row.overlap}.
+        </p>
+        <p>
+          {row.channels.length === 0 ? "No channel hears of its trouble." : `Alerts go to ${row.channels.join(", ")}.`}
+          {row.alert?.late && ` It is late after ${row.alert.late}.`}
+        </p>
+        <p class="muted">
+          {count(fired)} fired, {count(triggered)} by hand, {count(skipped)} skipped, {count(missed)} missed,{" "}
+          {count(refused)} refused
+        </p>
+        <p>
+          {may("submit", row.job.queue) && (
+            <button type="button" aria-label={`Delete ${row.name}`} onClick={onDelete}>
+              Delete …
+            </button>
+          )}
+        </p>
       </div>
       <div>
         <b>Next times, in this browser's time zone</b>
         {row.next.length === 0 && <p class="muted">{row.paused ? "None while the schedule is paused." : "None."}</p>}
-        <ol>{row.next.map((at) => <li key={at}><time dateTime={at}>{moment(at)}</time> <span class="muted"><Ago at={at} /></span></li>)}</ol>
+        <ol>
+          {row.next.map((at) => (
+            <li key={at}>
+              <time dateTime={at}>{moment(at)}</time>{" "}
+              <span class="muted">
+                <Ago at={at} />
+              </span>
+            </li>
+          ))}
+        </ol>
       </div>
       <div>
         <b>History</b>
         {history?.length === 0 && <p class="muted">No run yet.</p>}
-        <ol class="schedule-history" tabIndex={0} aria-label={`History of ${row.name}`}>{history?.map((one) => <Fired key={one.slot + one.at} one={one} />)}</ol>
+        <ol class="schedule-history" tabIndex={0} aria-label={`History of ${row.name}`}>
+          {history?.map((one) => (
+            <Fired key={one.slot + one.at} one={one} />
+          ))}
+        </ol>
       </div>
     </div>
   );
@@ -47,7 +82,12 @@ function Fired({ one }: { one: Firing }) {
       <span class="muted">
         {one.duration_ms !== null && ` ${span(one.duration_ms)}`}
         {one.missed !== null && ` ${count(one.missed)} times`}
-        {one.reason && <> <Prose text={one.reason} /></>}
+        {one.reason && (
+          <>
+            {" "}
+            <Prose text={one.reason} />
+          </>
+        )}
         {one.triggered && ` by hand${one.triggered_by ? `, ${one.triggered_by}` : ""}`}
       </span>
     </li>

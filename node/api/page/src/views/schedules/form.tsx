@@ -13,11 +13,22 @@ import { BLANK, build, type Form } from "../submit/spec";
 
 const DEBOUNCE_MS = 300;
 /** The pointers of errors that are shown beside their fields. */
-const PLACED = ["/name", "/cron", "/every", "/time_zone", "/skip_dates", "/start_deadline", "/random_delay", "/alert/to", "/alert/late"];
+const PLACED = [
+  "/name",
+  "/cron",
+  "/every",
+  "/time_zone",
+  "/skip_dates",
+  "/start_deadline",
+  "/random_delay",
+  "/alert/to",
+  "/alert/late",
+];
 
 type Errors = NonNullable<Problem["errors"]>;
 
-type TextField = "name" | "cron" | "every" | "timeZone" | "skipDates" | "startDeadline" | "randomDelay" | "alertTo" | "alertLate";
+type TextField =
+  "name" | "cron" | "every" | "timeZone" | "skipDates" | "startDeadline" | "randomDelay" | "alertTo" | "alertLate";
 
 interface Values extends Record<TextField, string> {
   moveSkipped: string;
@@ -28,8 +39,19 @@ interface Values extends Record<TextField, string> {
 }
 
 const NEW: Values = {
-  name: "", cron: "", every: "", timeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, skipDates: "", startDeadline: "", randomDelay: "",
-  alertTo: "", alertLate: "", moveSkipped: "", missed: "skip", overlap: "allow", json: null,
+  name: "",
+  cron: "",
+  every: "",
+  timeZone: Intl.DateTimeFormat().resolvedOptions().timeZone,
+  skipDates: "",
+  startDeadline: "",
+  randomDelay: "",
+  alertTo: "",
+  alertLate: "",
+  moveSkipped: "",
+  missed: "skip",
+  overlap: "allow",
+  json: null,
 };
 
 function list(text: string): string[] {
@@ -40,22 +62,46 @@ function valuesOf(text: string): Values {
   const known = JSON.parse(text) as Schedule;
   const to = known.alert?.to ?? null;
   return {
-    name: known.name, cron: known.cron, every: known.every ?? "", timeZone: known.time_zone, skipDates: known.skip_dates.join(", "),
-    startDeadline: known.start_deadline ?? "", randomDelay: known.random_delay ?? "", alertTo: to === null ? "" : to.join(", ") || "none",
-    alertLate: known.alert?.late ?? "", moveSkipped: known.move_skipped ?? "", missed: known.missed, overlap: known.overlap, json: jobText(text),
+    name: known.name,
+    cron: known.cron,
+    every: known.every ?? "",
+    timeZone: known.time_zone,
+    skipDates: known.skip_dates.join(", "),
+    startDeadline: known.start_deadline ?? "",
+    randomDelay: known.random_delay ?? "",
+    alertTo: to === null ? "" : to.join(", ") || "none",
+    alertLate: known.alert?.late ?? "",
+    moveSkipped: known.move_skipped ?? "",
+    missed: known.missed,
+    overlap: known.overlap,
+    json: jobText(text),
   };
 }
 
 /** The fields that say when the schedule runs. */
 function timesOf(now: Values) {
-  const holidays = { skip_dates: list(now.skipDates), ...(now.moveSkipped === "" ? {} : { move_skipped: now.moveSkipped }) };
-  return { cron: now.cron.trim() === "" ? null : now.cron, every: now.every.trim() || null, time_zone: now.timeZone.trim(), ...holidays };
+  const holidays = {
+    skip_dates: list(now.skipDates),
+    ...(now.moveSkipped === "" ? {} : { move_skipped: now.moveSkipped }),
+  };
+  return {
+    cron: now.cron.trim() === "" ? null : now.cron,
+    every: now.every.trim() || null,
+    time_zone: now.timeZone.trim(),
+    ...holidays,
+  };
 }
 
 function settingsOf(now: Values) {
   const to = now.alertTo.trim() === "" ? null : list(now.alertTo).filter((name) => name !== "none");
   const limits = { start_deadline: now.startDeadline.trim() || null, random_delay: now.randomDelay.trim() || null };
-  return { ...timesOf(now), ...limits, missed: now.missed, overlap: now.overlap, alert: { to, late: now.alertLate.trim() || null } };
+  return {
+    ...timesOf(now),
+    ...limits,
+    missed: now.missed,
+    overlap: now.overlap,
+    alert: { to, late: now.alertLate.trim() || null },
+  };
 }
 
 export function pathOf(name: string, rest = ""): string {
@@ -84,7 +130,14 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     );
   }, [name]);
   const now = values.value;
-  if (now === null) return trouble.value === null ? <Loading what="the schedule" /> : <p class="field-error" role="alert">{trouble.value}</p>;
+  if (now === null)
+    return trouble.value === null ? (
+      <Loading what="the schedule" />
+    ) : (
+      <p class="field-error" role="alert">
+        {trouble.value}
+      </p>
+    );
 
   const built = build(job.value);
   const set = (change: Partial<Values>) => {
@@ -102,7 +155,15 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     return (
       <div>
         <label for={`schedule-${key}`}>{label}</label>
-        <input id={`schedule-${key}`} value={now[key]} placeholder={hint} spellcheck={false} disabled={key === "name" && name !== null} aria-invalid={error !== undefined} onInput={(event) => set({ [key]: event.currentTarget.value })} />
+        <input
+          id={`schedule-${key}`}
+          value={now[key]}
+          placeholder={hint}
+          spellcheck={false}
+          disabled={key === "name" && name !== null}
+          aria-invalid={error !== undefined}
+          onInput={(event) => set({ [key]: event.currentTarget.value })}
+        />
         {error && <p class="field-error">{error}</p>}
       </div>
     );
@@ -110,7 +171,13 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
   const choice = (key: "moveSkipped" | "missed" | "overlap", label: string, all: [string, string][]) => (
     <div>
       <label for={`schedule-${key}`}>{label}</label>
-      <select id={`schedule-${key}`} value={now[key]} onChange={(event) => set({ [key]: event.currentTarget.value })}>{all.map(([value, said]) => <option key={value} value={value}>{said}</option>)}</select>
+      <select id={`schedule-${key}`} value={now[key]} onChange={(event) => set({ [key]: event.currentTarget.value })}>
+        {all.map(([value, said]) => (
+          <option key={value} value={value}>
+            {said}
+          </option>
+        ))}
+      </select>
     </div>
   );
 
@@ -127,15 +194,20 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     try {
       const id = now.name.trim();
       if (id === "") throw new Error("the schedule needs a name");
-      if (name === null && (await exists(id))) throw new Error(`there is a schedule ${id} already; choose another name, or edit that one`);
+      if (name === null && (await exists(id)))
+        throw new Error(`there is a schedule ${id} already; choose another name, or edit that one`);
       const spec = now.json === null ? built.spec : new Raw(now.json);
       const saved = await requestJson<Schedule>(pathOf(id), { method: "PUT", body: { ...settingsOf(now), job: spec } });
-      showNotice([`${id} is saved.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "));
+      showNotice(
+        [`${id} is saved.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "),
+      );
       onClose(true);
     } catch (error) {
       const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
       errors.value = found;
-      const rest = found.filter((one) => !PLACED.some((pointer) => one.pointer.startsWith(pointer))).map((one) => `${one.pointer}: ${one.detail}`);
+      const rest = found
+        .filter((one) => !PLACED.some((pointer) => one.pointer.startsWith(pointer)))
+        .map((one) => `${one.pointer}: ${one.detail}`);
       trouble.value = found.length === 0 ? errorText(error) : rest.join("; ") || null;
     }
     busy.value = false;
@@ -153,12 +225,26 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
               {field("timeZone", "Time zone", "/time_zone", "Europe/Paris")}
             </div>
             <div class="fields">
-              {choice("missed", "Missed times", [["skip", "skip"], ["once", "run once"], ["all", "run each"]])}
-              {choice("overlap", "If the previous job still runs", [["allow", "run both"], ["forbid", "skip the new one"], ["replace", "cancel the old one"], ["queue", "wait for it"]])}
+              {choice("missed", "Missed times", [
+                ["skip", "skip"],
+                ["once", "run once"],
+                ["all", "run each"],
+              ])}
+              {choice("overlap", "If the previous job still runs", [
+                ["allow", "run both"],
+                ["forbid", "skip the new one"],
+                ["replace", "cancel the old one"],
+                ["queue", "wait for it"],
+              ])}
             </div>
             <div class="fields">
               {field("skipDates", "Not on these dates", "/skip_dates", "12-25, 2027-01-04")}
-              {choice("moveSkipped", "Move their runs", [["", "no, but warn"], ["before", "to the working day before"], ["after", "to the working day after"], ["never", "never"]])}
+              {choice("moveSkipped", "Move their runs", [
+                ["", "no, but warn"],
+                ["before", "to the working day before"],
+                ["after", "to the working day after"],
+                ["never", "never"],
+              ])}
               {field("startDeadline", "Deadline for the start", "/start_deadline", "none")}
               {field("randomDelay", "Random delay", "/random_delay", "none")}
             </div>
@@ -170,22 +256,55 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
         </Panel>
         {now.json === null ? (
           <>
-            <Panel title="Job" id="what" side={<button type="button" onClick={() => set({ json: pretty(write(built.spec)) })}>Edit as JSON</button>}><What {...parts} /></Panel>
-            <Panel title="Options" id="how"><How {...parts} isScheduled /></Panel>
+            <Panel
+              title="Job"
+              id="what"
+              side={
+                <button type="button" onClick={() => set({ json: pretty(write(built.spec)) })}>
+                  Edit as JSON
+                </button>
+              }
+            >
+              <What {...parts} />
+            </Panel>
+            <Panel title="Options" id="how">
+              <How {...parts} isScheduled />
+            </Panel>
           </>
         ) : (
           <Panel title="Job" id="what">
             <label for="schedule-job">Job (JSON)</label>
-            <textarea id="schedule-job" rows={16} spellcheck={false} value={now.json} onInput={(event) => set({ json: event.currentTarget.value })} />
-            {now.json.includes("(left out)") && <p class="note">“(left out)” keeps a hidden value. Only an admin can keep one and change what the job does.</p>}
+            <textarea
+              id="schedule-job"
+              rows={16}
+              spellcheck={false}
+              value={now.json}
+              onInput={(event) => set({ json: event.currentTarget.value })}
+            />
+            {now.json.includes("(left out)") && (
+              <p class="note">
+                “(left out)” keeps a hidden value. Only an admin can keep one and change what the job does.
+              </p>
+            )}
           </Panel>
         )}
       </div>
       <div class="submit-side">
         <Panel title="Next times" id="next">
           <Preview times={timesOf(now)} errors={errors} />
-          {trouble.value && <p class="field-error" role="alert">{trouble.value}</p>}
-          <div class="buttons"><button type="button" onClick={() => onClose(false)}>Go back</button><button class="primary" disabled={busy.value}>Save the schedule</button></div>
+          {trouble.value && (
+            <p class="field-error" role="alert">
+              {trouble.value}
+            </p>
+          )}
+          <div class="buttons">
+            <button type="button" onClick={() => onClose(false)}>
+              Go back
+            </button>
+            <button class="primary" disabled={busy.value}>
+              Save the schedule
+            </button>
+          </div>
         </Panel>
       </div>
     </form>
@@ -225,12 +344,28 @@ function Preview({ times, errors }: { times: ReturnType<typeof timesOf>; errors:
     };
   }, [JSON.stringify(times)]);
   const known = found.value;
-  if (known === null) return isBlank ? <p class="muted">Enter a cron expression: minute, hour, day, month, weekday. Or enter an interval.</p> : null;
+  if (known === null)
+    return isBlank ? (
+      <p class="muted">Enter a cron expression: minute, hour, day, month, weekday. Or enter an interval.</p>
+    ) : null;
   return (
     <div id="preview">
       <p class="cron-words">{known.description}</p>
-      {known.warnings.map((one) => <p class="warning" role="status" key={one.detail}><Prose text={one.detail} /></p>)}
-      <ol class="times">{known.next.map((at) => <li key={at}><time dateTime={at}>{moment(at)}</time> <span class="muted"><Ago at={at} /></span></li>)}</ol>
+      {known.warnings.map((one) => (
+        <p class="warning" role="status" key={one.detail}>
+          <Prose text={one.detail} />
+        </p>
+      ))}
+      <ol class="times">
+        {known.next.map((at) => (
+          <li key={at}>
+            <time dateTime={at}>{moment(at)}</time>{" "}
+            <span class="muted">
+              <Ago at={at} />
+            </span>
+          </li>
+        ))}
+      </ol>
       <p class="note">In the time zone of this browser.</p>
     </div>
   );

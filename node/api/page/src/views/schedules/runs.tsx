@@ -6,8 +6,18 @@ import { type Tone, toneOf } from "../../parts/widgets";
 import { hrefOf, hrefOfJob } from "../../router";
 
 export const STATUS_TONE: Record<ScheduleStatus, Tone> = {
-  failing: "bad", late: "bad", skipping: "warn", missed: "warn", waiting: "warn", cancelled: "warn", incomplete: "bad", ok: "ok", new: "calm", paused: "calm",
-  dismissed: "calm", rejected: "calm",
+  failing: "bad",
+  late: "bad",
+  skipping: "warn",
+  missed: "warn",
+  waiting: "warn",
+  cancelled: "warn",
+  incomplete: "bad",
+  ok: "ok",
+  new: "calm",
+  paused: "calm",
+  dismissed: "calm",
+  rejected: "calm",
 };
 const WITHOUT_JOB: Record<string, Tone> = { skipped: "warn", missed: "warn", refused: "bad" };
 /** The places in a strip, and the measures of each, in pixels. */
@@ -44,7 +54,10 @@ export function Strip({ row, href }: { row: Pick<Schedule, "name" | "runs">; hre
   const longest = Math.max(1, ...row.runs.map((run) => run.duration_ms ?? 0));
   const bar = (run: Run, age: number) => {
     const x = (PLACES - 1 - age) * STEP;
-    const height = run.job === null ? 4 : HEIGHT_MIN + (HEIGHT - HEIGHT_MIN) * (run.duration_ms === null ? 0.5 : run.duration_ms / longest);
+    const height =
+      run.job === null
+        ? 4
+        : HEIGHT_MIN + (HEIGHT - HEIGHT_MIN) * (run.duration_ms === null ? 0.5 : run.duration_ms / longest);
     const tone = toneOfRun(run.state);
     return (
       <g key={age} class={tone}>
@@ -55,8 +68,14 @@ export function Strip({ row, href }: { row: Pick<Schedule, "name" | "runs">; hre
     );
   };
   return (
-    <a class="strip" href={href ?? hrefOf("jobs", { schedule: row.name })} aria-label={`Last runs of ${row.name}: ${summary(row.runs)}`}>
-      <svg width={PLACES * STEP} height={HEIGHT + 6} viewBox={`0 0 ${PLACES * STEP} ${HEIGHT + 6}`} aria-hidden="true">{row.runs.map(bar)}</svg>
+    <a
+      class="strip"
+      href={href ?? hrefOf("jobs", { schedule: row.name })}
+      aria-label={`Last runs of ${row.name}: ${summary(row.runs)}`}
+    >
+      <svg width={PLACES * STEP} height={HEIGHT + 6} viewBox={`0 0 ${PLACES * STEP} ${HEIGHT + 6}`} aria-hidden="true">
+        {row.runs.map(bar)}
+      </svg>
     </a>
   );
 }

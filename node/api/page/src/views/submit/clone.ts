@@ -31,7 +31,9 @@ export function readOriginal(text: string): Original {
   const all = members(text);
   // The node keeps these fields by itself. The request has them so that it shows what will run.
   const { kept } = clonedFields(job.kind);
-  const fields = new Map([...all].filter(([name, value]) => kept.includes(name) && (name === "payload" || !EMPTY.includes(value))));
+  const fields = new Map(
+    [...all].filter(([name, value]) => kept.includes(name) && (name === "payload" || !EMPTY.includes(value))),
+  );
   const webhook = members(members(all.get("notify") ?? "{}").get("webhook") ?? "{}").get("url");
   if (webhook !== undefined) fields.set("notify", `{"webhook":{"url":${webhook}}}`);
   return { id: job.id, form: like(job), fields };
@@ -69,6 +71,10 @@ export function buildClone(original: Original, form: Form): Built {
     if (!kept.includes(name)) spec[name] = null;
   }
 
-  const isNew = (name: keyof Form) => form[name] !== original.form[name] || build(original.form).errors[name] === undefined;
-  return { spec, errors: Object.fromEntries(Object.entries(errors).filter(([name]) => isNew(name as keyof Form))) as Errors };
+  const isNew = (name: keyof Form) =>
+    form[name] !== original.form[name] || build(original.form).errors[name] === undefined;
+  return {
+    spec,
+    errors: Object.fromEntries(Object.entries(errors).filter(([name]) => isNew(name as keyof Form))) as Errors,
+  };
 }

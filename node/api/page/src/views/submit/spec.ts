@@ -45,11 +45,40 @@ export interface Form {
 }
 
 export const BLANK: Form = {
-  kind: "exec", otherKind: "", shell: true, command: "", env: "", cwd: "", stdin: "",
-  method: "GET", url: "", headers: "", body: "", isJsonBody: false, sleep: "", failTimes: "", payload: "{}",
-  from: "", to: "", mode: "copy", include: "", dryRun: false, copyModel: "{}",
-  name: "", queue: "", priority: "", start: "now", delay: "", at: "", timeout: "", attempts: "", labels: "",
-  slots: "", cpu: "", memory: "", key: "",
+  kind: "exec",
+  otherKind: "",
+  shell: true,
+  command: "",
+  env: "",
+  cwd: "",
+  stdin: "",
+  method: "GET",
+  url: "",
+  headers: "",
+  body: "",
+  isJsonBody: false,
+  sleep: "",
+  failTimes: "",
+  payload: "{}",
+  from: "",
+  to: "",
+  mode: "copy",
+  include: "",
+  dryRun: false,
+  copyModel: "{}",
+  name: "",
+  queue: "",
+  priority: "",
+  start: "now",
+  delay: "",
+  at: "",
+  timeout: "",
+  attempts: "",
+  labels: "",
+  slots: "",
+  cpu: "",
+  memory: "",
+  key: "",
 };
 
 export type Errors = Partial<Record<keyof Form, string>>;
@@ -61,13 +90,33 @@ export interface Built {
 
 /** Where in the form a JSON pointer of the API's answer is. */
 const PLACES: readonly [RegExp, keyof Form][] = [
-  [/^\/payload\/command/, "command"], [/^\/payload\/env/, "env"], [/^\/payload\/cwd/, "cwd"], [/^\/payload\/stdin/, "stdin"],
-  [/^\/payload\/method/, "method"], [/^\/payload\/url/, "url"], [/^\/payload\/headers/, "headers"], [/^\/payload\/body/, "body"],
-  [/^\/payload\/from\/include/, "include"], [/^\/payload\/from/, "from"], [/^\/payload\/to/, "to"],
-  [/^\/payload\/sleep/, "sleep"], [/^\/payload\/fail_times/, "failTimes"], [/^\/payload/, "payload"], [/^\/kind/, "otherKind"],
-  [/^\/name/, "name"], [/^\/queue/, "queue"], [/^\/priority/, "priority"], [/^\/delay/, "delay"], [/^\/run_at/, "at"],
-  [/^\/timeout/, "timeout"], [/^\/retry/, "attempts"], [/^\/labels/, "labels"], [/^\/requires\/cpu/, "cpu"],
-  [/^\/requires\/memory/, "memory"], [/^\/requires/, "slots"], [/^\/idempotency_key/, "key"],
+  [/^\/payload\/command/, "command"],
+  [/^\/payload\/env/, "env"],
+  [/^\/payload\/cwd/, "cwd"],
+  [/^\/payload\/stdin/, "stdin"],
+  [/^\/payload\/method/, "method"],
+  [/^\/payload\/url/, "url"],
+  [/^\/payload\/headers/, "headers"],
+  [/^\/payload\/body/, "body"],
+  [/^\/payload\/from\/include/, "include"],
+  [/^\/payload\/from/, "from"],
+  [/^\/payload\/to/, "to"],
+  [/^\/payload\/sleep/, "sleep"],
+  [/^\/payload\/fail_times/, "failTimes"],
+  [/^\/payload/, "payload"],
+  [/^\/kind/, "otherKind"],
+  [/^\/name/, "name"],
+  [/^\/queue/, "queue"],
+  [/^\/priority/, "priority"],
+  [/^\/delay/, "delay"],
+  [/^\/run_at/, "at"],
+  [/^\/timeout/, "timeout"],
+  [/^\/retry/, "attempts"],
+  [/^\/labels/, "labels"],
+  [/^\/requires\/cpu/, "cpu"],
+  [/^\/requires\/memory/, "memory"],
+  [/^\/requires/, "slots"],
+  [/^\/idempotency_key/, "key"],
 ];
 
 export function fieldOfPointer(pointer: string, form: Form): keyof Form | null {
@@ -106,7 +155,10 @@ export function splitWords(text: string): string[] | null {
 /** Parses lines of `KEY=VALUE`, or with another separator. Also returns the first invalid line. */
 function pairs(text: string, mark: string): { made: Record<string, string>; wrong: string | null } {
   const made: Record<string, string> = {};
-  for (const line of text.split("\n").map((one) => one.trim()).filter((one) => one !== "")) {
+  for (const line of text
+    .split("\n")
+    .map((one) => one.trim())
+    .filter((one) => one !== "")) {
     const at = line.indexOf(mark);
     if (at < 1) return { made, wrong: line };
     made[line.slice(0, at).trim()] = line.slice(at + 1).trim();
@@ -118,7 +170,9 @@ function pairs(text: string, mark: string): { made: Record<string, string>; wron
 function textOrSecret(text: string): unknown {
   try {
     const value = JSON.parse(text) as Record<string, unknown>;
-    const isSecret = typeof value["secret"] === "string" && Object.keys(value).every((key) => ["secret", "prefix", "file"].includes(key));
+    const isSecret =
+      typeof value["secret"] === "string" &&
+      Object.keys(value).every((key) => ["secret", "prefix", "file"].includes(key));
     return isSecret ? value : text;
   } catch {
     return text;
@@ -182,7 +236,8 @@ function execOf(form: Form, errors: Errors): Record<string, unknown> {
   if (env.wrong !== null) errors.env = `“${env.wrong}” is not KEY=VALUE`;
   else if (own !== undefined) errors.env = `${own} is reserved: Relais sets it`;
   else if (form.env.trim() !== "") payload["env"] = withSecrets(env.made);
-  if (form.cwd !== "" && !form.cwd.startsWith("/")) errors.cwd = "must be an absolute path, or nothing for a private folder";
+  if (form.cwd !== "" && !form.cwd.startsWith("/"))
+    errors.cwd = "must be an absolute path, or nothing for a private folder";
   else if (form.cwd !== "") payload["cwd"] = form.cwd;
   if (form.stdin !== "") payload["stdin"] = textOrSecret(form.stdin);
   return payload;
@@ -197,14 +252,25 @@ function copyOf(form: Form, errors: Errors): Record<string, unknown> {
   const { delete: guard, ...model } = JSON.parse(form.copyModel) as CopyPayload;
   const { connection: _connection, path: _path, url: _url, include: _include, ...filters } = model.from ?? {};
   const { connection: _toConnection, path: _toPath, url: _toUrl, ...target } = model.to ?? {};
-  const include = form.include.split("\n").map((line) => line.trim()).filter((line) => line !== "");
+  const include = form.include
+    .split("\n")
+    .map((line) => line.trim())
+    .filter((line) => line !== "");
   const from = { ...end("from"), ...filters, ...(include.length > 0 && { include }) };
-  return { ...model, ...(form.mode === "sync" && guard && { delete: guard }), from, to: { ...end("to"), ...target }, mode: form.mode, dry_run: form.dryRun };
+  return {
+    ...model,
+    ...(form.mode === "sync" && guard && { delete: guard }),
+    from,
+    to: { ...end("to"), ...target },
+    mode: form.mode,
+    dry_run: form.dryRun,
+  };
 }
 
 function httpOf(form: Form, errors: Errors): Record<string, unknown> {
   const payload: Record<string, unknown> = { url: textOrSecret(form.url) };
-  if (typeof payload["url"] === "string" && !/^https?:\/\/[^/\s]+/.test(form.url)) errors.url = 'must be an http or https URL, or {"secret": "name"}';
+  if (typeof payload["url"] === "string" && !/^https?:\/\/[^/\s]+/.test(form.url))
+    errors.url = 'must be an http or https URL, or {"secret": "name"}';
   if (form.method !== "GET") payload["method"] = form.method;
   const headers = pairs(form.headers, ":");
   if (headers.wrong !== null) errors.headers = `“${headers.wrong}” is not Name: value`;
@@ -217,7 +283,8 @@ function commonOf(form: Form, spec: Record<string, unknown>, errors: Errors): vo
   const name = form.name.trim();
   if ([...name].length > 200) errors.name = "has more than 200 characters";
   else if (name !== "") spec["name"] = name;
-  if (form.queue !== "" && !/^[a-z0-9][a-z0-9._-]{0,63}$/.test(form.queue)) errors.queue = "must have at most 64 characters of a-z 0-9 . _ - and start with a letter or digit";
+  if (form.queue !== "" && !/^[a-z0-9][a-z0-9._-]{0,63}$/.test(form.queue))
+    errors.queue = "must have at most 64 characters of a-z 0-9 . _ - and start with a letter or digit";
   else if (form.queue !== "") spec["queue"] = form.queue;
   number(form, "priority", 0, 100, (value) => (spec["priority"] = value), errors);
   if (form.start === "delay") {
@@ -244,19 +311,32 @@ function requiresOf(form: Form, spec: Record<string, unknown>, errors: Errors): 
   number(form, "slots", 1, 10_000, (value) => (requires["slots"] = value), errors);
   if (form.cpu !== "" && !(Number(form.cpu) > 0)) errors.cpu = "must be a number of cores, such as 1.5";
   else if (form.cpu !== "") requires["cpu"] = Number(form.cpu);
-  if (form.memory !== "" && !/^\d+\s?([KMGT]i?B|B)?$/.test(form.memory)) errors.memory = "must be a size, such as 512MiB";
+  if (form.memory !== "" && !/^\d+\s?([KMGT]i?B|B)?$/.test(form.memory))
+    errors.memory = "must be a size, such as 512MiB";
   else if (form.memory !== "") requires["memory"] = form.memory;
   if (Object.keys(requires).length > 0) spec["requires"] = requires;
 }
 
-function duration(form: Form, field: "sleep" | "delay" | "timeout", take: (text: string) => void, errors: Errors): void {
+function duration(
+  form: Form,
+  field: "sleep" | "delay" | "timeout",
+  take: (text: string) => void,
+  errors: Errors,
+): void {
   const text = form[field];
   if (text === "") return;
   if (isDuration(text)) take(text);
   else errors[field] = "must be a duration, such as 90s or 1h30m";
 }
 
-function number(form: Form, field: "failTimes" | "priority" | "attempts" | "slots", least: number, most: number, take: (value: number) => void, errors: Errors): void {
+function number(
+  form: Form,
+  field: "failTimes" | "priority" | "attempts" | "slots",
+  least: number,
+  most: number,
+  take: (value: number) => void,
+  errors: Errors,
+): void {
   const text = form[field];
   if (text === "") return;
   const value = whole(text, least, most);
@@ -265,24 +345,39 @@ function number(form: Form, field: "failTimes" | "priority" | "attempts" | "slot
 }
 
 /** A form with the values of a job. */
-export function like(job: Pick<ExactJob, "kind" | "name" | "queue" | "priority" | "payload" | "timeout" | "labels" | "retry" | "requires" | "exact">): Form {
+export function like(
+  job: Pick<
+    ExactJob,
+    "kind" | "name" | "queue" | "priority" | "payload" | "timeout" | "labels" | "retry" | "requires" | "exact"
+  >,
+): Form {
   const form: Form = { ...BLANK };
   const payload = (job.payload ?? {}) as Record<string, unknown>;
-  const lines = (of: unknown, mark: string) => Object.entries((of ?? {}) as Record<string, string>).map(([key, value]) => `${key}${mark}${text(value)}`).join("\n");
-  const text = (of: unknown) => (of === undefined || of === null ? "" : typeof of === "string" ? of : JSON.stringify(of));
+  const lines = (of: unknown, mark: string) =>
+    Object.entries((of ?? {}) as Record<string, string>)
+      .map(([key, value]) => `${key}${mark}${text(value)}`)
+      .join("\n");
+  const text = (of: unknown) =>
+    of === undefined || of === null ? "" : typeof of === "string" ? of : JSON.stringify(of);
   form.kind = ["exec", "http", "noop", "external"].includes(job.kind) ? job.kind : "other";
   const copy = payload as CopyPayload;
   if (job.kind === "copy" && copy.from && copy.to) {
     form.kind = "copy";
     [form.from, form.to, form.mode] = [endText(copy.from), endText(copy.to), copy.mode ?? "copy"];
-    [form.include, form.dryRun, form.copyModel] = [[copy.from.include ?? []].flat().join("\n"), copy.dry_run === true, job.exact.payload];
+    [form.include, form.dryRun, form.copyModel] = [
+      [copy.from.include ?? []].flat().join("\n"),
+      copy.dry_run === true,
+      job.exact.payload,
+    ];
   }
   if (form.kind === "other") form.otherKind = job.kind;
   form.payload = pretty(job.exact.payload);
   if (form.kind === "exec") {
     const command = (payload["command"] ?? []) as string[];
     form.shell = command.length === 3 && command[0] === "sh" && command[1] === "-c";
-    form.command = form.shell ? (command[2] ?? "") : command.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
+    form.command = form.shell
+      ? (command[2] ?? "")
+      : command.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
     form.env = lines(payload["env"], "=");
     form.cwd = text(payload["cwd"]);
     form.stdin = text(payload["stdin"]);
@@ -301,7 +396,9 @@ export function like(job: Pick<ExactJob, "kind" | "name" | "queue" | "priority" 
   form.priority = job.priority === 50 ? "" : String(job.priority);
   form.timeout = job.timeout ?? "";
   form.attempts = job.retry.max_attempts === 1 ? "" : String(job.retry.max_attempts);
-  form.labels = Object.entries(job.labels).map(([key, value]) => `${key}=${value}`).join(", ");
+  form.labels = Object.entries(job.labels)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(", ");
   form.slots = job.requires.slots === 1 ? "" : String(job.requires.slots);
   form.cpu = job.requires.cpu === null ? "" : String(job.requires.cpu);
   form.memory = job.requires.memory ?? "";

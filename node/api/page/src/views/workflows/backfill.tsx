@@ -14,7 +14,12 @@ import { Clock, DAY_MS, hrefOfTab, justAfter } from "./history";
 function scheduledParams(workflow: Workflow): Record<string, ParamSpec> {
   const on = workflow.on as { schedule?: { params?: Record<string, ParamSpec["default"]> } } | null;
   const scheduled = new Map(Object.entries(on?.schedule?.params ?? {}));
-  return Object.fromEntries(Object.entries(workflow.params ?? {}).map(([name, param]) => [name, { ...param, default: scheduled.get(name) ?? param.default }]));
+  return Object.fromEntries(
+    Object.entries(workflow.params ?? {}).map(([name, param]) => [
+      name,
+      { ...param, default: scheduled.get(name) ?? param.default },
+    ]),
+  );
 }
 
 async function preview(workflow: Workflow, given: FormData): Promise<void> {
@@ -25,7 +30,11 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
     again: given.has(":again"),
     params: valuesOf(scheduledParams(workflow), given),
   };
-  const send = (isDry: boolean) => requestJson<Backfill>(`v1/workflows/${encodeURIComponent(workflow.name)}:backfill?dry_run=${isDry}`, { method: "POST", body });
+  const send = (isDry: boolean) =>
+    requestJson<Backfill>(`v1/workflows/${encodeURIComponent(workflow.name)}:backfill?dry_run=${isDry}`, {
+      method: "POST",
+      body,
+    });
 
   const { runs, left_out } = await send(true);
   const leftOut = left_out === 0 ? "" : ` Left out ${plural(left_out, "time")} whose run has succeeded or goes on.`;
@@ -38,8 +47,14 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
     title: `Start ${plural(runs.length, "run")}?`,
     body: (
       <>
-        <p>They run oldest first, {body.parallel} at a time.{leftOut}</p>
-        <ul class="planned-steps" tabIndex={0} aria-label="The times">{runs.map(({ time }) => <li key={time}>{clock.minute(time)}</li>)}</ul>
+        <p>
+          They run oldest first, {body.parallel} at a time.{leftOut}
+        </p>
+        <ul class="planned-steps" tabIndex={0} aria-label="The times">
+          {runs.map(({ time }) => (
+            <li key={time}>{clock.minute(time)}</li>
+          ))}
+        </ul>
       </>
     ),
     verb: "Start the backfill",
@@ -62,16 +77,39 @@ export function BackfillForm({ workflow }: { workflow: Workflow }) {
   };
   return (
     <Panel title="Run past dates" id="backfill" side={<span class="figure">Dates in {clock.zone}</span>}>
-      <form class="run-form" onSubmit={(event) => { event.preventDefault(); submit(event.currentTarget); }}>
+      <form
+        class="run-form"
+        onSubmit={(event) => {
+          event.preventDefault();
+          submit(event.currentTarget);
+        }}
+      >
         {error.value && <ErrorMessage what={error.value} />}
         <div class="fields">
-          <label>First date<input name=":from" type="date" defaultValue={daysAgo(7)} max={daysAgo(0)} required /></label>
-          <label>Last date<input name=":to" type="date" defaultValue={daysAgo(1)} required /></label>
-          <label>Runs at a time<input name=":parallel" type="number" defaultValue="1" min={1} max={1_000} required /></label>
+          <label>
+            First date
+            <input name=":from" type="date" defaultValue={daysAgo(7)} max={daysAgo(0)} required />
+          </label>
+          <label>
+            Last date
+            <input name=":to" type="date" defaultValue={daysAgo(1)} required />
+          </label>
+          <label>
+            Runs at a time
+            <input name=":parallel" type="number" defaultValue="1" min={1} max={1_000} required />
+          </label>
         </div>
-        <div class="fields">{Object.entries(scheduledParams(workflow)).map(([name, param]) => <Field key={name} name={name} param={param} />)}</div>
-        <label class="check"><input name=":again" type="checkbox" /> Also run the dates that have succeeded</label>
-        <div class="buttons"><button class="primary">List the runs …</button></div>
+        <div class="fields">
+          {Object.entries(scheduledParams(workflow)).map(([name, param]) => (
+            <Field key={name} name={name} param={param} />
+          ))}
+        </div>
+        <label class="check">
+          <input name=":again" type="checkbox" /> Also run the dates that have succeeded
+        </label>
+        <div class="buttons">
+          <button class="primary">List the runs …</button>
+        </div>
       </form>
     </Panel>
   );

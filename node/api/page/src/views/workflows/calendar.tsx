@@ -11,11 +11,22 @@ const RUNS_MAX = 10_000;
 /** Months without any run are drawn only this far back. */
 const MONTHS_FILLED = 14;
 const WEEKDAYS = ["M", "T", "W", "T", "F", "S", "S"];
-const LEGEND = [["ok", "succeeded"], ["bad", "failed"], ["busy", "not ended"], ["cancelled", "cancelled"], ["retried", "continued, run again or marked as done"]];
+const LEGEND = [
+  ["ok", "succeeded"],
+  ["bad", "failed"],
+  ["busy", "not ended"],
+  ["cancelled", "cancelled"],
+  ["retried", "continued, run again or marked as done"],
+];
 
 function lookOf(runs: RunSummary[]): string {
   const work = (run: RunSummary) => run.time + JSON.stringify(run.params);
-  const successes = new Map(runs.filter((run) => run.state === "succeeded").reverse().map((run) => [work(run), run.id]));
+  const successes = new Map(
+    runs
+      .filter((run) => run.state === "succeeded")
+      .reverse()
+      .map((run) => [work(run), run.id]),
+  );
   // A later success for the same time and parameters has done the work of a run that had not.
   const counting = runs.filter((run) => !ENDED.has(run.state) || run.id >= (successes.get(work(run)) ?? ""));
   const again = counting.length < runs.length || runs.some((run) => run.round > 0) ? " retried" : "";
@@ -33,21 +44,40 @@ function Day({ date, runs }: { date: string; runs: RunSummary[] }) {
 
   const states = [...new Set(runs.map((run) => run.state))];
   const label = `${number} ${monthOf(date)} ${date.slice(0, 4)}: ${states.map((state) => `${runs.filter((run) => run.state === state).length} ${state}`).join(", ")}`;
-  const href = runs.length === 1 ? hrefOfSummary(latest) : hrefOfTab(latest.workflow, "runs", { since: earliest.time, until: justAfter(latest.time) });
-  return <a class={`grid-cell ${lookOf(runs)}`} href={href} title={label} aria-label={label}>{number}</a>;
+  const href =
+    runs.length === 1
+      ? hrefOfSummary(latest)
+      : hrefOfTab(latest.workflow, "runs", { since: earliest.time, until: justAfter(latest.time) });
+  return (
+    <a class={`grid-cell ${lookOf(runs)}`} href={href} title={label} aria-label={label}>
+      {number}
+    </a>
+  );
 }
 
 function Month({ month, days }: { month: string; days: Map<string, RunSummary[]> }) {
   const first = new Date(`${month}-01`);
-  const dates = Array.from({ length: 31 }, (_, at) => new Date(first.getTime() + at * DAY_MS).toISOString().slice(0, 10));
+  const dates = Array.from({ length: 31 }, (_, at) =>
+    new Date(first.getTime() + at * DAY_MS).toISOString().slice(0, 10),
+  );
   const daysSinceMonday = (first.getUTCDay() + 6) % 7;
   return (
     <li>
-      <h3>{monthOf(`${month}-01`)} {month.slice(0, 4)}</h3>
+      <h3>
+        {monthOf(`${month}-01`)} {month.slice(0, 4)}
+      </h3>
       <div class="month">
-        {WEEKDAYS.map((letter, at) => <span key={at} aria-hidden="true">{letter}</span>)}
+        {WEEKDAYS.map((letter, at) => (
+          <span key={at} aria-hidden="true">
+            {letter}
+          </span>
+        ))}
         {daysSinceMonday > 0 && <span style={{ gridColumn: `span ${daysSinceMonday}` }} />}
-        {dates.filter((date) => date.startsWith(month)).map((date) => <Day key={date} date={date} runs={days.get(date) ?? []} />)}
+        {dates
+          .filter((date) => date.startsWith(month))
+          .map((date) => (
+            <Day key={date} date={date} runs={days.get(date) ?? []} />
+          ))}
       </div>
     </li>
   );
@@ -65,7 +95,14 @@ function monthsOf(dates: string[], today: string): string[] {
 }
 
 export function Calendar({ workflow }: { workflow: Workflow }) {
-  const { value, error, again } = useHistory([["workflow", workflow.name], ["without_steps", "true"]], RUNS_MAX, POLL_MS);
+  const { value, error, again } = useHistory(
+    [
+      ["workflow", workflow.name],
+      ["without_steps", "true"],
+    ],
+    RUNS_MAX,
+    POLL_MS,
+  );
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value === null) return <Loading what="the history" />;
   const { runs, next_cursor } = value.value;
@@ -82,10 +119,36 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
   const dates = [...days.keys()];
   const failed = runs.filter((run) => run.state === "failed").length;
   return (
-    <Panel title={`Days in ${clock.zone}`} id="calendar" side={<span class="figure">{plural(runs.length, "run")}, {count(failed)} failed</span>}>
-      {next_cursor && <p class="warning">These are the latest {count(RUNS_MAX)} runs. On {dates.at(-1)} and before there are more, which the tab Runs lists.</p>}
-      <ul class="calendar">{monthsOf(dates, clock.date(now())).map((month) => <Month key={month} month={month} days={days} />)}</ul>
-      <ul class="legend">{LEGEND.map(([look, words]) => <li key={look}><span class={`grid-cell ${look}`} aria-hidden="true">1</span>{words}</li>)}</ul>
+    <Panel
+      title={`Days in ${clock.zone}`}
+      id="calendar"
+      side={
+        <span class="figure">
+          {plural(runs.length, "run")}, {count(failed)} failed
+        </span>
+      }
+    >
+      {next_cursor && (
+        <p class="warning">
+          These are the latest {count(RUNS_MAX)} runs. On {dates.at(-1)} and before there are more, which the tab Runs
+          lists.
+        </p>
+      )}
+      <ul class="calendar">
+        {monthsOf(dates, clock.date(now())).map((month) => (
+          <Month key={month} month={month} days={days} />
+        ))}
+      </ul>
+      <ul class="legend">
+        {LEGEND.map(([look, words]) => (
+          <li key={look}>
+            <span class={`grid-cell ${look}`} aria-hidden="true">
+              1
+            </span>
+            {words}
+          </li>
+        ))}
+      </ul>
     </Panel>
   );
 }

@@ -20,11 +20,25 @@ function Child({ run }: { run: WorkflowRun }) {
   const steps = all.length > STEPS_SHOWN ? all.filter(([, step]) => step.state !== "succeeded") : all;
   return (
     <li>
-      <p><StateBadge state={run.state} /> <a href={href}>{run.workflow} {paramsText(run.params)}</a> <span class="muted">{span(run.duration_ms)}</span></p>
-      <p class="child-steps">
-        {steps.slice(0, STEPS_SHOWN).map(([name, step]) => <span key={name}><a href={`${href}?step=${name}`}>{name}</a> <Badge word={stateOf(step)} /></span>)}
+      <p>
+        <StateBadge state={run.state} />{" "}
+        <a href={href}>
+          {run.workflow} {paramsText(run.params)}
+        </a>{" "}
+        <span class="muted">{span(run.duration_ms)}</span>
       </p>
-      {run.error && <p class="job-error"><Prose text={run.error} /></p>}
+      <p class="child-steps">
+        {steps.slice(0, STEPS_SHOWN).map(([name, step]) => (
+          <span key={name}>
+            <a href={`${href}?step=${name}`}>{name}</a> <Badge word={stateOf(step)} />
+          </span>
+        ))}
+      </p>
+      {run.error && (
+        <p class="job-error">
+          <Prose text={run.error} />
+        </p>
+      )}
     </li>
   );
 }
@@ -47,8 +61,17 @@ export function Children({ parent, name, step }: { parent: string; name: string;
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {isLong && <label class="check"><input type="checkbox" checked={hidesSuccesses.value} onChange={toggle} /> Hide the children that have succeeded</label>}
-      <ul class="children" aria-label={`Children of ${name}`}>{value.value?.runs.map((run) => <Child key={run.id} run={run} />)}</ul>
+      {isLong && (
+        <label class="check">
+          <input type="checkbox" checked={hidesSuccesses.value} onChange={toggle} /> Hide the children that have
+          succeeded
+        </label>
+      )}
+      <ul class="children" aria-label={`Children of ${name}`}>
+        {value.value?.runs.map((run) => (
+          <Child key={run.id} run={run} />
+        ))}
+      </ul>
       {(cursor ?? value.value?.next_cursor) && <Pager cursors={cursors} next={value.value?.next_cursor} />}
     </>
   );

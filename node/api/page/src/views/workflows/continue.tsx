@@ -33,11 +33,20 @@ async function choose(run: WorkflowRun, plan: Signal<Plan>, wish: Wish): Promise
 }
 
 export function Steps({ plan }: { plan: Omit<Plan, "wish"> }) {
-  if (plan.error !== undefined) return <p class="field-error" role="alert"><Prose text={plan.error} /></p>;
+  if (plan.error !== undefined)
+    return (
+      <p class="field-error" role="alert">
+        <Prose text={plan.error} />
+      </p>
+    );
   if (plan.preview === undefined) return <p class="muted">Finding the steps that will run…</p>;
   return (
     <>
-      <p>{plan.preview.steps.length === 0 ? "No step is left to run." : "These steps will run. All others stay as they are."}</p>
+      <p>
+        {plan.preview.steps.length === 0
+          ? "No step is left to run."
+          : "These steps will run. All others stay as they are."}
+      </p>
       <ul class="planned-steps" tabIndex={0} aria-label="Steps that will run">
         {plan.preview.steps.map((step) => (
           <li key={step.name}>
@@ -46,7 +55,11 @@ export function Steps({ plan }: { plan: Omit<Plan, "wish"> }) {
           </li>
         ))}
       </ul>
-      {plan.preview.warnings.map((warning) => <p key={warning}><strong>Warning:</strong> <Prose text={warning} /></p>)}
+      {plan.preview.warnings.map((warning) => (
+        <p key={warning}>
+          <strong>Warning:</strong> <Prose text={warning} />
+        </p>
+      ))}
     </>
   );
 }
@@ -55,7 +68,12 @@ function Choices({ run, plan, hasNewer }: { run: WorkflowRun; plan: Signal<Plan>
   const { wish } = plan.value;
   const box = (name: "latest" | "keep_succeeded", label: string) => (
     <label class="check">
-      <input type="checkbox" checked={wish[name]} onChange={() => void choose(run, plan, { ...wish, [name]: !wish[name] })} /> {label}
+      <input
+        type="checkbox"
+        checked={wish[name]}
+        onChange={() => void choose(run, plan, { ...wish, [name]: !wish[name] })}
+      />{" "}
+      {label}
     </label>
   );
   return (
@@ -83,7 +101,10 @@ export function continueRun(run: WorkflowRun, from: string | null, onChange: () 
       act: async () => {
         const shown = plan.value;
         if (shown.preview === undefined) throw new Error("The run can go on when its steps are listed.");
-        await requestJson(`v1/runs/${run.id}:retry`, { method: "POST", body: { ...shown.wish, version: shown.preview.version } });
+        await requestJson(`v1/runs/${run.id}:retry`, {
+          method: "POST",
+          body: { ...shown.wish, version: shown.preview.version },
+        });
         onChange();
         return "The run goes on.";
       },

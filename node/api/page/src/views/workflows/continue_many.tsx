@@ -25,17 +25,33 @@ type Selection = string[] | URLSearchParams;
 
 function send(selection: Selection, wish: Wish, isDry: boolean): Promise<ContinuedRuns> {
   const ids = Array.isArray(selection) ? selection : undefined;
-  return requestJson(`v1/runs:retry?dry_run=${isDry}${ids ? "" : `&${selection.toString()}`}`, { method: "POST", body: { ...wish, ids } });
+  return requestJson(`v1/runs:retry?dry_run=${isDry}${ids ? "" : `&${selection.toString()}`}`, {
+    method: "POST",
+    body: { ...wish, ids },
+  });
 }
 
 function Outcome({ run }: { run: ContinuedRun }) {
   const name = run.time === null ? shortId(run.id) : moment(run.time);
-  if (run.refusal !== null) return <li>{name} <strong>stays as it is</strong>: <Prose text={run.refusal} /></li>;
+  if (run.refusal !== null)
+    return (
+      <li>
+        {name} <strong>stays as it is</strong>: <Prose text={run.refusal} />
+      </li>
+    );
   return (
     <li>
       {name}: {plural(run.steps, "step")}
-      {run.repeated_successes.length > 0 && <>; <strong>may repeat the success</strong> of {run.repeated_successes.join(", ")}</>}
-      {run.warnings.map((warning) => <span key={warning}>; <strong>warning:</strong> <Prose text={warning} /></span>)}
+      {run.repeated_successes.length > 0 && (
+        <>
+          ; <strong>may repeat the success</strong> of {run.repeated_successes.join(", ")}
+        </>
+      )}
+      {run.warnings.map((warning) => (
+        <span key={warning}>
+          ; <strong>warning:</strong> <Prose text={warning} />
+        </span>
+      ))}
     </li>
   );
 }
@@ -43,7 +59,9 @@ function Outcome({ run }: { run: ContinuedRun }) {
 function Choices({ plan, onChoose }: { plan: Signal<Plan>; onChoose: (wish: Wish) => void }) {
   const { wish, runs, error } = plan.value;
   const box = (name: keyof Wish, label: string) => (
-    <label class="check"><input type="checkbox" checked={wish[name]} onChange={() => onChoose({ ...wish, [name]: !wish[name] })} /> {label}</label>
+    <label class="check">
+      <input type="checkbox" checked={wish[name]} onChange={() => onChoose({ ...wish, [name]: !wish[name] })} /> {label}
+    </label>
   );
   const refused = runs?.filter((run) => run.refusal !== null) ?? [];
   const going = runs?.filter((run) => run.refusal === null) ?? [];
@@ -51,10 +69,21 @@ function Choices({ plan, onChoose }: { plan: Signal<Plan>; onChoose: (wish: Wish
     <>
       {box("latest", "Use the newest version of the workflow")}
       {wish.latest && box("keep_succeeded", "Keep the steps that have succeeded, even if they have changed")}
-      {(wish.despite_warnings || refused.some((run) => run.warnings.length > 0)) && box("despite_warnings", "Also continue the runs with a warning")}
-      {error !== undefined && <p class="field-error" role="alert"><Prose text={error} /></p>}
+      {(wish.despite_warnings || refused.some((run) => run.warnings.length > 0)) &&
+        box("despite_warnings", "Also continue the runs with a warning")}
+      {error !== undefined && (
+        <p class="field-error" role="alert">
+          <Prose text={error} />
+        </p>
+      )}
       <p role="status">{runs && `${going.length} of ${plural(runs.length, "run")} will go on.`}</p>
-      {runs && <ul class="planned-steps" tabIndex={0} aria-label="The runs">{[...refused, ...going].map((run) => <Outcome key={run.id} run={run} />)}</ul>}
+      {runs && (
+        <ul class="planned-steps" tabIndex={0} aria-label="The runs">
+          {[...refused, ...going].map((run) => (
+            <Outcome key={run.id} run={run} />
+          ))}
+        </ul>
+      )}
     </>
   );
 }
@@ -63,7 +92,10 @@ export function continueMany(selection: Selection, onChange: () => void): void {
   const plan = signal<Plan>({ wish: { latest: true, keep_succeeded: true, despite_warnings: false } });
   const choose = async (wish: Wish) => {
     plan.value = { wish };
-    const answer = await send(selection, wish, true).then(({ runs }) => ({ runs }), (error: unknown) => ({ error: errorText(error) }));
+    const answer = await send(selection, wish, true).then(
+      ({ runs }) => ({ runs }),
+      (error: unknown) => ({ error: errorText(error) }),
+    );
     if (plan.value.wish === wish) plan.value = { wish, ...answer };
   };
 
@@ -85,7 +117,12 @@ export function continueMany(selection: Selection, onChange: () => void): void {
   void done(async () => {
     await choose(plan.value.wish);
     if (plan.value.runs?.length === 0) return "No stored run matches.";
-    confirmed({ title: "Continue these runs?", body: <Choices plan={plan} onChoose={(wish) => void choose(wish)} />, verb: "Continue them", act });
+    confirmed({
+      title: "Continue these runs?",
+      body: <Choices plan={plan} onChoose={(wish) => void choose(wish)} />,
+      verb: "Continue them",
+      act,
+    });
     return null;
   });
 }

@@ -22,7 +22,10 @@ function positionOf({ value, problem, moved_at, set_by }: Cursor): string {
 }
 
 async function move(cursor: Cursor, action: "set" | "reset", body: object, onChange: () => void): Promise<string> {
-  const moved = await requestJson<Cursor>(`v1/cursors/${encodeURIComponent(cursor.name)}:${action}`, { method: "POST", body });
+  const moved = await requestJson<Cursor>(`v1/cursors/${encodeURIComponent(cursor.name)}:${action}`, {
+    method: "POST",
+    body,
+  });
   onChange();
   return `${cursor.name} was at ${positionOf(cursor)}, and is now at ${positionOf(moved)}.`;
 }
@@ -30,15 +33,25 @@ async function move(cursor: Cursor, action: "set" | "reset", body: object, onCha
 function askToSet(cursor: Cursor, onChange: () => void): void {
   let value = cursor.value ?? "";
   const isOfFiles = cursor.column === null;
-  const effect = isOfFiles ? "skips the files from before the new time, and takes all others" : "skips the rows up to the new value, and takes all above";
+  const effect = isOfFiles
+    ? "skips the files from before the new time, and takes all others"
+    : "skips the rows up to the new value, and takes all above";
   confirmed({
     title: `Set ${cursor.name}?`,
     body: (
       <div class="stack">
-        <p class="target">It is at <b>{positionOf(cursor)}</b>. Its next copy {effect}, also those that it has copied to {cursor.target} before.</p>
+        <p class="target">
+          It is at <b>{positionOf(cursor)}</b>. Its next copy {effect}, also those that it has copied to {cursor.target}{" "}
+          before.
+        </p>
         <label>
           {isOfFiles ? "New time (UTC, unless it has an offset)" : `New value of ${cursor.column}`}
-          <input defaultValue={value} maxLength={200} required onInput={(event) => (value = event.currentTarget.value)} />
+          <input
+            defaultValue={value}
+            maxLength={200}
+            required
+            onInput={(event) => (value = event.currentTarget.value)}
+          />
         </label>
       </div>
     ),
@@ -52,7 +65,12 @@ function askToReset(cursor: Cursor, onChange: () => void): void {
   const data = cursor.column === null ? "files" : "rows";
   confirmed({
     title: `Reset ${cursor.name}?`,
-    body: <p class="target">It is at <b>{positionOf(cursor)}</b>. Its next copy takes all {data}, also those that it has copied to {cursor.target} before.</p>,
+    body: (
+      <p class="target">
+        It is at <b>{positionOf(cursor)}</b>. Its next copy takes all {data}, also those that it has copied to{" "}
+        {cursor.target} before.
+      </p>
+    ),
     verb: "Reset it",
     danger: true,
     act: () => move(cursor, "reset", {}, onChange),
@@ -63,27 +81,62 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
   const { name, workflow, schedule, pending, problem, job } = cursor;
   return (
     <tr>
-      <th scope="row">{name}<small class="target">{cursor.source} → {cursor.target}</small></th>
+      <th scope="row">
+        {name}
+        <small class="target">
+          {cursor.source} → {cursor.target}
+        </small>
+      </th>
       <td>
         {positionOf(cursor)}
-        <small>by {cursor.column ?? "files"}; moves when its {cursor.commit === "run" ? "whole run" : "copy"} succeeds</small>
-        {pending && <small><a href={hrefOfWorkflowRun(pending.run)}>A run has read {pending.value === null ? "nothing new" : `up to ${pending.value}`} without moving it</a></small>}
-        {problem && <p class="warning"><Prose text={problem} /></p>}
+        <small>
+          by {cursor.column ?? "files"}; moves when its {cursor.commit === "run" ? "whole run" : "copy"} succeeds
+        </small>
+        {pending && (
+          <small>
+            <a href={hrefOfWorkflowRun(pending.run)}>
+              A run has read {pending.value === null ? "nothing new" : `up to ${pending.value}`} without moving it
+            </a>
+          </small>
+        )}
+        {problem && (
+          <p class="warning">
+            <Prose text={problem} />
+          </p>
+        )}
       </td>
       <td class="when">
         <Ago at={cursor.moved_at} tick={POLL_MS} />
-        {job && <small><a href={hrefOfJob(job)}>Show the copy</a></small>}
+        {job && (
+          <small>
+            <a href={hrefOfJob(job)}>Show the copy</a>
+          </small>
+        )}
         {cursor.set_by !== null && <small>set by {cursor.set_by || "hand"}</small>}
       </td>
       <td>
-        {workflow && <><a href={hrefOfTab(workflow, "cursors")}>{workflow}</a><small>step {cursor.step}</small></>}
-        {schedule && <>{schedule}<small>schedule</small></>}
+        {workflow && (
+          <>
+            <a href={hrefOfTab(workflow, "cursors")}>{workflow}</a>
+            <small>step {cursor.step}</small>
+          </>
+        )}
+        {schedule && (
+          <>
+            {schedule}
+            <small>schedule</small>
+          </>
+        )}
       </td>
       <td>
         {may("submit", cursor.queue) && (
           <div class="buttons">
-            <button type="button" aria-label={`Set ${name}`} onClick={() => askToSet(cursor, onChange)}>Set …</button>
-            <button type="button" aria-label={`Reset ${name}`} onClick={() => askToReset(cursor, onChange)}>Reset …</button>
+            <button type="button" aria-label={`Set ${name}`} onClick={() => askToSet(cursor, onChange)}>
+              Set …
+            </button>
+            <button type="button" aria-label={`Reset ${name}`} onClick={() => askToReset(cursor, onChange)}>
+              Reset …
+            </button>
           </div>
         )}
       </td>
@@ -99,9 +152,14 @@ export function CursorsView({ workflow }: { workflow?: string }) {
   const query = workflow === undefined ? "" : `?workflow=${encodeURIComponent(workflow)}`;
   const { value, error, again } = useResource<CursorPage>(`v1/cursors${query}`, ["reset"], POLL_MS);
   const search = where.value.query.get("search") ?? "";
-  if (value.value === null) return error.value === null ? <Loading what="cursors" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  if (value.value === null)
+    return error.value === null ? <Loading what="cursors" /> : <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value.cursors.length === 0) {
-    return <Empty title="No cursors"><p>A cursor says how far an incremental copy has come. It appears with the first run of its copy.</p></Empty>;
+    return (
+      <Empty title="No cursors">
+        <p>A cursor says how far an incremental copy has come. It appears with the first run of its copy.</p>
+      </Empty>
+    );
   }
 
   const rows = value.value.cursors.filter((cursor) => matches(cursor, search));
@@ -110,15 +168,36 @@ export function CursorsView({ workflow }: { workflow?: string }) {
   return (
     <div class="stack">
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      <label>Search cursors<FilterInput field="search" type="search" /></label>
+      <label>
+        Search cursors
+        <FilterInput field="search" type="search" />
+      </label>
       <DataTable label="The cursors">
         <table>
-          <thead><tr><th scope="col">Cursor</th><th scope="col">At</th><th scope="col">Moved</th><th scope="col">Used by</th><th scope="col"><span class="offscreen">Actions</span></th></tr></thead>
-          <tbody>{rows.slice(0, SHOWN).map((cursor) => <Row key={cursor.name} cursor={cursor} onChange={again} />)}</tbody>
+          <thead>
+            <tr>
+              <th scope="col">Cursor</th>
+              <th scope="col">At</th>
+              <th scope="col">Moved</th>
+              <th scope="col">Used by</th>
+              <th scope="col">
+                <span class="offscreen">Actions</span>
+              </th>
+            </tr>
+          </thead>
+          <tbody>
+            {rows.slice(0, SHOWN).map((cursor) => (
+              <Row key={cursor.name} cursor={cursor} onChange={again} />
+            ))}
+          </tbody>
         </table>
       </DataTable>
       {rows.length === 0 && <p class="muted">No cursor matches the search.</p>}
-      {rows.length > SHOWN && <p class="muted">These are {SHOWN} of {count(rows.length)} cursors. Search for the others.</p>}
+      {rows.length > SHOWN && (
+        <p class="muted">
+          These are {SHOWN} of {count(rows.length)} cursors. Search for the others.
+        </p>
+      )}
     </div>
   );
 }

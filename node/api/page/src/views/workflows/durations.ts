@@ -17,7 +17,11 @@ export function growth(values: number[]): number | null {
 
 /** A duration in five characters at most. */
 export function tiny(ms: number): string {
-  const units: [number, string][] = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "m"]];
+  const units: [number, string][] = [
+    [86_400_000, "d"],
+    [3_600_000, "h"],
+    [60_000, "m"],
+  ];
   if (ms < 100) return `${ms}ms`;
   const [size, unit] = units.find(([one]) => ms >= one) ?? [1_000, "s"];
   return (ms / size).toFixed(ms < 10 * size ? 1 : 0) + unit;

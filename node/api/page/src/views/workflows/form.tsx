@@ -23,40 +23,87 @@ function ListField({ name, param }: { name: string; param: ParamSpec }) {
     <label>
       {name}
       <textarea name={name} rows={3} defaultValue={lines.join("\n")} required={param.default === undefined} />
-      <small>{param.description} One {isPlain ? "item" : "JSON value"} in each line{param.choices && `, of ${param.choices.join(", ")}`}.</small>
+      <small>
+        {param.description} One {isPlain ? "item" : "JSON value"} in each line
+        {param.choices && `, of ${param.choices.join(", ")}`}.
+      </small>
     </label>
   );
 }
 
 function listOf(param: ParamSpec, text: string): unknown[] {
-  const lines = text.split("\n").map((line) => line.trim()).filter((line) => line !== "");
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter((line) => line !== "");
   return hasPlainItems(param) ? lines : lines.map((line): unknown => JSON.parse(line));
 }
 
 export function Field({ name, param }: { name: string; param: ParamSpec }) {
   const help = param.description && <small>{param.description}</small>;
   const first = String(param.default ?? "");
-  if (param.type === "boolean") return <label class="check"><input type="checkbox" name={name} defaultChecked={param.default === true} /> {name}{help}</label>;
+  if (param.type === "boolean")
+    return (
+      <label class="check">
+        <input type="checkbox" name={name} defaultChecked={param.default === true} /> {name}
+        {help}
+      </label>
+    );
   if (param.type === "list") return <ListField name={name} param={param} />;
   if (param.choices !== undefined) {
     const choices = [...(param.default === undefined ? [""] : []), ...param.choices.map(String)];
-    return <label>{name}<select name={name} required={param.default === undefined}>{choices.map((one) => <option key={one} value={one} selected={one === first}>{one}</option>)}</select>{help}</label>;
+    return (
+      <label>
+        {name}
+        <select name={name} required={param.default === undefined}>
+          {choices.map((one) => (
+            <option key={one} value={one} selected={one === first}>
+              {one}
+            </option>
+          ))}
+        </select>
+        {help}
+      </label>
+    );
   }
   const common = { name, defaultValue: first, required: true };
-  if (isNumber(param)) return <label>{name}<input {...common} type="number" step={param.type === "number" ? "any" : 1} />{help}</label>;
-  if (param.type === "date") return <label>{name}<input {...common} type="date" />{help}</label>;
-  return <label>{name}<input {...common} required={param.default === undefined} />{help}</label>;
+  if (isNumber(param))
+    return (
+      <label>
+        {name}
+        <input {...common} type="number" step={param.type === "number" ? "any" : 1} />
+        {help}
+      </label>
+    );
+  if (param.type === "date")
+    return (
+      <label>
+        {name}
+        <input {...common} type="date" />
+        {help}
+      </label>
+    );
+  return (
+    <label>
+      {name}
+      <input {...common} required={param.default === undefined} />
+      {help}
+    </label>
+  );
 }
 
 function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
   if (param.type === "boolean") return text !== null;
   if (param.type === "list") return listOf(param, text ?? "");
-  if (param.type === "integer" && !Number.isSafeInteger(Number(text))) throw new Error(`${name} is too large for a browser; use \`relais run\`.`);
+  if (param.type === "integer" && !Number.isSafeInteger(Number(text)))
+    throw new Error(`${name} is too large for a browser; use \`relais run\`.`);
   return isNumber(param) ? Number(text) : text;
 }
 
 export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(params).map(([name, param]) => [name, valueOf(name, param, given.get(name) as string | null)]));
+  return Object.fromEntries(
+    Object.entries(params).map(([name, param]) => [name, valueOf(name, param, given.get(name) as string | null)]),
+  );
 }
 
 export function RunForm({ path, params }: { path: string; params: Record<string, ParamSpec> }) {
@@ -66,7 +113,10 @@ export function RunForm({ path, params }: { path: string; params: Record<string,
     const given = new FormData(form);
     isBusy.value = true;
     try {
-      const run = await requestJson<WorkflowRun>(`${path}:run`, { method: "POST", body: { params: valuesOf(params, given) } });
+      const run = await requestJson<WorkflowRun>(`${path}:run`, {
+        method: "POST",
+        body: { params: valuesOf(params, given) },
+      });
       go(hrefOfWorkflowRun(run.id));
     } catch (thrown) {
       error.value = errorText(thrown);
@@ -74,10 +124,24 @@ export function RunForm({ path, params }: { path: string; params: Record<string,
     isBusy.value = false;
   };
   return (
-    <form class="run-form" onSubmit={(event) => { event.preventDefault(); void start(event.currentTarget); }}>
+    <form
+      class="run-form"
+      onSubmit={(event) => {
+        event.preventDefault();
+        void start(event.currentTarget);
+      }}
+    >
       {error.value && <ErrorMessage what={error.value} />}
-      <div class="fields">{Object.entries(params).map(([name, param]) => <Field key={name} name={name} param={param} />)}</div>
-      <div class="buttons"><button class="primary" disabled={isBusy.value}>Start</button></div>
+      <div class="fields">
+        {Object.entries(params).map(([name, param]) => (
+          <Field key={name} name={name} param={param} />
+        ))}
+      </div>
+      <div class="buttons">
+        <button class="primary" disabled={isBusy.value}>
+          Start
+        </button>
+      </div>
     </form>
   );
 }

@@ -36,7 +36,19 @@ export function Graph({ version, ...props }: Props & { version: string }) {
   const zoom = wanted.value ?? Math.max(fitting, ZOOM_READABLE);
 
   // The point of the drawing that stays in the middle while the zoom changes.
-  const middle = useMemo(() => ({ x: 0, y: 0, ...drawing.centres[Math.max(0, steps.findIndex(([name]) => name === chosen))] }), [drawing]);
+  const middle = useMemo(
+    () => ({
+      x: 0,
+      y: 0,
+      ...drawing.centres[
+        Math.max(
+          0,
+          steps.findIndex(([name]) => name === chosen),
+        )
+      ],
+    }),
+    [drawing],
+  );
   useLayoutEffect(() => {
     const view = frame.current;
     view?.scrollTo(middle.x * zoom - view.clientWidth / 2, middle.y * zoom - view.clientHeight / 2);
@@ -55,7 +67,8 @@ export function Graph({ version, ...props }: Props & { version: string }) {
     zoomBy(ZOOM_STEP ** (-event.deltaY / 100));
   };
   const drag = (event: PointerEvent) => {
-    if (event.pointerType === "mouse" && event.buttons === 1) frame.current?.scrollBy(-event.movementX, -event.movementY);
+    if (event.pointerType === "mouse" && event.buttons === 1)
+      frame.current?.scrollBy(-event.movementX, -event.movementY);
   };
   const turn = () => {
     isTurned.value = !isTurned.value;
@@ -64,16 +77,33 @@ export function Graph({ version, ...props }: Props & { version: string }) {
 
   const tools = (
     <div class="buttons">
-      <button type="button" aria-label="Zoom out" onClick={() => zoomBy(1 / ZOOM_STEP)}>−</button>
+      <button type="button" aria-label="Zoom out" onClick={() => zoomBy(1 / ZOOM_STEP)}>
+        −
+      </button>
       <span class="figure">{Math.round(zoom * 100)} %</span>
-      <button type="button" aria-label="Zoom in" onClick={() => zoomBy(ZOOM_STEP)}>+</button>
-      <button type="button" onClick={() => (wanted.value = fitting)}>Fit</button>
-      <button type="button" onClick={turn}>Turn</button>
+      <button type="button" aria-label="Zoom in" onClick={() => zoomBy(ZOOM_STEP)}>
+        +
+      </button>
+      <button type="button" onClick={() => (wanted.value = fitting)}>
+        Fit
+      </button>
+      <button type="button" onClick={turn}>
+        Turn
+      </button>
     </div>
   );
   return (
     <Panel title="Graph" id="graph" side={tools}>
-      <div ref={frame} class="graph-frame" style={{ maxHeight: `${HEIGHT_MAX + SCROLLBAR}px` }} tabIndex={0} role="img" aria-label="The graph of the steps. The timeline has them as a list." onWheel={wheel} onPointerMove={drag}>
+      <div
+        ref={frame}
+        class="graph-frame"
+        style={{ maxHeight: `${HEIGHT_MAX + SCROLLBAR}px` }}
+        tabIndex={0}
+        role="img"
+        aria-label="The graph of the steps. The timeline has them as a list."
+        onWheel={wheel}
+        onPointerMove={drag}
+      >
         <Picture {...props} drawing={drawing} zoom={zoom} />
       </div>
       <p class="note">{zoom > fitting && "Drag to see the rest. "}A dashed edge has another condition than success.</p>
@@ -96,23 +126,54 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
   const pointed = useSignal<string | null>(null);
   const lit = pointed.value ?? chosen;
   return (
-    <svg class="graph" viewBox={`0 0 ${width} ${height}`} width={width * zoom} height={height * zoom} aria-hidden="true">
-      <marker id="arrow" markerUnits="userSpaceOnUse" markerWidth="6" markerHeight="8" refX="6" refY="4" orient="auto"><polygon points="0 0 6 4 0 8" /></marker>
+    <svg
+      class="graph"
+      viewBox={`0 0 ${width} ${height}`}
+      width={width * zoom}
+      height={height * zoom}
+      aria-hidden="true"
+    >
+      <marker id="arrow" markerUnits="userSpaceOnUse" markerWidth="6" markerHeight="8" refX="6" refY="4" orient="auto">
+        <polygon points="0 0 6 4 0 8" />
+      </marker>
       {edges.map(({ from, to, path, condition }, at) => (
-        <path key={at} d={path} marker-end="url(#arrow)" class={`${condition === "succeeded" ? "" : "other"}${from === lit || to === lit ? " lit" : ""}`}>
+        <path
+          key={at}
+          d={path}
+          marker-end="url(#arrow)"
+          class={`${condition === "succeeded" ? "" : "other"}${from === lit || to === lit ? " lit" : ""}`}
+        >
           <title>{`${to} needs ${from}: ${condition}`}</title>
         </path>
       ))}
       {steps.map(([name, step], at) => {
         const centre = centres[at];
         const state = stateOf(step);
-        return centre && (
-          <g key={name} class={`${toneOf(state)}${name === chosen ? " chosen" : ""}`} onClick={() => onChoose(name)} onPointerEnter={() => (pointed.value = name)} onPointerLeave={() => (pointed.value = null)}>
-            <title>{`${name}: ${state}`}</title>
-            <rect x={centre.x - boxWidth / 2} y={centre.y - BOX_HEIGHT / 2} width={boxWidth} height={BOX_HEIGHT} rx="6" />
-            <text x={centre.x} y={centre.y - 7}>{signOf(state)} {shortened(name)}</text>
-            <text x={centre.x} y={centre.y + 9} class="detail">{detailOf(step)}</text>
-          </g>
+        return (
+          centre && (
+            <g
+              key={name}
+              class={`${toneOf(state)}${name === chosen ? " chosen" : ""}`}
+              onClick={() => onChoose(name)}
+              onPointerEnter={() => (pointed.value = name)}
+              onPointerLeave={() => (pointed.value = null)}
+            >
+              <title>{`${name}: ${state}`}</title>
+              <rect
+                x={centre.x - boxWidth / 2}
+                y={centre.y - BOX_HEIGHT / 2}
+                width={boxWidth}
+                height={BOX_HEIGHT}
+                rx="6"
+              />
+              <text x={centre.x} y={centre.y - 7}>
+                {signOf(state)} {shortened(name)}
+              </text>
+              <text x={centre.x} y={centre.y + 9} class="detail">
+                {detailOf(step)}
+              </text>
+            </g>
+          )
         );
       })}
     </svg>

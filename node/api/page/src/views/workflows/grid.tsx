@@ -30,12 +30,27 @@ export function Grid({ workflow }: { workflow: Workflow }) {
   const sides = isNarrow ? NARROW : WIDE;
   const room = useWidth(box) - sides.names - sides.trend;
   const columns = Math.max(1, Math.floor(room / (showsDurations.value ? CELL.withDuration : CELL.plain)));
-  const { value, error, again } = useHistory([["workflow", workflow.name], ["state", STATES], ["cursor", cursors.value.at(-1) ?? ""]], columns, POLL_MS);
+  const { value, error, again } = useHistory(
+    [
+      ["workflow", workflow.name],
+      ["state", STATES],
+      ["cursor", cursors.value.at(-1) ?? ""],
+    ],
+    columns,
+    POLL_MS,
+  );
   const page = value.value;
 
   const tools = (
     <div class="buttons">
-      <label class="check"><input type="checkbox" checked={showsDurations.value} onChange={() => (showsDurations.value = !showsDurations.value)} /> Durations</label>
+      <label class="check">
+        <input
+          type="checkbox"
+          checked={showsDurations.value}
+          onChange={() => (showsDurations.value = !showsDurations.value)}
+        />{" "}
+        Durations
+      </label>
       <Pager cursors={cursors} next={page?.next_cursor} />
     </div>
   );
@@ -43,17 +58,43 @@ export function Grid({ workflow }: { workflow: Workflow }) {
     <Panel title="Runs by step" id="runs" side={tools}>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div ref={box} class="scrolls">
-        {page === null ? <Loading what="its runs" /> : <Table workflow={workflow} runs={page.runs.slice(0, columns).reverse()} showsDurations={showsDurations.value} />}
+        {page === null ? (
+          <Loading what="its runs" />
+        ) : (
+          <Table
+            workflow={workflow}
+            runs={page.runs.slice(0, columns).reverse()}
+            showsDurations={showsDurations.value}
+          />
+        )}
       </div>
       <ul class="legend">
-        {LEGEND.map((state) => <li key={state}><span class={`grid-cell ${toneOf(state)}`} aria-hidden="true">{signOf(state)}</span>{state}</li>)}
-        <li><span class="grid-cell retried" aria-hidden="true" />tried more than once</li>
+        {LEGEND.map((state) => (
+          <li key={state}>
+            <span class={`grid-cell ${toneOf(state)}`} aria-hidden="true">
+              {signOf(state)}
+            </span>
+            {state}
+          </li>
+        ))}
+        <li>
+          <span class="grid-cell retried" aria-hidden="true" />
+          tried more than once
+        </li>
       </ul>
     </Panel>
   );
 }
 
-function Table({ workflow, runs, showsDurations }: { workflow: Workflow; runs: RunSummary[]; showsDurations: boolean }) {
+function Table({
+  workflow,
+  runs,
+  showsDurations,
+}: {
+  workflow: Workflow;
+  runs: RunSummary[];
+  showsDurations: boolean;
+}) {
   if (runs.length === 0) return <Empty title="No run has started yet" />;
   const clock = new Clock(workflow);
   const times = runs.map((run) => clock.minute(run.time));
@@ -66,7 +107,13 @@ function Table({ workflow, runs, showsDurations }: { workflow: Workflow; runs: R
     return (
       <th key={run.id} scope="col" title={`${time}: ${span(run.duration_ms)}`}>
         <svg viewBox="0 0 10 10" preserveAspectRatio="none" aria-hidden="true">
-          <rect class={`timeline-bar ${toneOf(stateOfRun(run))}`} x="2" width="6" y={10 - (10 * (run.duration_ms ?? 0)) / longest} height="10" />
+          <rect
+            class={`timeline-bar ${toneOf(stateOfRun(run))}`}
+            x="2"
+            width="6"
+            y={10 - (10 * (run.duration_ms ?? 0)) / longest}
+            height="10"
+          />
         </svg>
         <b>{beginsMonth && monthOf(time.slice(0, 10))}</b>
         {Number(time.slice(8, 10))}
@@ -78,9 +125,22 @@ function Table({ workflow, runs, showsDurations }: { workflow: Workflow; runs: R
     const samples = samplesOf(runs, step);
     return (
       <tr key={step} class={step === undefined ? "whole" : undefined}>
-        <th scope="row"><span class="clip" title={step}>{step ?? "Whole run"}</span></th>
-        {runs.map((run, at) => <td key={run.id}><Cell run={run} name={step} time={times[at] ?? ""} showsDuration={showsDurations} /></td>)}
-        <td class="grid-trend"><div><TrendLine samples={samples} />{span(median(durationsOf(samples)))}</div></td>
+        <th scope="row">
+          <span class="clip" title={step}>
+            {step ?? "Whole run"}
+          </span>
+        </th>
+        {runs.map((run, at) => (
+          <td key={run.id}>
+            <Cell run={run} name={step} time={times[at] ?? ""} showsDuration={showsDurations} />
+          </td>
+        ))}
+        <td class="grid-trend">
+          <div>
+            <TrendLine samples={samples} />
+            {span(median(durationsOf(samples)))}
+          </div>
+        </td>
       </tr>
     );
   };
@@ -88,12 +148,20 @@ function Table({ workflow, runs, showsDurations }: { workflow: Workflow; runs: R
     <table class={showsDurations ? "run-grid with-durations" : "run-grid"}>
       <thead>
         <tr>
-          <th scope="col"><small>up to {span(longest)}</small>{times[0]?.slice(0, 4)}, {clock.zone}</th>
+          <th scope="col">
+            <small>up to {span(longest)}</small>
+            {times[0]?.slice(0, 4)}, {clock.zone}
+          </th>
           {runs.map(head)}
-          <th scope="col" class="grid-trend">Trend, median</th>
+          <th scope="col" class="grid-trend">
+            Trend, median
+          </th>
         </tr>
       </thead>
-      <tbody>{row()}{stepNames(workflow, runs).map(row)}</tbody>
+      <tbody>
+        {row()}
+        {stepNames(workflow, runs).map(row)}
+      </tbody>
     </table>
   );
 }
@@ -103,7 +171,17 @@ function stateOfRun(run: RunSummary): string {
 }
 
 /** Without the name of a step, it stands for the whole run. Only those cells take the focus, or a keyboard would have hundreds. */
-function Cell({ run, name, time, showsDuration }: { run: RunSummary; name?: string; time: string; showsDuration: boolean }) {
+function Cell({
+  run,
+  name,
+  time,
+  showsDuration,
+}: {
+  run: RunSummary;
+  name?: string;
+  time: string;
+  showsDuration: boolean;
+}) {
   const step = name === undefined ? undefined : stepOf(run, name);
   if (name !== undefined && step === undefined) return null;
 
@@ -120,7 +198,13 @@ function Cell({ run, name, time, showsDuration }: { run: RunSummary; name?: stri
   const label = `${name ?? "The run"} for ${time}: ${facts.filter(Boolean).join(", ")}`;
   const duration = showsDuration && state === "succeeded" && ms !== null ? tiny(ms) : null;
   return (
-    <a class={`grid-cell ${toneOf(state)}${tries > 1 ? " retried" : ""}`} href={hrefOfSummary(run, name)} title={label} aria-label={duration === null ? label : `${duration} ${label}`} tabIndex={step && -1}>
+    <a
+      class={`grid-cell ${toneOf(state)}${tries > 1 ? " retried" : ""}`}
+      href={hrefOfSummary(run, name)}
+      title={label}
+      aria-label={duration === null ? label : `${duration} ${label}`}
+      tabIndex={step && -1}
+    >
       {duration ?? signOf(state)}
     </a>
   );

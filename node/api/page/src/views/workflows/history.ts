@@ -25,7 +25,11 @@ export async function readHistory(text: string, signal: AbortSignal): Promise<Ru
 
 /** Empty values of the filter are left out. */
 export function useHistory(filter: [string, string][], limit: number, everyMs: number): Resource<RunHistory> {
-  const query = new URLSearchParams([...filter.filter(([, value]) => value !== ""), ["limit", String(limit)], ["consistency", "local"]]);
+  const query = new URLSearchParams([
+    ...filter.filter(([, value]) => value !== ""),
+    ["limit", String(limit)],
+    ["consistency", "local"],
+  ]);
   return useResource(query.toString(), ["reset"], everyMs, { read: readHistory });
 }
 
@@ -51,7 +55,8 @@ export class Clock {
   constructor(workflow: Pick<Workflow, "on">) {
     const on = workflow.on as { schedule?: { time_zone?: string } } | null;
     // Swedish dates are written like 2026-12-31 23:59.
-    const formatIn = (timeZone: string) => new Intl.DateTimeFormat("sv-SE", { timeZone, dateStyle: "short", timeStyle: "short" });
+    const formatIn = (timeZone: string) =>
+      new Intl.DateTimeFormat("sv-SE", { timeZone, dateStyle: "short", timeStyle: "short" });
     try {
       this.format = formatIn(on?.schedule?.time_zone ?? "UTC");
     } catch {
@@ -79,5 +84,7 @@ export function monthOf(date: string): string {
 }
 
 export function paramsText(params: object): string {
-  return Object.entries(params).map(([name, value]) => `${name}=${String(value)}`).join(", ");
+  return Object.entries(params)
+    .map(([name, value]) => `${name}=${String(value)}`)
+    .join(", ");
 }

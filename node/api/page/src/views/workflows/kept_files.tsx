@@ -28,11 +28,19 @@ export function KeptFiles({ run, step }: { run: string; step: string | null }) {
     <ul class="kept-files" aria-label="Kept files">
       {files.slice(0, SHOWN_MAX).map((file) => (
         <li key={file.job + file.path}>
-          <button type="button" onClick={() => void done(() => save(file))}>Download {file.path}</button>
-          <span class="muted">{bytes(file.size)}, from {origin(file)}</span>
+          <button type="button" onClick={() => void done(() => save(file))}>
+            Download {file.path}
+          </button>
+          <span class="muted">
+            {bytes(file.size)}, from {origin(file)}
+          </span>
         </li>
       ))}
-      {files.length > SHOWN_MAX && <li class="muted">{plural(files.length - SHOWN_MAX, "more file")}: <code>relais files {run}</code></li>}
+      {files.length > SHOWN_MAX && (
+        <li class="muted">
+          {plural(files.length - SHOWN_MAX, "more file")}: <code>relais files {run}</code>
+        </li>
+      )}
     </ul>
   );
 }

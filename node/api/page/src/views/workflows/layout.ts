@@ -16,9 +16,23 @@ const MARGIN = 12;
 const ARROW = 6;
 
 export type Needs = [string, { needs: Record<string, string> }][];
-interface Point { x: number; y: number }
-export interface Edge { from: string; to: string; condition: string; path: string }
-export interface Drawing { width: number; height: number; boxWidth: number; centres: Point[]; edges: Edge[] }
+interface Point {
+  x: number;
+  y: number;
+}
+export interface Edge {
+  from: string;
+  to: string;
+  condition: string;
+  path: string;
+}
+export interface Drawing {
+  width: number;
+  height: number;
+  boxWidth: number;
+  centres: Point[];
+  edges: Edge[];
+}
 
 function boxWidthOf(steps: Needs): number {
   return Math.max(BOX_WIDTH_MIN, ...steps.map(([name]) => Math.ceil((Math.min(name.length, NAME_CHARS) + 4) * LETTER)));
@@ -50,7 +64,8 @@ export function place(steps: Needs, isSideways: boolean): Drawing {
   const ids = new Map(steps.map(([name], at) => [name, String(at)]));
   for (const id of ids.values()) graph.setNode(id, { width: box.x, height: box.y });
   steps.forEach(([to, step], at) => {
-    for (const [from, condition] of Object.entries(step.needs)) graph.setEdge(ids.get(from) ?? "", String(at), { from, to, condition });
+    for (const [from, condition] of Object.entries(step.needs))
+      graph.setEdge(ids.get(from) ?? "", String(at), { from, to, condition });
   });
   layout(graph);
 
@@ -63,7 +78,10 @@ export function place(steps: Needs, isSideways: boolean): Drawing {
   });
 
   // The library's own size leaves out the lanes beside the outermost boxes.
-  const across = [...nodes.flatMap(({ x }) => [x - box.x / 2, x + box.x / 2]), ...routes.flatMap(({ stops }) => stops.map(({ x }) => x))];
+  const across = [
+    ...nodes.flatMap(({ x }) => [x - box.x / 2, x + box.x / 2]),
+    ...routes.flatMap(({ stops }) => stops.map(({ x }) => x)),
+  ];
   const left = across.reduce((least, x) => Math.min(least, x), 0);
   const right = across.reduce((most, x) => Math.max(most, x), 0);
   const drawn = ({ x, y }: Point) => turned({ x: x - left + MARGIN, y: y + MARGIN });

@@ -14,11 +14,20 @@ const RELATIONS = [
 export function Links({ of }: { of: Workflow }) {
   return (
     <>
-      {RELATIONS.map(([field, label]) => of[field] && (
-        <small key={field} class="workflow-links">
-          {label} {of[field].map((name, at) => <span key={name}>{at > 0 && ", "}<a href={hrefOfWorkflow(name)}>{name}</a></span>)}
-        </small>
-      ))}
+      {RELATIONS.map(
+        ([field, label]) =>
+          of[field] && (
+            <small key={field} class="workflow-links">
+              {label}{" "}
+              {of[field].map((name, at) => (
+                <span key={name}>
+                  {at > 0 && ", "}
+                  <a href={hrefOfWorkflow(name)}>{name}</a>
+                </span>
+              ))}
+            </small>
+          ),
+      )}
     </>
   );
 }

@@ -16,7 +16,10 @@ class Marking {
   note = "";
   withoutOutputs = false;
 
-  constructor(readonly run: WorkflowRun, readonly first: string) {
+  constructor(
+    readonly run: WorkflowRun,
+    readonly first: string,
+  ) {
     this.steps = signal([first]);
   }
 
@@ -24,8 +27,14 @@ class Marking {
     this.steps.value = steps;
     this.answer.value = {};
     this.withoutOutputs = false;
-    const asked = requestJson<MarkPreview>(`v1/runs/${this.run.id}:mark-done?dry_run=true`, { method: "POST", body: { steps, note: "preview" } });
-    const answer = await asked.then((preview) => ({ preview }), (error: unknown) => ({ error: errorText(error) }));
+    const asked = requestJson<MarkPreview>(`v1/runs/${this.run.id}:mark-done?dry_run=true`, {
+      method: "POST",
+      body: { steps, note: "preview" },
+    });
+    const answer = await asked.then(
+      (preview) => ({ preview }),
+      (error: unknown) => ({ error: errorText(error) }),
+    );
     if (this.steps.value === steps) this.answer.value = answer;
   }
 
@@ -34,7 +43,10 @@ class Marking {
     const steps = this.steps.value;
     const given = [...this.results].filter(([name, text]) => steps.includes(name) && text.trim() !== "");
     const results = Object.fromEntries(given.map(([name, text]) => [name, checked(name, text)]));
-    await requestJson(`v1/runs/${this.run.id}:mark-done`, { method: "POST", body: { steps, note: this.note, results, without_outputs: this.withoutOutputs } });
+    await requestJson(`v1/runs/${this.run.id}:mark-done`, {
+      method: "POST",
+      body: { steps, note: this.note, results, without_outputs: this.withoutOutputs },
+    });
   }
 }
 
@@ -54,11 +66,26 @@ export function canBeMarked(step: RunStep): boolean {
 function Outputs({ marking, missing }: { marking: Marking; missing: string[] }) {
   return (
     <>
-      {missing.map((text) => <p key={text} class="warning"><Prose text={text} /></p>)}
-      {marking.steps.value.filter((name) => !marking.run.steps[name]?.items).map((name) => (
-        <label key={name}>Result of {name} (JSON)<input defaultValue={marking.results.get(name) ?? ""} onInput={(event) => marking.results.set(name, event.currentTarget.value)} /></label>
+      {missing.map((text) => (
+        <p key={text} class="warning">
+          <Prose text={text} />
+        </p>
       ))}
-      <label class="check"><input type="checkbox" onChange={(event) => (marking.withoutOutputs = event.currentTarget.checked)} /> Go on without these outputs</label>
+      {marking.steps.value
+        .filter((name) => !marking.run.steps[name]?.items)
+        .map((name) => (
+          <label key={name}>
+            Result of {name} (JSON)
+            <input
+              defaultValue={marking.results.get(name) ?? ""}
+              onInput={(event) => marking.results.set(name, event.currentTarget.value)}
+            />
+          </label>
+        ))}
+      <label class="check">
+        <input type="checkbox" onChange={(event) => (marking.withoutOutputs = event.currentTarget.checked)} /> Go on
+        without these outputs
+      </label>
     </>
   );
 }
@@ -67,14 +94,24 @@ function Form({ marking }: { marking: Marking }) {
   const steps = marking.steps.value;
   const { preview, error } = marking.answer.value;
   const others = inOrder(marking.run).filter(([name, step]) => name !== marking.first && canBeMarked(step));
-  const toggle = (name: string) => void marking.choose(steps.includes(name) ? steps.filter((one) => one !== name) : [...steps, name]);
+  const toggle = (name: string) =>
+    void marking.choose(steps.includes(name) ? steps.filter((one) => one !== name) : [...steps, name]);
   return (
     <div class="stack">
       <p>The step does not run again. The run and the audit trail show who has marked it, and the note.</p>
-      <label>Note: what was done instead<input maxLength={500} required onInput={(event) => (marking.note = event.currentTarget.value)} /></label>
-      {others.map(([name]) => <label key={name} class="check"><input type="checkbox" checked={steps.includes(name)} onChange={() => toggle(name)} /> {name} is done, too</label>)}
+      <label>
+        Note: what was done instead
+        <input maxLength={500} required onInput={(event) => (marking.note = event.currentTarget.value)} />
+      </label>
+      {others.map(([name]) => (
+        <label key={name} class="check">
+          <input type="checkbox" checked={steps.includes(name)} onChange={() => toggle(name)} /> {name} is done, too
+        </label>
+      ))}
       {preview && preview.missing_outputs.length > 0 && <Outputs marking={marking} missing={preview.missing_outputs} />}
-      <div><Steps plan={{ preview: preview?.retry, error }} /></div>
+      <div>
+        <Steps plan={{ preview: preview?.retry, error }} />
+      </div>
     </div>
   );
 }

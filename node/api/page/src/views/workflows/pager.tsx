@@ -7,8 +7,20 @@ export function Pager({ cursors, next }: { cursors: Signal<string[]>; next: stri
   const isLoading = next === cursors.value.at(-1);
   return (
     <span class="buttons">
-      <button type="button" disabled={!next} onClick={() => next && !isLoading && (cursors.value = [...cursors.value, next])}>Older</button>
-      <button type="button" disabled={cursors.value.length === 0} onClick={() => (cursors.value = cursors.value.slice(0, -1))}>Newer</button>
+      <button
+        type="button"
+        disabled={!next}
+        onClick={() => next && !isLoading && (cursors.value = [...cursors.value, next])}
+      >
+        Older
+      </button>
+      <button
+        type="button"
+        disabled={cursors.value.length === 0}
+        onClick={() => (cursors.value = cursors.value.slice(0, -1))}
+      >
+        Newer
+      </button>
     </span>
   );
 }

@@ -27,7 +27,13 @@ function DayInput({ field }: { field: "since" | "until" }) {
     // While a year is being typed, it is 2, 20 and 202.
     if (day === "" || bound.getTime() > 0) setInQuery(field, day && bound.toISOString());
   };
-  return <input type="date" defaultValue={Number.isNaN(time) ? "" : moment(new Date(time).toISOString()).slice(0, 10)} onChange={(event) => change(event.currentTarget.value)} />;
+  return (
+    <input
+      type="date"
+      defaultValue={Number.isNaN(time) ? "" : moment(new Date(time).toISOString()).slice(0, 10)}
+      onChange={(event) => change(event.currentTarget.value)}
+    />
+  );
 }
 
 export function RunsView({ workflow }: { workflow?: string }) {
@@ -37,16 +43,35 @@ export function RunsView({ workflow }: { workflow?: string }) {
   return (
     <>
       <form class="filter" role="search" aria-label="Filter runs" onSubmit={(event) => event.preventDefault()}>
-        {workflow === undefined && <label>Workflow<FilterInput field="workflow" placeholder="all" /></label>}
-        <label>State
+        {workflow === undefined && (
+          <label>
+            Workflow
+            <FilterInput field="workflow" placeholder="all" />
+          </label>
+        )}
+        <label>
+          State
           <select value={query.get("state") ?? ""} onChange={(event) => setInQuery("state", event.currentTarget.value)}>
             <option value="">all</option>
-            {STATES.map((one) => <option key={one} value={one}>{one}</option>)}
+            {STATES.map((one) => (
+              <option key={one} value={one}>
+                {one}
+              </option>
+            ))}
           </select>
         </label>
-        <label>Parameter<FilterInput field="param" placeholder="name=value" /></label>
-        <label>First day<DayInput field="since" /></label>
-        <label>Last day<DayInput field="until" /></label>
+        <label>
+          Parameter
+          <FilterInput field="param" placeholder="name=value" />
+        </label>
+        <label>
+          First day
+          <DayInput field="since" />
+        </label>
+        <label>
+          Last day
+          <DayInput field="until" />
+        </label>
       </form>
       <Table key={filter.toString()} filter={filter} namesWorkflow={workflow === undefined} />
     </>
@@ -60,7 +85,11 @@ function canContinue(run: RunSummary): boolean {
 function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkflow: boolean }) {
   const cursors = useSignal<string[]>([]);
   const selected = useSignal<string[]>([]);
-  const { value, error, again } = useHistory([...filter, ["with_trials", "true"], ["cursor", cursors.value.at(-1) ?? ""]], ROWS, POLL_MS);
+  const { value, error, again } = useHistory(
+    [...filter, ["with_trials", "true"], ["cursor", cursors.value.at(-1) ?? ""]],
+    ROWS,
+    POLL_MS,
+  );
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value === null) return <Loading what="runs" />;
   const { runs, next_cursor } = value.value;
@@ -80,8 +109,16 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
     <>
       <div class="bar">
         <span class="buttons">
-          {ids.length > 0 && <button type="button" class="primary" onClick={() => continueMany(ids, changed)}>Continue {ids.length} selected …</button>}
-          {ids.length === 0 && RETRIABLE.has(state) && may("run") && <button type="button" onClick={() => continueMany(matching, changed)}>Continue all {state} …</button>}
+          {ids.length > 0 && (
+            <button type="button" class="primary" onClick={() => continueMany(ids, changed)}>
+              Continue {ids.length} selected …
+            </button>
+          )}
+          {ids.length === 0 && RETRIABLE.has(state) && may("run") && (
+            <button type="button" onClick={() => continueMany(matching, changed)}>
+              Continue all {state} …
+            </button>
+          )}
         </span>
         <Pager cursors={cursors} next={next_cursor} />
       </div>
@@ -89,23 +126,47 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
         <table class="runs">
           <thead>
             <tr>
-              <th scope="col"><span class="offscreen">Select</span></th><th scope="col">For</th><th scope="col">State</th>
-              <th scope="col" class="num">Took</th><th scope="col">Parameters</th><th scope="col">Remarks</th>
+              <th scope="col">
+                <span class="offscreen">Select</span>
+              </th>
+              <th scope="col">For</th>
+              <th scope="col">State</th>
+              <th scope="col" class="num">
+                Took
+              </th>
+              <th scope="col">Parameters</th>
+              <th scope="col">Remarks</th>
             </tr>
           </thead>
           <tbody>
             {runs.map((run) => (
               <tr key={run.id}>
-                <td>{canContinue(run) && may("run") && <input type="checkbox" checked={ids.includes(run.id)} aria-label={`Select the run for ${moment(run.time)}`} onChange={() => toggle(run.id)} />}</td>
+                <td>
+                  {canContinue(run) && may("run") && (
+                    <input
+                      type="checkbox"
+                      checked={ids.includes(run.id)}
+                      aria-label={`Select the run for ${moment(run.time)}`}
+                      onChange={() => toggle(run.id)}
+                    />
+                  )}
+                </td>
                 <th scope="row">
                   <a href={hrefOfSummary(run)}>{moment(run.time)}</a>
                   {run.trial && <Badge word="trial" tone="calm" />}
-                  <small>{namesWorkflow ? <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> : shortId(run.id)}{run.backfill && ", backfill"}</small>
+                  <small>
+                    {namesWorkflow ? <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> : shortId(run.id)}
+                    {run.backfill && ", backfill"}
+                  </small>
                 </th>
-                <td><StateBadge state={run.state} /></td>
+                <td>
+                  <StateBadge state={run.state} />
+                </td>
                 <td class="num">{span(run.duration_ms)}</td>
                 <td>{paramsText(run.params)}</td>
-                <td><Remarks run={run} /></td>
+                <td>
+                  <Remarks run={run} />
+                </td>
               </tr>
             ))}
           </tbody>
@@ -117,13 +178,22 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
 
 function Remarks({ run }: { run: RunSummary }) {
   const steps = Object.entries(run.steps);
-  const named = (some: typeof steps) => (some.length > NAMED ? plural(some.length, "step") : some.map(([name]) => name).join(", "));
+  const named = (some: typeof steps) =>
+    some.length > NAMED ? plural(some.length, "step") : some.map(([name]) => name).join(", ");
   const marked = named(steps.filter(([, step]) => step.marked_done));
   const retried = named(steps.filter(([, step]) => step.attempts > 1));
-  const notes = [retried && `${retried} retried`, run.round > 0 && `continued ${plural(run.round, "time")}`, !run.stored && "only the summary is left"];
+  const notes = [
+    retried && `${retried} retried`,
+    run.round > 0 && `continued ${plural(run.round, "time")}`,
+    !run.stored && "only the summary is left",
+  ];
   return (
     <>
-      {run.error && <span class="job-error"><Prose text={run.error} /></span>}
+      {run.error && (
+        <span class="job-error">
+          <Prose text={run.error} />
+        </span>
+      )}
       {marked && <b class="block schedule-warning">✎ {marked} marked as done</b>}
       <small>{notes.filter(Boolean).join(" · ")}</small>
     </>

@@ -25,14 +25,24 @@ export function Source({ path }: { path: string }) {
   if (value.value === null) return <Loading what="the source" />;
   return (
     <>
-      <pre class="source" tabIndex={0} aria-label="The definition"><code>{value.value}</code></pre>
+      <pre class="source" tabIndex={0} aria-label="The definition">
+        <code>{value.value}</code>
+      </pre>
       <p class="note">This is the definition as it is stored: without comments, and with the hashes of its files.</p>
     </>
   );
 }
 
 export function Versions({ workflow }: { workflow: Workflow }) {
-  const runs = useHistory([["workflow", workflow.name], ["without_steps", "true"]], RUNS_READ, POLL_MS).value.value?.runs ?? [];
+  const runs =
+    useHistory(
+      [
+        ["workflow", workflow.name],
+        ["without_steps", "true"],
+      ],
+      RUNS_READ,
+      POLL_MS,
+    ).value.value?.runs ?? [];
   const chosen = where.value.query.get("version") ?? workflow.version;
   const versions = new Map([[workflow.version, "newest"]]);
   for (const run of runs) {
@@ -41,12 +51,21 @@ export function Versions({ workflow }: { workflow: Workflow }) {
   if (!versions.has(chosen)) versions.set(chosen, "older");
 
   const choice = (
-    <label class="inline">Version
+    <label class="inline">
+      Version
       <select value={chosen} onChange={(event) => setInQuery("version", event.currentTarget.value)}>
-        {[...versions].map(([version, when]) => <option key={version} value={version}>{version}, {when}</option>)}
+        {[...versions].map(([version, when]) => (
+          <option key={version} value={version}>
+            {version}, {when}
+          </option>
+        ))}
       </select>
     </label>
   );
   const path = `v1/workflows/${encodeURIComponent(workflow.name)}/source?version=${encodeURIComponent(chosen)}`;
-  return <Panel title="Source" id="source" side={choice}><Source key={path} path={path} /></Panel>;
+  return (
+    <Panel title="Source" id="source" side={choice}>
+      <Source key={path} path={path} />
+    </Panel>
+  );
 }

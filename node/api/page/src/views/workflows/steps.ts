@@ -3,7 +3,17 @@
 import type { RunStep, RunSummary, StepSummary, Workflow, WorkflowRun } from "../../api/types";
 import { MARKED } from "../../parts/widgets";
 
-const SIGNS: Record<string, string> = { succeeded: "✓", failed: "✕", skipped: "–", cancelled: "⊘", waiting: "?", pending: "·", expired: "✕", blocked: "·", [MARKED]: "✎" };
+const SIGNS: Record<string, string> = {
+  succeeded: "✓",
+  failed: "✕",
+  skipped: "–",
+  cancelled: "⊘",
+  waiting: "?",
+  pending: "·",
+  expired: "✕",
+  blocked: "·",
+  [MARKED]: "✎",
+};
 
 /** Each step comes after those that it needs. */
 export function inOrder(run: WorkflowRun): [string, RunStep][] {

@@ -27,7 +27,8 @@ export function timeScale([begin, end]: Span, work: Span[]): TimeScale {
   const cuts = pauses.filter(([from, to]) => to - from > width);
 
   const shareOf = (time: number, [from, to]: Span) => Math.min(1, Math.max(0, (time - from) / (to - from)));
-  const length = (time: number) => cuts.reduce((sum, cut) => sum - shareOf(time, cut) * (cut[1] - cut[0] - width), time - begin);
+  const length = (time: number) =>
+    cuts.reduce((sum, cut) => sum - shareOf(time, cut) * (cut[1] - cut[0] - width), time - begin);
   const whole = length(end) || 1;
   return { at: (time) => length(time) / whole, cuts };
 }

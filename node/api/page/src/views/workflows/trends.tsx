@@ -25,7 +25,10 @@ export interface Sample {
 export function samplesOf(runs: RunSummary[], step?: string): Sample[] {
   return runs.map((run) => {
     const one = step === undefined ? run : stepOf(run, step);
-    const isMarked = step === undefined ? Object.values(run.steps).some((each) => each.marked_done) : stepOf(run, step)?.marked_done === true;
+    const isMarked =
+      step === undefined
+        ? Object.values(run.steps).some((each) => each.marked_done)
+        : stepOf(run, step)?.marked_done === true;
     const ms = one?.state === "succeeded" && !isMarked ? (one.duration_ms ?? null) : null;
     return { run, ms, hasFailed: one?.state === "failed" || isMarked };
   });
@@ -38,7 +41,9 @@ export function durationsOf(samples: Sample[]): number[] {
 /** A line from zero to the longest duration, with a tick for each failure. */
 export function TrendLine({ samples, pointed }: { samples: Sample[]; pointed?: number | null }) {
   const longest = Math.max(1, ...durationsOf(samples));
-  const points = samples.flatMap(({ ms }, at) => (ms === null ? [] : `${at + 0.5} ${(98 - (ms / longest) * 94).toFixed(1)}`));
+  const points = samples.flatMap(({ ms }, at) =>
+    ms === null ? [] : `${at + 0.5} ${(98 - (ms / longest) * 94).toFixed(1)}`,
+  );
   const failures = samples.map(({ hasFailed }, at) => (hasFailed ? `M${at + 0.5} 100v-14` : ""));
   return (
     <svg class="trend-line" viewBox={`0 0 ${samples.length} 100`} preserveAspectRatio="none" aria-hidden="true">
@@ -57,13 +62,23 @@ function Trend({ runs, step, clock }: { runs: RunSummary[]; step?: string; clock
   const failures = samples.filter((one) => one.hasFailed).length;
 
   const sample = samples[pointed.value ?? -1];
-  const point = (x: number, box: DOMRect) => (pointed.value = Math.floor(((x - box.left) / box.width) * samples.length));
-  const figures = durations.length === 0 ? "no duration" : `median ${span(median(durations))} · longest ${span(Math.max(...durations))}`;
+  const point = (x: number, box: DOMRect) =>
+    (pointed.value = Math.floor(((x - box.left) / box.width) * samples.length));
+  const figures =
+    durations.length === 0
+      ? "no duration"
+      : `median ${span(median(durations))} · longest ${span(Math.max(...durations))}`;
   return (
     <li class={step === undefined ? "whole" : undefined}>
       <div class="ends">
-        <h3 class="clip" title={step}>{step ?? "Whole run"}</h3>
-        {Math.abs(change) >= NOTABLE_GROWTH && <span class={`badge ${change > 0 ? "warn" : "ok"}`}>{Math.round(Math.abs(change) * 100)} % {change > 0 ? "longer" : "shorter"}</span>}
+        <h3 class="clip" title={step}>
+          {step ?? "Whole run"}
+        </h3>
+        {Math.abs(change) >= NOTABLE_GROWTH && (
+          <span class={`badge ${change > 0 ? "warn" : "ok"}`}>
+            {Math.round(Math.abs(change) * 100)} % {change > 0 ? "longer" : "shorter"}
+          </span>
+        )}
       </div>
       <div
         onPointerMove={(event) => point(event.clientX, event.currentTarget.getBoundingClientRect())}
@@ -72,14 +87,25 @@ function Trend({ runs, step, clock }: { runs: RunSummary[]; step?: string; clock
       >
         <TrendLine samples={samples} pointed={pointed.value} />
       </div>
-      <small>{sample ? `${clock.minute(sample.run.time)}: ${sample.hasFailed ? "failed" : span(sample.ms)}` : figures + (failures > 0 ? ` · ${failures} failed` : "")}</small>
+      <small>
+        {sample
+          ? `${clock.minute(sample.run.time)}: ${sample.hasFailed ? "failed" : span(sample.ms)}`
+          : figures + (failures > 0 ? ` · ${failures} failed` : "")}
+      </small>
     </li>
   );
 }
 
 export function Trends({ workflow }: { workflow: Workflow }) {
   const limit = useSignal(400);
-  const { value, error, again } = useHistory([["workflow", workflow.name], ["state", "succeeded,failed"]], limit.value, POLL_MS);
+  const { value, error, again } = useHistory(
+    [
+      ["workflow", workflow.name],
+      ["state", "succeeded,failed"],
+    ],
+    limit.value,
+    POLL_MS,
+  );
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value === null) return <Loading what="the history" />;
 
@@ -90,9 +116,14 @@ export function Trends({ workflow }: { workflow: Workflow }) {
 
   const clock = new Clock(workflow);
   const range = (
-    <label class="inline">Last
+    <label class="inline">
+      Last
       <select value={limit.value} onChange={(event) => (limit.value = Number(event.currentTarget.value))}>
-        {LIMITS.map((one) => <option key={one} value={one}>{plural(one, "run")}</option>)}
+        {LIMITS.map((one) => (
+          <option key={one} value={one}>
+            {plural(one, "run")}
+          </option>
+        ))}
       </select>
     </label>
   );
@@ -100,9 +131,14 @@ export function Trends({ workflow }: { workflow: Workflow }) {
     <Panel title={`Durations from ${clock.date(first.time)} to ${clock.date(last.time)}`} id="trends" side={range}>
       <ul class="trends">
         <Trend runs={runs} clock={clock} />
-        {stepNames(workflow, runs).map((name) => <Trend key={name} runs={runs} step={name} clock={clock} />)}
+        {stepNames(workflow, runs).map((name) => (
+          <Trend key={name} runs={runs} step={name} clock={clock} />
+        ))}
       </ul>
-      <p class="note">A line has the successes, without waiting, from zero to its longest one. A tick is a failure. A percentage compares the last quarter with the first.</p>
+      <p class="note">
+        A line has the successes, without waiting, from zero to its longest one. A tick is a failure. A percentage
+        compares the last quarter with the first.
+      </p>
     </Panel>
   );
 }

@@ -27,12 +27,14 @@ export function WorkflowView({ name }: { name: string }) {
   const path = `v1/workflows/${encodeURIComponent(name)}`;
   const { value, error, again } = useResource<Workflow>(path, ["schedule.", "reset"], POLL_MS);
   const workflow = value.value;
-  if (workflow === null) return error.value === null ? <Loading what="the workflow" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  const toggle = () => done(async () => {
-    await requestJson(`${path}:${workflow.paused ? "resume" : "pause"}`, { method: "POST" });
-    again();
-    return `${name} is ${workflow.paused ? "resumed" : "paused"}.`;
-  });
+  if (workflow === null)
+    return error.value === null ? <Loading what="the workflow" /> : <ErrorMessage what={error.value} onAgain={again} />;
+  const toggle = () =>
+    done(async () => {
+      await requestJson(`${path}:${workflow.paused ? "resume" : "pause"}`, { method: "POST" });
+      again();
+      return `${name} is ${workflow.paused ? "resumed" : "paused"}.`;
+    });
   const { queues = [] } = workflow;
   const mayRun = may("run", ...queues);
   const tabs = TABS.filter((one) => one !== "backfill" || mayRun);
@@ -46,26 +48,58 @@ export function WorkflowView({ name }: { name: string }) {
           <p class="muted">{workflow.description}</p>
           <Links of={workflow} />
         </div>
-        <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><Lacks of={workflow} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
+        <p class="job-state">
+          <Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} />
+          <Lacks of={workflow} />
+          <span class="muted">
+            Runs {workflow.times}; version {workflow.version}
+          </span>
+        </p>
         <div class="buttons">
-          <a class="button" href={hrefOf("output", { workflow: name })}>Search output</a>
-          {may("submit", ...queues) && <button type="button" onClick={() => void toggle()}>{workflow.paused ? "Resume" : "Pause"}</button>}
+          <a class="button" href={hrefOf("output", { workflow: name })}>
+            Search output
+          </a>
+          {may("submit", ...queues) && (
+            <button type="button" onClick={() => void toggle()}>
+              {workflow.paused ? "Resume" : "Pause"}
+            </button>
+          )}
         </div>
       </div>
-      {workflow.failed_scan && <p class="note" role="alert">New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed: <Prose text={workflow.failed_scan.error} /></p>}
+      {workflow.failed_scan && (
+        <p class="note" role="alert">
+          New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed:{" "}
+          <Prose text={workflow.failed_scan.error} />
+        </p>
+      )}
       {workflow.awaited?.map((missing, at) => (
-        <p key={at} class="note">Still needs <a href={hrefOfWorkflow(missing.workflow)}>{missing.workflow}</a> for {missing.time}: {missing.reason}.</p>
+        <p key={at} class="note">
+          Still needs <a href={hrefOfWorkflow(missing.workflow)}>{missing.workflow}</a> for {missing.time}:{" "}
+          {missing.reason}.
+        </p>
       ))}
       {workflow.passed_over?.map((other) => (
         <p key={other.run} class="note">
-          <a href={hrefOfWorkflowRun(other.run)}>The last success of {other.workflow}</a> has other parameters, so it does not count. To follow such
-          runs, write <code>{`{workflow: ${other.workflow}, params: any}`}</code>.
+          <a href={hrefOfWorkflowRun(other.run)}>The last success of {other.workflow}</a> has other parameters, so it
+          does not count. To follow such runs, write <code>{`{workflow: ${other.workflow}, params: any}`}</code>.
         </p>
       ))}
       <nav class="tabs" aria-label="Views of the workflow">
-        <ul>{tabs.map((one) => <li key={one}><a href={hrefOfTab(name, one)} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
+        <ul>
+          {tabs.map((one) => (
+            <li key={one}>
+              <a href={hrefOfTab(name, one)} aria-current={one === tab ? "page" : undefined}>
+                {one}
+              </a>
+            </li>
+          ))}
+        </ul>
       </nav>
-      {tab === "grid" && mayRun && <Panel title="Start a run" id="start"><RunForm path={path} params={workflow.params ?? {}} /></Panel>}
+      {tab === "grid" && mayRun && (
+        <Panel title="Start a run" id="start">
+          <RunForm path={path} params={workflow.params ?? {}} />
+        </Panel>
+      )}
       {tab === "grid" && <Grid workflow={workflow} />}
       {tab === "runs" && <RunsView workflow={name} />}
       {tab === "calendar" && <Calendar workflow={workflow} />}

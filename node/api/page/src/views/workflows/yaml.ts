@@ -17,16 +17,22 @@ function scalar(json: string): string {
 function nested(json: string, indent: string): string {
   if (json.startsWith("{")) {
     const key = (name: string) => (name === "on" ? name : scalar(JSON.stringify(name)));
-    return [...members(json)].map(([name, value]) => `\n${indent}${key(name)}:${nested(value, `${indent}  `)}`).join("") || " {}";
+    return (
+      [...members(json)].map(([name, value]) => `\n${indent}${key(name)}:${nested(value, `${indent}  `)}`).join("") ||
+      " {}"
+    );
   }
   if (json.startsWith("[")) {
     const all = items(json);
     const isShort = json.length < LINE_MAX && all.every((item) => !/^[[{]/.test(item));
-    return isShort ? ` [${all.map(scalar).join(", ")}]` : all.map((item) => `\n${indent}- ${nested(item, `${indent}  `).trimStart()}`).join("");
+    return isShort
+      ? ` [${all.map(scalar).join(", ")}]`
+      : all.map((item) => `\n${indent}- ${nested(item, `${indent}  `).trimStart()}`).join("");
   }
 
   const value: unknown = JSON.parse(json);
-  if (typeof value !== "string" || !/["\n\\]/.test(value) || !FITS_BLOCK.test(value) || value.endsWith("\n\n")) return ` ${scalar(json)}`;
+  if (typeof value !== "string" || !/["\n\\]/.test(value) || !FITS_BLOCK.test(value) || value.endsWith("\n\n"))
+    return ` ${scalar(json)}`;
   const lines = value.replace(/\n$/, "").split("\n");
   return ` |${value.endsWith("\n") ? "" : "-"}${lines.map((line) => `\n${indent}${line}`).join("")}`;
 }
