@@ -60,10 +60,16 @@ impl AlertMessage {
     /// Returns the headline.
     #[must_use]
     pub fn summary(&self) -> String {
-        let Some(first) = self.contents.named.first() else { return self.alert.to_string() };
-        match self.contents.named.len() as u64 - 1 + self.contents.more {
-            0 => first.summary(),
-            others => format!("{}, and {others} more", first.summary()),
+        self.summary_with(self.contents.named.first().map(AlertState::summary))
+    }
+
+    /// Returns the headline, given that of its first alert.
+    #[must_use]
+    pub fn summary_with(&self, first: Option<String>) -> String {
+        let Some(first) = first else { return self.alert.to_string() };
+        match self.contents.named.len().saturating_sub(1) as u64 + self.contents.more {
+            0 => first,
+            others => format!("{first}, and {others} more"),
         }
     }
 }

@@ -238,11 +238,17 @@ impl AlertState {
         Alert { event, cause: Cause { text: closure.note.clone(), output: String::new(), job }, ..self.alert.clone() }
     }
 
-    /// Returns the headline.
+    /// Returns the headline as the ledger stores it and programs get it. The time of a run is in RFC 3339.
     #[must_use]
     pub fn summary(&self) -> String {
+        self.summary_with(self.facts.time.map(|time| time.to_string()).as_deref())
+    }
+
+    /// Returns the headline, with this text for the time of its run.
+    #[must_use]
+    pub fn summary_with(&self, time: Option<&str>) -> String {
         let current = self.current();
-        let what = self.what();
+        let what = self.what(time);
 
         match (self.work.kind, current.event) {
             (_, AlertEvent::Closed) => match self.dismissed_by() {
@@ -269,11 +275,11 @@ impl AlertState {
     }
 
     /// Names the work.
-    fn what(&self) -> String {
+    fn what(&self, time: Option<&str>) -> String {
         let subject = &self.alert.subject;
         let owner =
             subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()));
-        let Facts { name, queue, time, params, node, .. } = &self.facts;
+        let Facts { name, queue, params, node, .. } = &self.facts;
 
         let whole = match self.work.kind {
             WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness => owner,

@@ -147,6 +147,8 @@ pub enum Feature {
     People,
     /// Idempotency keys are stored as hashes, in the order of their jobs. Their lifetime is a setting.
     HashedKeys,
+    /// A waiting job can be started at once, or get another priority.
+    JobChanges,
 }
 
 impl Feature {
@@ -219,7 +221,8 @@ impl Feature {
             | Self::KeyScopes
             | Self::WorkByKey
             | Self::People
-            | Self::HashedKeys => 8,
+            | Self::HashedKeys
+            | Self::JobChanges => 8,
         }
     }
 

@@ -314,6 +314,10 @@ pub enum Record {
     JoinEphemeral(Box<Join>),
     /// Closes the alerts of the first run, because the second run has done the same work.
     WorkRedone(JobId, JobId),
+    /// Queues a job that waits for its start time or for its next attempt.
+    StartNow(JobId),
+    /// Gives a waiting job another priority.
+    PrioritySet(JobId, u8),
 }
 
 /// The lease of an attempt that has run for long. The attempt may go on while either this lease or that of its node lasts.
@@ -439,6 +443,7 @@ impl Record {
             }
             Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
+            Self::StartNow(_) | Self::PrioritySet(..) => Some(Feature::JobChanges),
             Self::JoinEphemeral(_) => Some(Feature::EphemeralNodes),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
@@ -683,6 +688,10 @@ pub enum Refusal {
     EphemeralToken,
     /// This newer job has the same debounce key.
     Replaced(JobId),
+    /// The job waits for other jobs, or for an earlier run.
+    JobBlocked,
+    /// The job is running.
+    JobStarted,
 }
 
 /// A batch that was committed and applied.

@@ -27,6 +27,14 @@ impl UnixMs {
         time.unwrap_or(jiff::Timestamp::MAX).to_zoned(jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
     }
 
+    /// Returns the time for people, like `2026-12-31 02:30 Europe/Berlin`. Seconds are left out if there are none.
+    #[must_use]
+    pub fn local_text(self, zone: &str) -> String {
+        let local = self.in_zone(zone);
+        let pattern = if local.second() == 0 { "%Y-%m-%d %H:%M" } else { "%Y-%m-%d %H:%M:%S" };
+        format!("{} {}", local.strftime(pattern), local.time_zone().iana_name().unwrap_or("UTC"))
+    }
+
     /// Returns the first and the last moment of a date like `2026-12-31` in a time zone.
     #[must_use]
     pub fn bounds_of_date(date: &str, zone: &str) -> Option<(Self, Self)> {

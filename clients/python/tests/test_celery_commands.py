@@ -106,7 +106,7 @@ def test_each_run_of_a_schedule_is_published_as_beat_would_do_it(cluster, celery
     log = cluster.folder / "beat.log"
     with log.open("w") as output, subprocess.Popen(beat, cwd=cluster.folder, env=cluster.env, stderr=output) as process:
         try:
-            until("a warning", lambda: "relais schedules rm clock.tick" in log.read_text())
+            until("a warning", lambda: "relais schedules delete clock.tick" in log.read_text())
         finally:
             process.kill()
     cluster.relais("schedules", "rm", "clock.tick")

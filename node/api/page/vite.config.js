@@ -1,38 +1,14 @@
-// How the page is built: a main script, two scripts with views that it loads on demand, and one style sheet. The files have
-// plain names, and the node that serves them puts a hash into the address; see node/api/src/page.rs.
+// How the page is built: one script and one style sheet. The files have plain names, and the node that serves them puts a
+// hash into the address; see node/api/src/page.rs.
 import { defineConfig } from "vite";
 import { gzipAsync } from "@gfx/zopfli";
-import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 const OUT = process.env.RELAIS_PAGE_OUT ?? "built";
 const NOTICES = `/*! Includes, under the MIT licence (https://opensource.org/license/mit): Preact (c) 2015-present Jason Miller;
-Signals (c) 2022-present Preact Team; uPlot (c) 2022 Leon Sorokin; dagre and graphlib (c) 2012-2014 Chris Pettitt */`;
-
-const SCRIPTS = ["page", "search", "workflows"];
-
-/** Lets the scripts import each other by names with one hash of them all, so that two versions never mix. */
-function hashed() {
-  const handler = function (_, bundle) {
-    const chunks = Object.values(bundle)
-      .filter((file) => file.type === "chunk")
-      .sort((a, b) => a.fileName.localeCompare(b.fileName));
-    const names = chunks.map((chunk) => chunk.fileName).join();
-    if (names !== SCRIPTS.map((name) => `assets/${name}.js`).join())
-      this.error(`the node does not serve these scripts: ${names}`);
-
-    const hash = createHash("sha256")
-      .update(chunks.map((chunk) => chunk.code).join())
-      .digest("hex")
-      .slice(0, 16);
-    for (const chunk of chunks) {
-      for (const name of SCRIPTS) chunk.code = chunk.code.replaceAll(`./${name}.js`, `./${name}-${hash}.js`);
-    }
-    this.emitFile({ type: "asset", fileName: "scripts.hash", source: `${hash}\n` });
-  };
-  return { name: "hashed", generateBundle: { order: "post", handler } };
-}
+Signals (c) 2022-present Preact Team; uPlot (c) 2022 Leon Sorokin; dagre and graphlib (c) 2012-2014 Chris Pettitt;
+Papa Parse (c) 2015 Matthew Holt */`;
 
 /** Leaves out what only matters across origins, and puts a packed file beside each that is served. */
 function packed() {
@@ -64,7 +40,7 @@ const rooted = {
 
 export default defineConfig({
   base: "./",
-  plugins: [hashed(), packed(), rooted],
+  plugins: [packed(), rooted],
   oxc: { jsx: { runtime: "automatic", importSource: "preact" } },
   server: { proxy: { "/v1": api, "/metrics": api } },
   build: {
@@ -74,12 +50,12 @@ export default defineConfig({
     modulePreload: false,
     assetsInlineLimit: 0,
     cssCodeSplit: false,
+    chunkSizeWarningLimit: 1_000,
     rollupOptions: {
       output: {
         // The licence of the libraries asks that their notices stay with their code.
         postBanner: NOTICES,
         entryFileNames: "assets/page.js",
-        chunkFileNames: "assets/[name].js",
         assetFileNames: "assets/page[extname]",
       },
     },

@@ -176,7 +176,10 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         Record::ScheduleRemoved(name) if is_filter => Some(name.to_string()),
         Record::Queue(change) if is_filter => Some(format!("queue `{}`", change.queue)),
         Record::DocumentChanged(change) if is_filter => Some(change.id.to_string()),
-        Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } if !is_filter => {
+        Record::PrioritySet(job, priority) => Some(format!("{job} priority={priority}")),
+        Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } | Record::StartNow(job)
+            if !is_filter =>
+        {
             Some(job.to_string())
         }
         _ => None,

@@ -25,6 +25,7 @@ pub(crate) mod submit;
 pub(crate) mod trace;
 mod unique_keys;
 pub(crate) mod view;
+pub(crate) mod waiting;
 pub(crate) mod webhook;
 
 use crate::Api;

@@ -3,15 +3,12 @@
 //! ```text
 //!   /  /nodes  /jobs  /jobs/ID …   the document; browsers revalidate it on each use
 //!   /assets/page-HASH.js           a file, named after the hash of its content; browsers keep it
-//!   /assets/workflows-HASH.js      views that the page loads when they are opened
 //! ```
 //!
 //! The page is built from `node/api/page`. The result is kept in the source tree and embedded into the program, so that
 //! building Relais needs no other tools. All links are relative to a base that depends on the depth of the address, so
 //! the page also works behind a proxy that removes a path prefix. The content security policy allows only files and
 //! requests of the same origin, so the document has no inline scripts or styles.
-//!
-//! The scripts import each other by name, so they share one hash, which their build has written into them.
 //!
 //! The page contains no data and needs no token; its API requests do.
 
@@ -27,18 +24,20 @@ use bytes::Bytes;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The content security policy: only resources and requests of the same origin.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'self'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
-                      trusted-types 'none'";
+/// The content security policy: only resources and requests of the same origin. The preview of a picture is a `data:`
+/// address, which has no origin, so the picture can't act as the page even in a tab of its own.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                      connect-src 'self'; base-uri 'self'; form-action 'none'; frame-ancestors 'none'; \
+                      require-trusted-types-for 'script'; trusted-types 'none'";
 /// The caching of files with the hash of their content in their name: one year.
 const CACHE_FOREVER: &str = "public, max-age=31536000, immutable";
 /// Browsers may cache the document, but must revalidate it on each use.
 const REVALIDATE: &str = "no-cache";
-const SCRIPTS_HASH: &str = include_str!("../page/built/scripts.hash");
 
-/// The views with their own address, besides the overview.
-const VIEWS: [&str; 14] = [
+/// The views with their own address, besides the home page.
+const VIEWS: [&str; 16] = [
+    "alerts",
+    "cluster",
     "nodes",
     "jobs",
     "queues",
@@ -70,7 +69,9 @@ impl PageFile {
         let path = path.strip_prefix('/')?;
         match path.split_once('/') {
             None if path.is_empty() || VIEWS.contains(&path) => Some(Self::Document(0)),
-            Some(("jobs" | "nodes" | "workflows" | "runs", name)) if !name.is_empty() && !name.contains('/') => {
+            Some(("jobs" | "nodes" | "workflows" | "runs" | "services", name))
+                if !name.is_empty() && !name.contains('/') =>
+            {
                 Some(Self::Document(1))
             }
             Some(("assets", name)) if !name.contains('/') => Some(Self::Asset(name.to_owned())),
@@ -102,11 +103,6 @@ impl Asset {
         Self { plain, content_type, whole, packed, hashed }
     }
 
-    fn script(plain: &'static str, whole: &'static [u8], packed: &'static [u8]) -> Self {
-        let hashed = plain.replace(".js", &format!("-{}.js", SCRIPTS_HASH.trim()));
-        Self { plain, content_type: "text/javascript; charset=utf-8", whole, packed: Some(packed), hashed }
-    }
-
     /// Returns whether `name` is this file, from any version of the page.
     fn is_version(&self, name: &str) -> bool {
         let (stem, ending) = self.plain.rsplit_once('.').unwrap_or((self.plain, ""));
@@ -122,8 +118,6 @@ struct Page {
     documents: [(String, String); 2],
     /// The files that the document names.
     assets: [Asset; 3],
-    /// The scripts that are loaded on demand. They work only with the main script of their own version.
-    views: [Asset; 2],
 }
 
 macro_rules! built {
@@ -133,12 +127,13 @@ macro_rules! built {
 }
 
 static PAGE: LazyLock<Page> = LazyLock::new(|| {
-    let views = [
-        Asset::script("workflows.js", built!("assets/workflows.js"), built!("assets/workflows.js.gz")),
-        Asset::script("search.js", built!("assets/search.js"), built!("assets/search.js.gz")),
-    ];
     let assets = [
-        Asset::script("page.js", built!("assets/page.js"), built!("assets/page.js.gz")),
+        Asset::new(
+            "page.js",
+            "text/javascript; charset=utf-8",
+            built!("assets/page.js"),
+            Some(built!("assets/page.js.gz")),
+        ),
         Asset::new(
             "page.css",
             "text/css; charset=utf-8",
@@ -156,7 +151,7 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
         let tag = format!("\"{:016x}\"", xxh3_64(text.as_bytes()));
         (text, tag)
     });
-    Page { documents, assets, views }
+    Page { documents, assets }
 });
 
 /// Responds with the document or a file.
@@ -184,10 +179,9 @@ fn document(depth: usize, headers: &HeaderMap) -> Response {
 }
 
 /// Finds a file by its name. During an upgrade, nodes of two versions may answer at the same address. Then a document
-/// of one version asks for a file of the other; it gets this version's file, which must not be cached. The views of another
-/// version are not found, and the page then reloads itself.
+/// of one version asks for a file of the other; it gets this version's file, which must not be cached.
 fn asset(name: &str, headers: &HeaderMap) -> HandlerResult {
-    let exact = PAGE.assets.iter().chain(&PAGE.views).find(|asset| asset.hashed == name);
+    let exact = PAGE.assets.iter().find(|asset| asset.hashed == name);
     let found = exact.or_else(|| PAGE.assets.iter().find(|asset| asset.is_version(name)));
     let asset = found.ok_or_else(|| {
         Problem::new(ProblemKind::NotFound, format!("the web page has no file `{name}`; reload the page"))

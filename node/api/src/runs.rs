@@ -8,6 +8,7 @@ pub(crate) mod filter;
 pub(crate) mod history;
 pub(crate) mod kept_files;
 pub(crate) mod mark;
+mod order;
 mod response;
 pub(crate) mod retry;
 pub(crate) mod retry_many;
@@ -83,21 +84,17 @@ pub(crate) fn definition(api: &Api, spec: &relais_protocol::spec::JobSpec) -> Re
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
     let limit = query.integer("limit", 1, 200)?.unwrap_or(50) as usize;
-    let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
-    let before =
-        query.one("cursor")?.map(str::parse).transpose().map_err(|_| wrong("`cursor` must be a `next_cursor`"))?;
+    let before = query.one("cursor")?.map(order::Position::parse).transpose()?;
     let filter = RunFilter::of(query, &api.backend.ledger())?;
 
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let (backend, versions, caller) = (api.backend.clone(), api.versions.clone(), request.caller.clone());
     let page = move || {
-        let ids: Vec<JobId> = {
-            let ledger = backend.ledger();
-            ledger.runs(before).filter(|(_, run)| filter.passes(run)).map(|(id, _)| id).take(READS_MAX).collect()
-        };
+        let matching = order::matching(&backend.ledger(), &filter, before);
+        let runs = order::newest(matching, READS_MAX);
         let mut page = RunPage { runs: Vec::new(), next_cursor: None };
         let mut bytes = 0;
-        for (at, id) in ids.iter().enumerate() {
+        for (at, (position, id)) in runs.iter().enumerate() {
             let run = backend
                 .ledger()
                 .job(*id)
@@ -109,7 +106,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
                 bytes += text.get().len();
                 page.runs.push(text);
             }
-            page.next_cursor = (at + 1 < ids.len() || ids.len() == READS_MAX).then(|| id.to_string());
+            page.next_cursor = (at + 1 < runs.len() || runs.len() == READS_MAX).then(|| position.to_string());
             if page.runs.len() == limit || bytes > PAGE_BYTES_MAX {
                 break;
             }

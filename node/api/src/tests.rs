@@ -49,6 +49,7 @@ mod settings;
 mod sign_on;
 mod tokens;
 mod values;
+mod waiting_jobs;
 mod workflow_checks;
 mod year;
 

@@ -41,9 +41,9 @@ enum Command {
     /// List the open alerts, and the messages that their channels have not taken
     ///
     /// `-o quiet` prints their summaries.
-    #[command(alias = "list", after_help = "Example:\n  relais alerts ls --queue etl")]
+    #[command(after_help = "Example:\n  relais alerts list --queue etl")]
     #[command(group(ArgGroup::new("which").args(TARGETS)))]
-    Ls {
+    List {
         #[command(flatten)]
         target: Target,
         /// List the dismissed alerts instead, with their notes
@@ -131,7 +131,7 @@ fn alert_id(text: &str) -> Result<String, String> {
 
 impl Alerts {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let command = self.command.unwrap_or_else(|| Command::Ls { target: Target::default(), dismissed: false });
+        let command = self.command.unwrap_or_else(|| Command::List { target: Target::default(), dismissed: false });
         command.run(self.options.printer(), &self.options.client()?).await?;
         Ok(0)
     }
@@ -140,9 +140,14 @@ impl Alerts {
 impl Command {
     async fn run(self, printer: Printer, client: &Client) -> Result<(), Failure> {
         match self {
-            Self::Ls { target, dismissed } => {
+            Self::List { target, dismissed } => {
+                let key = target.key();
+                if let Some((kind, name)) = key.as_ref().and_then(|key| key.split_once('/')) {
+                    crate::unknown_names::warn(client, &[kind], Some(name)).await?;
+                }
+
                 // A node of 0.6.0 refuses all parameters, so the plain list has none.
-                let mut query: Vec<String> = target.key().iter().map(|key| format!("target={key}")).collect();
+                let mut query: Vec<String> = key.iter().map(|key| format!("target={key}")).collect();
                 query.extend(dismissed.then(|| "dismissed=true".to_owned()));
                 let path = format!("/v1/alerts?{}", query.join("&"));
                 show::list(printer, &client.send(&Request::get(path.trim_end_matches('?'))).await?, dismissed)

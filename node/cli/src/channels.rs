@@ -30,8 +30,8 @@ pub(crate) struct Channels {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the channels
-    #[command(alias = "list", after_help = "Example:\n  relais channels ls")]
-    Ls,
+    #[command(after_help = "Example:\n  relais channels list")]
+    List,
     /// Show the settings of a channel
     #[command(after_help = "Example:\n  relais channels show ops")]
     Show(Name),
@@ -44,8 +44,8 @@ Examples:
   relais channels set mail email host=smtp.example.org from=relais@example.org to=ops@example.org")]
     Set(Set),
     /// Delete channels that no rule names
-    #[command(after_help = "Example:\n  relais channels rm ops")]
-    Rm {
+    #[command(after_help = "Example:\n  relais channels delete ops")]
+    Delete {
         /// The names of the channels
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
@@ -104,15 +104,15 @@ impl Set {
 impl Channels {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
-        match self.command.unwrap_or(Command::Ls) {
-            Command::Ls if printer.format == Format::Table => list(printer, &client).await?,
-            Command::Ls => definitions::list(printer, &client, Channel).await?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List if printer.format == Format::Table => list(printer, &client).await?,
+            Command::List => definitions::list(printer, &client, Channel).await?,
             Command::Show(Name { name }) => definitions::show(printer, &client, Channel, &name).await?,
             Command::Set(set) => {
                 definitions::set(printer, &client, Channel, &set.name.name, &set.body()?).await?;
                 printer.note(&format!("relais channels test {}", set.name.name));
             }
-            Command::Rm { names } => definitions::delete(printer, &client, Channel, &names).await?,
+            Command::Delete { names } => definitions::delete(printer, &client, Channel, &names).await?,
             Command::Test(Name { name }) => return test(printer, &client, &name).await,
         }
         Ok(0)

@@ -1,8 +1,7 @@
 //! `relais completion` and `relais man`: shell completions and man pages, generated from the command definitions.
 
-use crate::Cli;
 use crate::failure::Failure;
-use clap::CommandFactory;
+use crate::{help, tree};
 use std::io;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -34,7 +33,7 @@ pub(crate) struct Man {
 impl Completion {
     pub(crate) fn run(&self) -> Result<u8, Failure> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::command(), "relais", &mut script);
+        clap_complete::generate(self.shell, &mut tree(), "relais", &mut script);
         io::stdout().lock().write_all(&script)?;
         Ok(0)
     }
@@ -44,7 +43,7 @@ impl Man {
     pub(crate) fn run(&self) -> Result<u8, Failure> {
         let Some(dir) = &self.dir else {
             let mut page = Vec::new();
-            clap_mangen::Man::new(Cli::command()).render(&mut page)?;
+            clap_mangen::Man::new(manual()).render(&mut page)?;
             io::stdout().lock().write_all(&page)?;
             return Ok(0);
         };
@@ -58,9 +57,13 @@ impl Man {
     }
 }
 
+fn manual() -> clap::Command {
+    tree().after_long_help(help::EXIT_CODES)
+}
+
 /// Writes a page for each command. Returns the number of pages.
 fn write_pages(dir: &Path) -> io::Result<usize> {
-    clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), dir)?;
+    clap_mangen::generate_to(manual().disable_help_subcommand(true), dir)?;
     let pages = std::fs::read_dir(dir)?.filter_map(Result::ok);
     Ok(pages.filter(|entry| entry.file_name().to_string_lossy().starts_with("relais")).count())
 }
@@ -74,7 +77,7 @@ mod tests {
     fn scripts_for_all_shells_contain_the_commands() {
         for shell in clap_complete::Shell::value_variants() {
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut Cli::command(), "relais", &mut script);
+            clap_complete::generate(*shell, &mut tree(), "relais", &mut script);
             let script = String::from_utf8(script).expect("text");
             for word in ["submit", "handover", "--follow"] {
                 let bare = word.trim_start_matches("--");

@@ -21,7 +21,7 @@ const TEST_WAIT_MS: u64 = 30_000;
 Examples:
   relais connections set share file path=/srv/export --node site=plant
   relais connections test share
-  relais connections ls")]
+  relais connections list")]
 pub(crate) struct Connections {
     #[command(subcommand)]
     command: Option<Command>,
@@ -32,8 +32,8 @@ pub(crate) struct Connections {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the connections
-    #[command(alias = "list", after_help = "Example:\n  relais connections ls")]
-    Ls,
+    #[command(after_help = "Example:\n  relais connections list")]
+    List,
     /// Show the settings of a connection
     #[command(after_help = "Example:\n  relais connections show share")]
     Show(Name),
@@ -45,8 +45,8 @@ Examples:
   relais connections set erp postgres host=db.example.org database=erp user=etl --secret password=erp")]
     Set(Set),
     /// Delete connections
-    #[command(after_help = "Example:\n  relais connections rm share")]
-    Rm {
+    #[command(after_help = "Example:\n  relais connections delete share")]
+    Delete {
         /// The names of the connections
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
@@ -122,13 +122,13 @@ impl Set {
 impl Connections {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
-        match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => definitions::list(printer, &client, Connection).await?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List => definitions::list(printer, &client, Connection).await?,
             Command::Show(Name { name }) => definitions::show(printer, &client, Connection, &name).await?,
             Command::Set(set) => {
                 definitions::set(printer, &client, Connection, &set.name.name, &set.body(&client).await?).await?;
             }
-            Command::Rm { names } => definitions::delete(printer, &client, Connection, &names).await?,
+            Command::Delete { names } => definitions::delete(printer, &client, Connection, &names).await?,
             Command::Test { name, queue } => return test(printer, &client, &name.name, queue).await,
         }
         Ok(0)

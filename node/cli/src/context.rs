@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 #[command(after_help = "\
 Examples:
   relais login 10.0.0.5:7700 --context prod
-  relais context ls
+  relais context list
   relais context use prod
-  relais context rm prod")]
+  relais context delete prod")]
 pub(crate) struct Context {
     #[command(subcommand)]
-    command: Command,
+    command: Option<Command>,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t, global = true)]
     output: Format,
@@ -26,8 +26,8 @@ pub(crate) struct Context {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the contexts, without their tokens
-    #[command(after_help = "Example:\n  relais context ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais context list -o json")]
+    List,
     /// Use a context for all commands without --context, RELAIS_CONTEXT or RELAIS_ADDR
     #[command(after_help = "Example:\n  relais context use prod")]
     Use {
@@ -35,8 +35,8 @@ enum Command {
         name: String,
     },
     /// Remove contexts with their tokens; the tokens stay valid
-    #[command(after_help = "Example:\n  relais context rm prod")]
-    Rm {
+    #[command(after_help = "Example:\n  relais context delete prod")]
+    Delete {
         /// The names of the contexts
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -46,14 +46,14 @@ enum Command {
 impl Context {
     pub(crate) fn run(self) -> Result<u8, Failure> {
         let mut contexts = Contexts::load()?;
-        match self.command {
-            Command::Ls => list(Printer::new(self.output), &contexts)?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List => list(Printer::new(self.output), &contexts)?,
             Command::Use { name } => {
                 contexts.find(&name)?;
                 contexts.in_use = Some(name);
                 contexts.save()?;
             }
-            Command::Rm { names } => {
+            Command::Delete { names } => {
                 names.iter().try_for_each(|name| contexts.find(name).map(drop))?;
                 contexts.contexts.retain(|name, _| !names.contains(name));
                 contexts.in_use = contexts.in_use.filter(|name| !names.contains(name));

@@ -92,7 +92,7 @@ impl Contexts {
     pub(crate) fn find(&self, name: &str) -> Result<Context, Failure> {
         self.contexts.get(name).cloned().ok_or_else(|| {
             Failure::Usage(format!(
-                "there is no context `{name}`; `relais context ls` lists them, and `relais login ADDR --context {name}` \
+                "there is no context `{name}`; `relais context list` lists them, and `relais login ADDR --context {name}` \
                  makes it"
             ))
         })

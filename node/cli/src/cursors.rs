@@ -32,8 +32,8 @@ pub(crate) struct Cursors {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the cursors with their values
-    #[command(after_help = "Example:\n  relais cursors ls -o json")]
-    Ls(Filter),
+    #[command(after_help = "Example:\n  relais cursors list -o json")]
+    List(Filter),
     /// Show a cursor and its copy
     #[command(after_help = "Example:\n  relais cursors show orders")]
     Show {
@@ -56,7 +56,7 @@ enum Command {
     #[command(after_help = "Example:\n  relais cursors reset orders")]
     Reset(Target),
     /// Delete a named cursor that no copy needs any more
-    #[command(visible_alias = "rm", after_help = "Example:\n  relais cursors delete orders")]
+    #[command(after_help = "Example:\n  relais cursors delete orders")]
     Delete(Target),
 }
 
@@ -87,8 +87,8 @@ impl Cursors {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let workflow = self.filter.workflow;
-        match self.command.unwrap_or(Command::Ls(Filter { workflow: None })) {
-            Command::Ls(filter) => list(printer, &client, filter.workflow.or(workflow)).await.map(|()| 0),
+        match self.command.unwrap_or(Command::List(Filter { workflow: None })) {
+            Command::List(filter) => list(printer, &client, filter.workflow.or(workflow)).await.map(|()| 0),
             _ if workflow.is_some() => Err(Failure::Usage("--workflow only filters the list; remove it".to_owned())),
             Command::Show { name } => show(printer, &client, &name).await.map(|()| 0),
             Command::Set { target, value } => Change::Set(value).make(printer, &client, target).await,
@@ -117,6 +117,8 @@ fn used_by(cursor: &Cursor) -> Option<String> {
 }
 
 async fn list(printer: Printer, client: &Client, workflow: Option<String>) -> Result<(), Failure> {
+    crate::unknown_names::warn(client, &["workflow", "schedule"], workflow.as_deref()).await?;
+
     let mut query = Query::default();
     if let Some(name) = &workflow {
         query.append_pair("workflow", name);

@@ -46,7 +46,7 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
 pub(crate) fn secret_for(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, secret)) if !key.is_empty() => Ok((key.to_owned(), name(secret)?)),
-        _ => Err("write KEY=SECRET, with the name of a secret from `relais secrets ls`".to_owned()),
+        _ => Err("write KEY=SECRET, with the name of a secret from `relais secrets list`".to_owned()),
     }
 }
 

@@ -10,6 +10,7 @@
 //! API, like any other client. Each node holds the other end of a pipe and stops when it closes, so no node outlives
 //! `dev`.
 
+mod demo;
 mod plan;
 mod process;
 mod startup;
@@ -20,6 +21,7 @@ use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::signals::StopSignals;
+use demo::Demo;
 use plan::Plan;
 use startup::StartedCluster;
 use std::net::SocketAddr;
@@ -36,9 +38,13 @@ A node that is killed starts again after a second. To keep one away, use `kill -
 
 Examples:
   relais dev
+  relais dev --demo
   relais dev --nodes 1 --slots 8
   relais dev --http 127.0.0.1:8700 --listen 127.0.0.1:8800 --data-dir /tmp/other")]
 pub(crate) struct Dev {
+    /// Fill the cluster with example work. Its files are in the folder `demo` of the data directory
+    #[arg(long)]
+    demo: bool,
     /// The number of nodes [default: 3, or as many as the data directory has]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: Option<u16>,
@@ -77,9 +83,10 @@ impl Dev {
             output: Format::Table,
             retry_for: startup::TIMEOUT,
         };
+        let demo = self.demo.then(|| Demo::new(&program, &self.data_dir, &options)).transpose()?;
         let mut signals = StopSignals::listen()?;
         let mut supervisor = Supervisor::new(program, plan, printer);
-        let result = run_cluster(&mut supervisor, &options, printer, &mut signals).await;
+        let result = run_cluster(&mut supervisor, &options, printer, demo, &mut signals).await;
         supervisor.stop(signals.recv()).await;
         result.map(|()| 0)
     }
@@ -98,12 +105,14 @@ async fn run_cluster(
     supervisor: &mut Supervisor,
     options: &ClientOptions,
     printer: Printer,
+    mut demo: Option<Demo>,
     signals: &mut StopSignals,
 ) -> Result<(), Failure> {
     supervisor.start_first()?;
     let needs_token = supervisor.plan().joining_nodes() > 0;
     let mut join_token = Some(Box::pin(startup::join_token(options.clone(), needs_token)));
     let mut complete = None;
+    let mut filling = None;
     loop {
         tokio::select! {
             () = signals.recv() => return Ok(()),
@@ -123,6 +132,14 @@ async fn run_cluster(
                 complete = None;
                 supervisor.startup_finished();
                 print_cluster(printer, supervisor.plan(), &cluster?)?;
+                filling = demo.take().map(|demo| Box::pin(demo.fill()));
+            }
+            filled = async { filling.as_mut().expect("guarded").await }, if filling.is_some() => {
+                filling = None;
+                match filled {
+                    Ok(guide) => printer.line(&guide)?,
+                    Err(failure) => failure.print(),
+                }
             }
         }
     }

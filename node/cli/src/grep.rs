@@ -102,6 +102,8 @@ impl Grep {
     async fn search(&self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let client = self.options.client()?;
+        self.filter.warn_of_unknown_names(&client).await?;
+        crate::unknown_names::warn(&client, &["workflow"], self.workflow.as_deref()).await?;
         let run = self.whole_run_id(&client).await?;
         let limit = if self.quiet { 1 } else { self.limit.unwrap_or(u64::MAX) };
 

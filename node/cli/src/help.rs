@@ -1,20 +1,39 @@
-//! Puts commands and the options of jobs under headings, and rewords the errors of the parser.
+//! Makes the overview of the commands, puts the options of jobs under headings, and rewords the errors of the parser.
 
+use crate::verbs::NOUNS;
 use clap::{Arg, Command};
 use std::fmt::Write;
 
-/// The commands under each heading of `relais --help`.
-const COMMANDS: [(&str, &str); 6] = [
-    ("Jobs", "submit jobs job logs grep result explain wait cancel failures retry delete copy queues workers"),
-    (
-        "Workflows, schedules and services",
-        "run runs files approve reject backfill workflows cursors schedules services",
-    ),
-    ("Files in git", "init check apply diff export import schema"),
-    ("Alerts and access", "alerts channels secrets connections token sign-on login logout whoami context audit"),
-    ("Run a cluster", "dev start nodes node cluster leave backup restore config journal"),
-    ("Check a cluster, and more", "doctor top events drill bench completion man"),
+/// The commands that `relais --help` describes, besides the nouns.
+const SHORTCUTS: [(&str, &str); 5] = [
+    ("submit", "Submit a job: a command, a script, or jobs from a file"),
+    ("run", "Start a run of a workflow"),
+    ("apply", "Create or change workflows and all else from YAML files"),
+    ("logs", "Show the output of a job or a run"),
+    ("doctor", "Check this machine and the cluster for problems"),
 ];
+
+/// The commands that it only names. All others are short forms, such as `cancel` for `jobs cancel`.
+const OTHERS: [(&str, &str); 4] = [
+    ("Files", "init check diff export import schema copy"),
+    ("Cluster", "dev start cluster leave backup restore config journal"),
+    ("Access", "login logout whoami sign-on audit"),
+    ("Tools", "top events drill bench completion man"),
+];
+
+/// Of each noun, the overview has the verbs that fit this width.
+const VERBS_WIDTH: usize = 60;
+
+pub(crate) const EXIT_CODES: &str = "\
+Exit codes:
+  0    success
+  1    the request failed
+  2    invalid arguments
+  69   no node reachable
+  77   permission denied
+
+With --wait or --follow, the exit code is that of the job, or 128 + N if signal N killed it. If the
+job has none, it is 3 if the job failed, 4 if it was cancelled, and 5 if it timed out or expired.";
 
 /// The options of a job under each heading. All others are under "Options".
 const JOB_OPTIONS: [(&str, &str); 7] = [
@@ -41,21 +60,38 @@ const NUMBER_ERRORS: [(&str, &str); 4] = [
     ("number too large to fit in target type", "too large"),
 ];
 
-/// Lists the commands of the program under their headings.
-pub(crate) fn with_groups(program: Command) -> Command {
-    let mut groups = String::new();
-    for (heading, names) in COMMANDS {
-        let style = program.get_styles().get_header();
-        let _ = writeln!(groups, "{style}{heading}:{style:#}");
-        for command in names.split(' ').filter_map(|name| program.find_subcommand(name)) {
-            let _ =
-                writeln!(groups, "  {:12} {}", command.get_name(), command.get_about().cloned().unwrap_or_default());
-        }
-        groups.push('\n');
+/// Gives the program a help that fits one screen.
+pub(crate) fn with_overview(program: Command) -> Command {
+    let bold = program.get_styles().get_header();
+    let mut text = format!("{{about}}\n\n{bold}relais NOUN VERB{bold:#}, in the singular or the plural:\n");
+    for noun in NOUNS.iter().filter_map(|name| program.find_subcommand(name)) {
+        let _ = writeln!(text, "  {:12} {}", noun.get_name(), first_verbs(noun));
     }
-    program.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}Options:\n{{options}}{{after-help}}"
-    ))
+
+    let _ = writeln!(text, "\n{bold}Shortcuts:{bold:#}");
+    for (name, purpose) in SHORTCUTS {
+        let _ = writeln!(text, "  {name:12} {purpose}");
+    }
+
+    let _ = writeln!(text, "\n{bold}More commands.{bold:#} Each one has a --help:");
+    for (heading, names) in OTHERS {
+        let _ = writeln!(text, "  {heading:12} {}", names.replace(' ', ", "));
+    }
+    program.help_template(format!("{}{{after-help}}", text.trim_end()))
+}
+
+fn first_verbs(noun: &Command) -> String {
+    let mut text = String::new();
+    for verb in noun.get_subcommands().map(Command::get_name) {
+        if !text.is_empty() {
+            text += ", ";
+        }
+        if text.len() + verb.len() > VERBS_WIDTH {
+            return text + "…";
+        }
+        text += verb;
+    }
+    text
 }
 
 /// Puts an option of a job under its heading.
@@ -83,13 +119,19 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn each_command_is_under_one_heading() {
-        let program = Cli::command();
-        let mut commands: Vec<&str> = program.get_subcommands().map(Command::get_name).collect();
-        let mut listed: Vec<&str> = COMMANDS.iter().flat_map(|(_, names)| names.split(' ')).collect();
-        commands.sort_unstable();
-        listed.sort_unstable();
-        assert_eq!(listed, commands);
+    fn the_overview_fits_one_screen_and_leads_to_each_command() {
+        let mut program = with_overview(crate::tree());
+        let is_verb = |name: &str| {
+            NOUNS.iter().any(|noun| program.find_subcommand(noun).unwrap().find_subcommand(name).is_some())
+        };
+        let names = program.get_subcommands().map(|command| command.get_name().to_owned());
+        let expected: Vec<String> = names.filter(|name| name != "job" && !is_verb(name)).collect();
+
+        let help = program.render_long_help().to_string();
+        assert!(help.lines().count() <= 36 && help.lines().all(|line| line.chars().count() <= 80), "{help}");
+        for name in expected {
+            assert!(help.split([' ', ',', '\n']).any(|word| word == name), "`{name}` is missing:\n{help}");
+        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! `relais cancel` and `relais retry`, for jobs given by their ids or by a filter.
+//! `relais cancel`, `retry` and `delete`, for jobs given by their ids or by a filter.
 
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::continue_run::{self, Consent, Review};
 use crate::jobs::filter::{EXACT_NAME, Filter};
 use crate::jobs::job_ref::{JobRef, Owner, read_step};
-use crate::jobs::{group, wait};
+use crate::jobs::{delete, group, wait};
 use crate::logs::follow::LogFollower;
 use crate::logs::{Selection, steps};
 use crate::output::humanize::plural;
@@ -80,6 +80,25 @@ pub(crate) struct Retry {
     options: ClientOptions,
 }
 
+/// Delete ended jobs with their output
+#[derive(clap::Args)]
+#[command(after_help = "\
+A run is deleted with its steps and its summary. A filter without --state selects the ended jobs.
+
+Examples:
+  relais delete last
+  relais delete --queue reports --state cancelled --dry-run
+  relais delete --name nightly-report --until 30d")]
+pub(crate) struct Delete {
+    /// Jobs: an id, a short id, or `last`
+    #[arg(value_name = "ID")]
+    ids: Vec<JobRef>,
+    #[command(flatten)]
+    bulk: BulkSelection,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
 /// Selects jobs by a filter instead of by ids.
 #[derive(clap::Args)]
 struct BulkSelection {
@@ -101,21 +120,36 @@ struct BulkSelection {
 
 impl Cancel {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let body = match &self.reason {
-            Some(reason) => json!({ "reason": reason }),
-            None => json!({}),
-        };
         if self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body.to_string()).await;
+            let body = cancel_body(self.reason).to_string();
+            return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body).await;
         }
-        for_each_id(&self.options, &self.ids, "cancel", &body, Consent::Given, |response, job| {
-            if response.status == 202 && !job.is_terminal() {
-                format!("{} is being stopped; `relais wait {}` waits until it has ended", job.id, job.id)
-            } else {
-                format!("{} is {}", job.id, job.state)
-            }
-        })
-        .await
+        cancel(&self.options, &self.ids, self.reason).await
+    }
+}
+
+fn cancel_body(reason: Option<String>) -> Value {
+    reason.map_or_else(|| json!({}), |reason| json!({ "reason": reason }))
+}
+
+/// Cancels jobs, groups or runs by their ids.
+pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Option<String>) -> Result<u8, Failure> {
+    for_each_id(options, ids, "cancel", &cancel_body(reason), Consent::Given, |response, job| {
+        if response.status == 202 && !job.is_terminal() {
+            format!("{} is being stopped; `relais wait {}` waits until it has ended", job.id, job.id)
+        } else {
+            format!("{} is {}", job.id, job.state)
+        }
+    })
+    .await
+}
+
+impl Delete {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        if self.bulk.is_selected(&self.ids)? {
+            return self.bulk.run(self.options.printer(), &self.options.client()?, "delete", "{}".to_owned()).await;
+        }
+        delete::by_ids(&self.options, &self.ids).await
     }
 }
 
@@ -323,6 +357,7 @@ impl BulkSelection {
 
     /// Posts `/v1/jobs:action` for all selected jobs. At a terminal, asks before.
     async fn run(&self, printer: Printer, client: &Client, action: &str, body: String) -> Result<u8, Failure> {
+        self.filter.warn_of_unknown_names(client).await?;
         if !self.dry_run && !self.yes && printer.can_ask() {
             let result: BulkResult = self.send(client, action, "{}".to_owned(), true).await?.json()?;
             let question = format!("{action} {}?", plural(result.matched, "job"));
@@ -345,10 +380,10 @@ impl BulkSelection {
             }
         }
 
-        // A job that has ended by itself needs no cancel. But one that was not retried is work left undone, and so is a group
-        // that was asked for by its id.
+        // A job that has ended by itself needs no cancel. But one that was not retried or deleted is work left undone, and so is
+        // a group that was asked for by its id.
         let is_undone = result.refused > 0 || self.filter.names_group() && !left_out.is_empty();
-        Ok(u8::from(action == "retry" && is_undone))
+        Ok(u8::from(action != "cancel" && is_undone))
     }
 }
 
@@ -357,7 +392,11 @@ fn with_dependents(count: Option<u64>) -> String {
 }
 
 fn summary(action: &str, dry_run: bool, result: &BulkResult) -> String {
-    let done = if action == "cancel" { "cancelled or being stopped" } else { "queued again" };
+    let done = match action {
+        "cancel" => "cancelled or being stopped",
+        "delete" => "deleted",
+        _ => "queued again",
+    };
     let done = format!("{done}{}", with_dependents(result.dependents));
     if dry_run {
         return format!("{} would be {done}; nothing was changed", plural(result.matched, "job"));

@@ -12,3 +12,4 @@ pub(crate) mod list;
 pub(crate) mod result;
 pub(crate) mod show;
 pub(crate) mod wait;
+pub(crate) mod waiting;

@@ -21,7 +21,7 @@ The node takes no new jobs and finishes those that run. Then it hands over the d
 its vote, the cluster removes it, and its process ends. Other machines can have its name then.
 
 To stop a node for a while, send SIGTERM to it instead. If the machine is gone already, run
-`relais node remove NAME` on another one.
+`relais node delete NAME` on another one.
 
 Examples:
   relais leave
@@ -74,7 +74,7 @@ async fn local_node(client: &Client) -> Result<String, Failure> {
         return Ok(node.name);
     }
     Err(Failure::Usage(format!(
-        "{} is node {}, which runs on another machine; run this command there, or remove it with `relais node remove {}`",
+        "{} is node {}, which runs on another machine; run this command there, or remove it with `relais node delete {}`",
         client.addresses().collect::<Vec<_>>().join(","),
         node.name,
         node.name

@@ -23,6 +23,8 @@ mod output;
 mod piped_input;
 mod signals;
 mod typed;
+mod unknown_names;
+mod verbs;
 
 mod alerts;
 mod audit;
@@ -42,6 +44,7 @@ mod doctor;
 mod drill;
 mod events;
 mod job_actions;
+mod job_commands;
 mod job_files;
 mod jobs;
 mod journal;
@@ -70,7 +73,7 @@ pub use project::readers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
-use jobs::{delete, explain, list, result, show, wait};
+use jobs::{explain, result, show, wait};
 use relais_host::config::StartConfig;
 use relais_spec::project::CheckDocuments;
 use std::process::ExitCode;
@@ -82,23 +85,9 @@ use std::process::ExitCode;
     version,
     max_term_width = 100,
     after_help = "\
-Try it out with a cluster on this machine:
-  relais dev
-  relais submit --follow -- echo hello
-
-Use a cluster on other machines:
-  relais login 10.0.0.5:7700 --context prod
-  relais --context prod jobs
-
-Exit codes:
-  0    success
-  1    the request failed
-  2    invalid arguments
-  69   no node reachable
-  77   permission denied
-
-With --wait or --follow, the exit code is that of the job, or 128 + N if signal N killed it. If the
-job has none, it is 3 if the job failed, 4 if it was cancelled, and 5 if it timed out or expired."
+Try it:
+  relais dev --demo
+  relais submit --follow -- echo hello"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -110,7 +99,7 @@ enum Command {
     Dev(dev::Dev),
     Start(Box<start::Start>),
     Submit(Box<submit::Submit>),
-    Jobs(list::Jobs),
+    Jobs(Box<job_commands::Jobs>),
     Job(show::Job),
     Logs(logs::Logs),
     Grep(grep::Grep),
@@ -120,7 +109,7 @@ enum Command {
     Cancel(job_actions::Cancel),
     Retry(job_actions::Retry),
     Failures(jobs::failures::Failures),
-    Delete(delete::Delete),
+    Delete(job_actions::Delete),
     Wait(wait::Wait),
     Schedules(schedules::Schedules),
     Services(services::Services),
@@ -132,9 +121,9 @@ enum Command {
     Export(project::export::Export),
     Import(project::import::Import),
     Schema(project::schema::Schema),
-    Workflows(workflows::Workflows),
+    Workflows(Box<workflows::Workflows>),
     Run(workflows::run::Run),
-    Runs(workflows::runs::Runs),
+    Runs(Box<workflows::runs::Runs>),
     Files(workflows::kept_files::Files),
     Backfill(workflows::backfill::Backfill),
     /// Approve a step of a run, so that the run goes on
@@ -150,19 +139,18 @@ enum Command {
     Connections(connections::Connections),
     Secrets(secrets::Secrets),
     Nodes(nodes::Nodes),
-    Node(nodes::Node),
     Leave(leave::Leave),
     Queues(queues::Queues),
     Cluster(cluster::Cluster),
     Backup(backup::Backup),
     Restore(restore::Restore),
     Journal(journal::Journal),
-    Token(token::Token),
+    Tokens(token::Token),
     Login(login::Login),
     Logout(logout::Logout),
     Whoami(whoami::Whoami),
     SignOn(sign_on::SignOn),
-    Context(context::Context),
+    Contexts(context::Context),
     Audit(audit::Audit),
     Drill(drill::Drill),
     Bench(bench::Bench),
@@ -173,6 +161,11 @@ enum Command {
     Man(completions::Man),
 }
 
+/// Returns all commands with all their names.
+fn tree() -> clap::Command {
+    verbs::with_aliases(Cli::command())
+}
+
 /// Runs the command in the process's arguments and returns its exit code, as in `docs/jobs.md#exit-codes`.
 /// For `relais start`, it checks the settings and calls `run_node`.
 ///
@@ -181,9 +174,10 @@ enum Command {
 /// Must be called outside of any async runtime, because commands start their own.
 #[must_use]
 pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode, check_documents: CheckDocuments) -> ExitCode {
-    let command = typed::translate(std::env::args_os().collect()).map(|words| {
-        let matches = help::with_groups(Cli::command()).try_get_matches_from(words);
-        matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| help::exit(&error)).command
+    let tree = help::with_overview(tree());
+    let command = typed::translate(&tree, std::env::args_os().collect()).map(|words| {
+        let parsed = tree.try_get_matches_from(words).and_then(|matches| Cli::from_arg_matches(&matches));
+        parsed.unwrap_or_else(|error| help::exit(&error)).command
     });
     let result = match command {
         Ok(Command::Start(start)) => return start.run(run_node),
@@ -250,19 +244,18 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Connections(connections) => connections.run().await,
         Command::Secrets(secrets) => secrets.run().await,
         Command::Nodes(nodes) => nodes.run().await,
-        Command::Node(node) => node.run().await,
         Command::Leave(leave) => leave.run().await,
         Command::Queues(queues) => queues.run().await,
         Command::Cluster(cluster) => cluster.run().await,
         Command::Backup(backup) => backup.run().await,
         Command::Restore(restore) => restore.run(),
         Command::Journal(journal) => journal.run().await,
-        Command::Token(token) => token.run().await,
+        Command::Tokens(token) => token.run().await,
         Command::Login(login) => login.run().await,
         Command::Logout(logout) => logout.run().await,
         Command::Whoami(whoami) => whoami.run().await,
         Command::SignOn(sign_on) => sign_on.run().await,
-        Command::Context(context) => context.run(),
+        Command::Contexts(context) => context.run(),
         Command::Audit(audit) => audit.run().await,
         Command::Drill(drill) => drill.run().await,
         Command::Bench(bench) => bench.run().await,

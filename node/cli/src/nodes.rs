@@ -1,4 +1,4 @@
-//! `relais nodes` lists the nodes. `relais node` shows, drains, configures or removes one.
+//! `relais nodes`: lists, shows, drains, configures and removes nodes.
 
 pub(crate) mod removal;
 
@@ -11,56 +11,37 @@ use relais_client::{Client, Request, Response, types};
 use relais_host::config::NodeName;
 use serde_json::{Map, Value, json};
 
-const COLUMNS: [&str; 12] = [
-    "NAME",
-    "ROLE",
-    "STATUS",
-    "RUNNING",
-    "CPU",
-    "MEM FREE",
-    "NET IN",
-    "NET OUT",
-    "JOURNAL",
-    "RTT",
-    "LAST SEEN",
-    "HTTP",
-];
+const COLUMNS: [&str; 12] =
+    ["NAME", "ROLE", "STATUS", "SLOTS", "CPU", "MEM FREE", "NET IN", "NET OUT", "JOURNAL", "RTT", "LAST SEEN", "HTTP"];
 /// The indices of the columns that narrow terminals don't show.
 const OPTIONAL_COLUMNS: [usize; 3] = [6, 7, 8];
 /// Terminals with at least this many columns have space for the whole table.
 const WIDE_TERMINAL: u16 = 130;
 
-/// List the nodes with their role, status and load
+/// List, show, drain, configure and remove nodes
 #[derive(clap::Args)]
 #[command(after_help = "\
-RTT is the longest round trip from the node to a voter. `relais node show` lists each of them.
-
 Examples:
   relais nodes
-  relais nodes -o json
-  relais nodes --addr 10.0.0.5:7700,10.0.0.6:7700")]
-pub(crate) struct Nodes {
-    #[command(flatten)]
-    options: ClientOptions,
-}
-
-/// Show, drain, configure or remove a node
-#[derive(clap::Args)]
-#[command(after_help = "\
-Examples:
-  relais node show n2
   relais node drain n2 --wait
   relais node set n2 slots=8 label.gpu=yes
-  relais node remove n2")]
-pub(crate) struct Node {
+  relais node delete n2")]
+pub(crate) struct Nodes {
     #[command(subcommand)]
-    command: Command,
+    command: Option<Command>,
     #[command(flatten)]
     options: ClientOptions,
 }
 
 #[derive(clap::Subcommand)]
 enum Command {
+    /// List the nodes with their role, status and load
+    #[command(after_help = "\
+RTT is the longest round trip from the node to a voter. `relais node show` lists each of them.
+
+Example:
+  relais nodes list -o json")]
+    List,
     /// Show a node's resources, settings and health
     #[command(after_help = "Example:\n  relais node show n2")]
     Show {
@@ -69,7 +50,7 @@ enum Command {
     },
     /// Start no new jobs on a node, and move its services; running jobs continue
     #[command(
-        after_help = "Examples:\n  relais node drain n2 --deadline 10m\n  relais node drain n2 --wait && relais node remove n2"
+        after_help = "Examples:\n  relais node drain n2 --deadline 10m\n  relais node drain n2 --wait && relais node delete n2"
     )]
     Drain {
         /// The name of the node
@@ -88,9 +69,7 @@ enum Command {
         name: String,
     },
     /// Remove a node from the cluster for good
-    #[command(
-        alias = "rm",
-        after_help = "\
+    #[command(after_help = "\
 The other nodes refuse the certificate of a removed node, also when it is started from its old disk.
 Its name is free for another machine. Jobs that ran there count as lost and run elsewhere.
 
@@ -98,11 +77,10 @@ A node that is online must be drained first, or removed with --force. To take ou
 machine, use `relais leave`.
 
 Examples:
-  relais node remove n2 n3
-  relais node drain n2 --wait && relais node remove n2
-  relais node remove n2 --force --yes"
-    )]
-    Remove {
+  relais node delete n2 n3
+  relais node drain n2 --wait && relais node delete n2
+  relais node delete n2 --force --yes")]
+    Delete {
         /// The names of the nodes
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -136,14 +114,10 @@ Examples:
     },
 }
 
-impl Nodes {
-    pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let printer = self.options.printer();
-        let response = self.options.client()?.send(&Request::get("/v1/nodes")).await?;
-        let name = |node: &types::Node| node.name.clone();
-        printer.list(&response, "nodes", name, |nodes| print_nodes(printer, nodes))?;
-        Ok(0)
-    }
+async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
+    let response = client.send(&Request::get("/v1/nodes")).await?;
+    let name = |node: &types::Node| node.name.clone();
+    printer.list(&response, "nodes", name, |nodes| print_nodes(printer, nodes))
 }
 
 /// Prints the table, and below it the reason for each unusual status.
@@ -181,7 +155,7 @@ pub(crate) fn table(printer: Printer, nodes: &[types::Node]) -> Table {
 
 fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
     let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
-    let running = format!("{} of {}", node.running, node.slots);
+    let slots = format!("{} of {}", node.slots_used, node.slots);
     let longest_round_trip = node.round_trips_ms.values().copied().reduce(f64::max);
     let role = if node.ephemeral {
         "ephemeral"
@@ -194,7 +168,7 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
         node.name.clone(),
         role.to_owned(),
         node.status.clone(),
-        running,
+        slots,
         or_dash(node.cpu_percent.map(|n| format!("{n:.0}%"))),
         or_dash(node.memory_available_bytes.map(|n| format_bytes(n as f64))),
         rate(node.net_in_bytes_per_second),
@@ -210,17 +184,18 @@ fn format_round_trip(ms: f64) -> String {
     if ms < 10.0 { format!("{ms:.1}ms") } else { format!("{ms:.0}ms") }
 }
 
-impl Node {
+impl Nodes {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let client = self.options.client()?;
-        let response = match self.command {
+        let response = match self.command.unwrap_or(Command::List) {
+            Command::List => return list(printer, &client).await.map(|()| 0),
             Command::Show { name } => client.send(&Request::get(path(&name)?)).await?,
             Command::Drain { name, wait, deadline } => {
                 let drained = removal::drain(&client, &name, deadline).await?;
                 if wait { removal::wait_until_idle(printer, &client, &name).await? } else { drained }
             }
-            Command::Remove { names, force, yes } => {
+            Command::Delete { names, force, yes } => {
                 return removal::remove(printer, &client, &names, force, yes).await;
             }
             Command::Undrain { name } => post_action(&client, &name, "undrain").await?,

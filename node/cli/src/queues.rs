@@ -45,8 +45,14 @@ pub(crate) struct Queues {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the queues
-    #[command(after_help = "Example:\n  relais queues ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais queues list -o json")]
+    List,
+    /// Show the figures and the settings of a queue
+    #[command(after_help = "Example:\n  relais queues show reports -o json")]
+    Show {
+        /// The name of the queue
+        name: String,
+    },
     /// Change settings of a queue; other settings keep their values
     #[command(after_help = "\
 Settings (the value `none` removes a limit):
@@ -98,8 +104,8 @@ Examples:
         names: Vec<String>,
     },
     /// Delete a queue that has no jobs, with its settings
-    #[command(after_help = "Example:\n  relais queues rm reports")]
-    Rm {
+    #[command(after_help = "Example:\n  relais queues delete reports")]
+    Delete {
         /// The name of the queue
         name: String,
     },
@@ -109,8 +115,11 @@ impl Queues {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let client = self.options.client()?;
-        match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => list(printer, &client).await?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List => list(printer, &client).await?,
+            Command::Show { name } => {
+                print_queue(printer, &client.send(&Request::get(format!("{PATH}/{}", check_name(&name)?))).await?)?;
+            }
             Command::Set { name, settings } => set(printer, &client, &name, &settings).await?,
             Command::Pause { names } => {
                 for_each(printer, &client, &names, "pause", |_| "is paused".to_owned()).await?;
@@ -125,7 +134,7 @@ impl Queues {
                 };
                 for_each(printer, &client, &names, "purge", describe).await?;
             }
-            Command::Rm { name } => {
+            Command::Delete { name } => {
                 client.send(&Request::delete(format!("{PATH}/{}", check_name(&name)?))).await?;
                 match printer.format {
                     Format::Table => printer.line(&format!("queue {name} is deleted"))?,

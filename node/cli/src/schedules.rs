@@ -34,8 +34,8 @@ pub(crate) struct Schedules {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the schedules with their status and next times
-    #[command(after_help = "Example:\n  relais schedules ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais schedules list -o json")]
+    List,
     /// Show a schedule and its latest runs
     #[command(after_help = "Example:\n  relais schedules show nightly")]
     Show {
@@ -62,8 +62,8 @@ Examples:
   relais schedules update nightly --unset alert --unset job.timeout")]
     Update(Box<set::Update>),
     /// Delete schedules, but keep their jobs
-    #[command(after_help = "Example:\n  relais schedules rm nightly")]
-    Rm(Names),
+    #[command(after_help = "Example:\n  relais schedules delete nightly")]
+    Delete(Names),
     /// Pause schedules
     #[command(after_help = "Example:\n  relais schedules pause nightly")]
     Pause(Names),
@@ -89,13 +89,13 @@ impl Schedules {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let client = self.options.client()?;
-        match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => show::list(printer, &client).await?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List => show::list(printer, &client).await?,
             Command::Show { name } => show::one(printer, &client, &name).await?,
             Command::Preview(preview) => preview.run(printer, &client).await?,
             Command::Set(set) => set.run(printer, &client).await?,
             Command::Update(update) => update.run(printer, &client).await?,
-            Command::Rm(Names { names }) => {
+            Command::Delete(Names { names }) => {
                 for name in names {
                     let response = client.send(&Request::delete(format!("/v1/schedules/{name}"))).await?;
                     printer.changed(&response, &name, &format!("{name} is deleted; its jobs are kept"))?;

@@ -21,7 +21,7 @@ No command shows the value of a secret.
 Examples:
   relais secrets set db-password
   relais submit --secret PGPASSWORD=db-password -- psql -c 'select 1'
-  relais secrets ls")]
+  relais secrets list")]
 pub(crate) struct Secrets {
     #[command(subcommand)]
     command: Option<Command>,
@@ -32,8 +32,8 @@ pub(crate) struct Secrets {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the secrets: who may use them, and which job did so last
-    #[command(alias = "list", after_help = "Example:\n  relais secrets ls")]
-    Ls,
+    #[command(after_help = "Example:\n  relais secrets list")]
+    List,
     /// Create a secret or change its value, which comes from a prompt, standard input or a file
     #[command(after_help = "\
 If the value has only one line, its line end is dropped.
@@ -53,8 +53,8 @@ Examples:
         queue: Vec<String>,
     },
     /// Delete secrets
-    #[command(after_help = "Example:\n  relais secrets rm db-password")]
-    Rm {
+    #[command(after_help = "Example:\n  relais secrets delete db-password")]
+    Delete {
         /// The names of the secrets
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
@@ -89,14 +89,14 @@ struct Set {
 impl Secrets {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
-        match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => definitions::list(printer, &client, Secret).await?,
+        match self.command.unwrap_or(Command::List) {
+            Command::List => definitions::list(printer, &client, Secret).await?,
             Command::Set(set) => definitions::set(printer, &client, Secret, &set.name, &set.body(printer)?).await?,
             Command::Limit { name, queue } => {
                 let request = Request::patch(format!("/v1/secrets/{name}"), json!({"queues": queue}).to_string());
                 definitions::print_changed(printer, &client.send(&request).await?, &name)?;
             }
-            Command::Rm { names } => definitions::delete(printer, &client, Secret, &names).await?,
+            Command::Delete { names } => definitions::delete(printer, &client, Secret, &names).await?,
             Command::RotateKey => {
                 let response = client.send(&Request::post("/v1/secrets:rotate-key", "{}")).await?;
                 match printer.format {

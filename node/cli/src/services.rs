@@ -48,8 +48,8 @@ enum Command {
     )]
     Update(Box<set::Update>),
     /// List the services with their status and nodes
-    #[command(after_help = "Example:\n  relais services ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais services list -o json")]
+    List,
     /// Show a service with its instances
     #[command(after_help = "Example:\n  relais services show web")]
     Show(Name),
@@ -81,8 +81,8 @@ enum Command {
     #[command(after_help = "Example:\n  relais services start web")]
     Start(Change),
     /// Stop all instances and delete the service
-    #[command(after_help = "Example:\n  relais services rm web")]
-    Rm(Name),
+    #[command(after_help = "Example:\n  relais services delete web")]
+    Delete(Name),
 }
 
 #[derive(clap::Args)]
@@ -119,8 +119,10 @@ impl Services {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let action = |change: &Change, verb: &str| Request::post(format!("{}:{verb}", change.name.path()), "{}");
-        let (request, change, done) = match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => return show::list(printer, &client.send(&Request::get("/v1/services")).await?).map(|()| 0),
+        let (request, change, done) = match self.command.unwrap_or(Command::List) {
+            Command::List => {
+                return show::list(printer, &client.send(&Request::get("/v1/services")).await?).map(|()| 0);
+            }
             Command::Show(name) => return show::one(printer, &name.get(&client).await?).map(|()| 0),
             Command::Where(name) => return show::places(printer, &name.get(&client).await?).map(|()| 0),
             Command::Logs(logs) => return logs.run(&client, &self.options).await,
@@ -142,7 +144,7 @@ impl Services {
             Command::Restart(change) => (action(&change, "restart"), change, "is restarting"),
             Command::Stop(change) => (action(&change, "stop"), change, "is stopping"),
             Command::Start(change) => (action(&change, "start"), change, "is starting"),
-            Command::Rm(name) => (Request::delete(name.path()), Change { name, wait: false }, "is deleted"),
+            Command::Delete(name) => (Request::delete(name.path()), Change { name, wait: false }, "is deleted"),
         };
 
         let waiter = if change.wait { Some(Waiter::before_change(&client, &change.name.service).await?) } else { None };

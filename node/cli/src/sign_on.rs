@@ -60,8 +60,8 @@ Example:
     #[command(after_help = "Example:\n  relais sign-on logins")]
     Logins,
     /// Turn sign-on off and end all logins; requests still need an API token
-    #[command(after_help = "Example:\n  relais sign-on rm")]
-    Rm,
+    #[command(after_help = "Example:\n  relais sign-on delete")]
+    Delete,
 }
 
 impl SignOn {
@@ -83,7 +83,7 @@ impl SignOn {
                 let id = |login: &types::Login| login.id.clone();
                 printer.list(&response, "logins", id, |rows| print_logins(printer, &response, rows))?;
             }
-            Command::Rm => {
+            Command::Delete => {
                 let response = client.send(&Request::delete(PATH)).await?;
                 printer.changed(&response, "sign-on", "sign-on is off; every request needs an API token")?;
             }

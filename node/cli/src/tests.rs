@@ -1,7 +1,8 @@
 //! Tests of all commands together: help texts, valid and invalid arguments.
 
 use super::*;
-use clap::CommandFactory;
+
+mod grammar;
 
 /// Collects a command and all its subcommands, each with its full name.
 fn collect_commands(command: &clap::Command, path: &str, commands: &mut Vec<(String, clap::Command)>) {
@@ -14,14 +15,16 @@ fn collect_commands(command: &clap::Command, path: &str, commands: &mut Vec<(Str
 
 #[test]
 fn all_help_texts_have_an_example() {
-    Cli::command().debug_assert();
+    tree().debug_assert();
     let mut commands = Vec::new();
-    collect_commands(&Cli::command(), "", &mut commands);
+    collect_commands(&tree(), "", &mut commands);
     assert!(commands.len() > 15, "{}", commands.len());
     for (path, mut command) in commands {
         let help = command.render_long_help().to_string();
-        let has_example = help.contains(&format!("\n  {}", path.split(' ').take(2).collect::<Vec<_>>().join(" ")))
-            || help.contains("| relais submit");
+        // An example may use the singular of a noun, or the short form of a verb.
+        let names: Vec<&str> = path.split(' ').skip(1).map(|name| name.trim_end_matches('s')).collect();
+        let begins_example = |name: &&str| help.contains(&format!("\n  relais {name}"));
+        let has_example = names.iter().chain(names.is_empty().then_some(&"")).any(begins_example);
         assert!(has_example, "`{path} --help` shows no example:\n{help}");
     }
 }
@@ -95,7 +98,7 @@ fn valid_arguments_are_accepted() {
     ];
     for line in lines {
         let words = std::iter::once("relais").chain(line.split_whitespace());
-        if let Err(error) = Cli::try_parse_from(words) {
+        if let Err(error) = tree().try_get_matches_from(words) {
             panic!("`relais {line}`: {error}");
         }
     }
@@ -133,7 +136,7 @@ fn invalid_arguments_are_refused_with_the_reason() {
     ];
     for (line, expected) in table {
         let words = std::iter::once("relais").chain(line.split_whitespace());
-        let error = match Cli::try_parse_from(words) {
+        let error = match tree().try_get_matches_from(words) {
             Ok(_) => panic!("`relais {line}` is accepted"),
             Err(error) => error,
         };

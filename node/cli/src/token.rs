@@ -29,11 +29,11 @@ Examples:
   relais token create                      # prints the command with which a new node joins
   relais token create --role submit --name ci
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost
-  relais token ls
+  relais token list
   relais token revoke ci")]
 pub(crate) struct Token {
     #[command(subcommand)]
-    command: Command,
+    command: Option<Command>,
     /// Use the running node with this data directory, as the owner of the directory: no API token is needed [default:
     /// if there is no valid admin token, the directory of the node, if that runs on this machine]
     #[arg(long, value_name = "FOLDER", global = true)]
@@ -61,12 +61,12 @@ Examples:
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
     Create(Create),
     /// List the tokens without their secrets
-    #[command(after_help = "Example:\n  relais token ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais token list -o json")]
+    List,
     /// Revoke tokens; they stop working at once
     #[command(after_help = "Example:\n  relais token revoke grafana")]
     Revoke {
-        /// The names or the ids of the tokens, from `relais token ls`. A person's name ends all their logins
+        /// The names or the ids of the tokens, from `relais token list`. A person's name ends all their logins
         #[arg(required = true, value_name = "NAME|ID", value_parser = token_id)]
         ids: Vec<String>,
     },
@@ -108,7 +108,7 @@ impl Token {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let access = &mut Access::new(&self.options, self.data_dir.as_deref())?;
-        match self.command {
+        match self.command.unwrap_or(Command::List) {
             Command::Create(wanted) => {
                 let role = wanted.role.as_deref().or_else(|| wanted.grant.first()?["role"].as_str());
                 let warned = role.is_some() && printer.can_ask() && is_first(access).await?;
@@ -120,7 +120,7 @@ impl Token {
                 }
                 create(printer, access, wanted, warned).await?;
             }
-            Command::Ls => list(printer, access).await?,
+            Command::List => list(printer, access).await?,
             Command::Revoke { ids } => {
                 // A token that revokes itself can't ask afterwards.
                 let mut tokens: Vec<types::Token> = access.send(&Request::get("/v1/tokens")).await?.rows("tokens")?;
@@ -307,7 +307,7 @@ fn id_of(tokens: &[types::Token], text: &str) -> Result<String, Failure> {
     match &named[..] {
         // It may be the beginning of an id.
         [] if text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(text.to_owned()),
-        [] => Err(Failure::Local(format!("there is no token `{text}`; `relais token ls` lists all tokens"))),
+        [] => Err(Failure::Local(format!("there is no token `{text}`; `relais token list` lists all tokens"))),
         [id] => Ok(id.clone()),
         _ => Err(Failure::Local(format!(
             "several tokens are named `{text}`; give one of their ids: {}",
@@ -342,10 +342,10 @@ async fn revoke(
 
 fn token_id(text: &str) -> Result<String, String> {
     if text.starts_with("rl1.") || text.starts_with("rlt_") {
-        return Err("this is the secret, not the id; see the ids with `relais token ls`".to_owned());
+        return Err("this is the secret, not the id; see the ids with `relais token list`".to_owned());
     }
     if text.is_empty() {
-        return Err("it is empty; see the names and ids with `relais token ls`".to_owned());
+        return Err("it is empty; see the names and ids with `relais token list`".to_owned());
     }
     Ok(text.to_owned())
 }

@@ -3,45 +3,24 @@
 //! Where a name can mean only one thing, it is an alias. Otherwise the error has the right command.
 
 use crate::failure::Failure;
+use clap::Command;
 use std::ffi::OsString;
 
-/// The first words of a line, and the words that replace them.
-const ALIASES: [(&[&str], &[&str]); 35] = [
-    (&["status"], &["cluster", "status"]),
-    (&["info"], &["cluster", "status"]),
-    (&["ps"], &["jobs"]),
-    (&["ls"], &["jobs"]),
-    (&["list"], &["jobs"]),
-    (&["jobs", "ls"], &["jobs"]),
-    (&["jobs", "list"], &["jobs"]),
-    (&["job", "ls"], &["jobs"]),
-    (&["job", "list"], &["jobs"]),
-    (&["inspect"], &["job"]),
-    (&["show"], &["job"]),
-    (&["describe"], &["job"]),
-    (&["log"], &["logs"]),
-    (&["kill"], &["cancel"]),
-    (&["rm"], &["delete"]),
-    (&["remove"], &["delete"]),
-    (&["nodes", "ls"], &["nodes"]),
-    (&["nodes", "list"], &["nodes"]),
-    (&["node", "ls"], &["nodes"]),
-    (&["node", "list"], &["nodes"]),
-    (&["queues", "list"], &["queues", "ls"]),
-    (&["queue", "list"], &["queues", "ls"]),
-    (&["queue"], &["queues"]),
-    (&["schedules", "list"], &["schedules", "ls"]),
-    (&["schedule", "list"], &["schedules", "ls"]),
-    (&["schedule"], &["schedules"]),
-    (&["workflow"], &["workflows"]),
-    (&["service"], &["services"]),
-    (&["runs", "ls"], &["runs"]),
-    (&["secret"], &["secrets"]),
-    (&["channel"], &["channels"]),
-    (&["connection"], &["connections"]),
-    (&["cursor"], &["cursors"]),
-    (&["tokens"], &["token", "ls"]),
-    (&["version"], &["--version"]),
+/// The first word of a line, and the words that replace it.
+const ALIASES: [(&str, &[&str]); 13] = [
+    ("status", &["cluster", "status"]),
+    ("info", &["cluster", "status"]),
+    ("ps", &["jobs"]),
+    ("ls", &["jobs"]),
+    ("list", &["jobs"]),
+    ("inspect", &["job"]),
+    ("show", &["job"]),
+    ("describe", &["job"]),
+    ("log", &["logs"]),
+    ("kill", &["cancel"]),
+    ("rm", &["delete"]),
+    ("remove", &["delete"]),
+    ("version", &["--version"]),
 ];
 
 const SUBMIT_HINT: &str = "`relais submit --follow -- COMMAND` runs a command on the cluster and prints its output";
@@ -72,13 +51,32 @@ const HINTS: [(&[&str], &str); 8] = [
 ///
 /// # Errors
 /// If the command does not exist, but something similar does.
-pub(crate) fn translate(mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
+pub(crate) fn translate(tree: &Command, mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let context = take_context(&mut words);
+    if let Some(plural) = meant_plural(tree, &words) {
+        words[1] = plural.into();
+    }
+
     let mut words = replace_alias(words)?;
     if !context.is_empty() {
         words.splice(2..2, context);
     }
     Ok(words)
+}
+
+/// `job ID` shows a job, and `run NAME` starts a workflow. With a verb, they are the singular of `jobs` and `runs`.
+fn meant_plural(tree: &Command, words: &[OsString]) -> Option<&'static str> {
+    let plural = match words.get(1)?.to_str()? {
+        "job" => "jobs",
+        "run" => "runs",
+        _ => return None,
+    };
+    let Some(second) = words.get(2) else { return (plural == "jobs").then_some(plural) };
+    tree.find_subcommand(plural)?.find_subcommand(second)?;
+
+    // A workflow can have the name of a verb.
+    let fits_shortcut = tree.clone().try_get_matches_from(words).is_ok();
+    (!fits_shortcut).then_some(plural)
 }
 
 /// Takes `--context NAME` away that is typed before the command. All options of a command follow it.
@@ -91,12 +89,12 @@ fn take_context(words: &mut Vec<OsString>) -> Vec<OsString> {
 
 fn replace_alias(mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let typed = words.get(1..).unwrap_or_default();
-    let begins = |alias: &[&str]| typed.iter().zip(alias).filter(|(word, name)| *word == **name).count() == alias.len();
-    if let Some((alias, command)) = ALIASES.iter().find(|(alias, _)| begins(alias)) {
-        words.splice(1..=alias.len(), command.iter().map(OsString::from));
+    let first = typed.first().and_then(|word| word.to_str()).unwrap_or_default();
+    if let Some((_, command)) = ALIASES.iter().find(|(alias, _)| *alias == first) {
+        words.splice(1..2, command.iter().map(OsString::from));
         return Ok(words);
     }
-    let first = typed.first().and_then(|word| word.to_str()).unwrap_or_default();
+
     if first == "run" && typed.iter().any(|word| word == "--") {
         return Err(Failure::Usage(format!("`run` starts a workflow; {SUBMIT_HINT}")));
     }
@@ -109,30 +107,32 @@ fn replace_alias(mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Cli;
-    use clap::{CommandFactory, Parser};
+    use crate::tree;
 
     fn translated(line: &str) -> Result<String, String> {
         let words = std::iter::once("relais").chain(line.split_whitespace()).map(OsString::from).collect();
         let text =
             |words: Vec<OsString>| words[1..].iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
-        translate(words).map(text).map_err(|failure| failure.to_string())
+        translate(&tree(), words).map(text).map_err(|failure| failure.to_string())
     }
 
     #[test]
     fn aliases_stand_for_commands_that_exist() {
         for (alias, command) in ALIASES {
             let arguments = if matches!(command[0], "job" | "cancel" | "logs" | "delete") { " last" } else { "" };
-            let arguments = if ["schedule", "queue"].contains(&alias.join(" ").as_str()) { " ls" } else { arguments };
-            let line = translated(&format!("{}{arguments}", alias.join(" "))).expect("an alias");
+            let line = translated(&format!("{alias}{arguments}")).expect("an alias");
             assert_eq!(line, format!("{}{arguments}", command.join(" ")));
             let words = std::iter::once("relais").chain(line.split_whitespace());
-            if let Err(error) = Cli::try_parse_from(words) {
+            if let Err(error) = tree().try_get_matches_from(words) {
                 assert_eq!(error.kind(), clap::error::ErrorKind::DisplayVersion, "`relais {line}`: {error}");
             }
         }
         for (line, expected) in [
-            ("queue pause q -o json", "queues pause q -o json"),
+            ("job cancel last", "jobs cancel last"),
+            ("job last", "job last"),
+            ("run show last", "runs show last"),
+            ("run list --state failed", "runs list --state failed"),
+            ("run history -p day=1 --wait", "run history -p day=1 --wait"),
             ("submit -- ps", "submit -- ps"),
             ("", ""),
             ("--context prod ps -o json", "jobs --context prod -o json"),
@@ -145,9 +145,9 @@ mod tests {
 
     #[test]
     fn real_commands_are_never_replaced() {
-        let commands = Cli::command();
+        let commands = tree();
         let names: Vec<&str> = commands.get_subcommands().map(clap::Command::get_name).collect();
-        let short = ALIASES.iter().filter(|(alias, _)| alias.len() == 1).map(|(alias, _)| alias[0]);
+        let short = ALIASES.iter().map(|(alias, _)| *alias);
         for name in short.chain(HINTS.iter().flat_map(|(names, _)| names.iter().copied())) {
             assert!(!names.contains(&name), "{name}");
         }

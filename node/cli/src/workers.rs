@@ -14,8 +14,17 @@ const SHOWN_MAX: usize = 3;
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  relais workers\n  relais workers -o json")]
 pub(crate) struct Workers {
+    #[command(subcommand)]
+    command: Option<Command>,
     #[command(flatten)]
     options: ClientOptions,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the workers with their queues and tasks
+    #[command(after_help = "Example:\n  relais workers list")]
+    List,
 }
 
 fn listed(names: &[String], if_empty: &str) -> String {
@@ -28,6 +37,7 @@ fn listed(names: &[String], if_empty: &str) -> String {
 
 impl Workers {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (None | Some(Command::List)) = self.command;
         let (printer, response) =
             (self.options.printer(), self.options.client()?.send(&Request::get("/v1/workers")).await?);
         let workers: Vec<Worker> = response.rows("workers")?;

@@ -42,11 +42,14 @@ pub(crate) struct Workflows {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the workflows with their status and next times
-    #[command(after_help = "Example:\n  relais workflows ls -o json")]
-    Ls,
+    #[command(after_help = "Example:\n  relais workflows list -o json")]
+    List,
     /// Show a workflow with its parameters and its last runs
     #[command(after_help = "Example:\n  relais workflows show orders")]
     Show(Name),
+    #[command(alias = "start")]
+    Run(Box<run::Run>),
+    Backfill(backfill::Backfill),
     /// Print the definition of a workflow as YAML
     #[command(after_help = "Example:\n  relais workflows source orders 3fa2c1d09b7e")]
     Source {
@@ -58,8 +61,8 @@ enum Command {
         wanted: Option<String>,
     },
     /// Delete a workflow, but keep its runs
-    #[command(after_help = "Example:\n  relais workflows rm orders")]
-    Rm(Name),
+    #[command(after_help = "Example:\n  relais workflows delete orders")]
+    Delete(Name),
     /// Pause the schedule, the webhook and the scans for files of a workflow
     #[command(after_help = "Example:\n  relais workflows pause orders")]
     Pause(Name),
@@ -83,8 +86,10 @@ impl Workflows {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let path = |name: &str| format!("/v1/workflows/{name}");
-        let (request, name, done) = match self.command.unwrap_or(Command::Ls) {
-            Command::Ls => return list(printer, &client.send(&Request::get("/v1/workflows")).await?).map(|()| 0),
+        let (request, name, done) = match self.command.unwrap_or(Command::List) {
+            Command::List => return list(printer, &client.send(&Request::get("/v1/workflows")).await?).map(|()| 0),
+            Command::Run(run) => return run.run().await,
+            Command::Backfill(backfill) => return backfill.run().await,
             Command::Source { name, wanted } => {
                 let mut query = Query::default();
                 if let Some(version) = &wanted {
@@ -93,7 +98,9 @@ impl Workflows {
                 return source::print(printer, &client, query.path(&format!("/v1/workflows/{name}/source"))).await;
             }
             Command::Show(Name { name }) => (Request::get(path(&name)), name, None),
-            Command::Rm(Name { name }) => (Request::delete(path(&name)), name, Some("is deleted; its runs are kept")),
+            Command::Delete(Name { name }) => {
+                (Request::delete(path(&name)), name, Some("is deleted; its runs are kept"))
+            }
             Command::Pause(Name { name }) => (Request::post(path(&name) + ":pause", "{}"), name, Some("is paused")),
             Command::Resume(Name { name }) => (Request::post(path(&name) + ":resume", "{}"), name, Some("is resumed")),
         };

@@ -262,7 +262,7 @@ impl Removal {
         };
         Err(OperationFailed::Refused(format!(
             "the name `{name}` is taken by another node of this cluster, and {why}. If that node is gone for good, run \
-             `relais node remove {name}`, and start again. Otherwise use another --name, or, if this is that node, its \
+             `relais node delete {name}`, and start again. Otherwise use another --name, or, if this is that node, its \
              old data directory"
         )))
     }
@@ -313,7 +313,7 @@ impl Removal {
         self.node.runtime.spawn(async move {
             sleep(RETIRED_MAX).await;
             let reason = "stopped for its removal from the cluster, which was not completed; remove it again with \
-                          `relais node remove`, or start it to keep it";
+                          `relais node delete`, or start it to keep it";
             departure.end(Ending::Failed(reason.to_owned()));
         });
         Reply::Retired

@@ -195,7 +195,7 @@ impl Status {
             let name = &row.name;
             format!(
                 "a merge is due: any jobs that `{name}` has accepted alone are unknown here; start `{name}` or repair the \
-                 network. If it is gone for good, run `relais node remove {name}`"
+                 network. If it is gone for good, run `relais node delete {name}`"
             )
         };
         let ledger = self.node.ledger.read();

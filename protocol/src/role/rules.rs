@@ -46,6 +46,8 @@ pub enum BulkAction {
     Cancel,
     /// A retry.
     Retry,
+    /// The deletion of ended jobs.
+    Delete,
 }
 
 /// The source of the alert when a job fails or is late.
@@ -170,6 +172,7 @@ impl<'a> JobRole<'a> {
                 Self::Instance(_) => Some("a service restarts its instances itself"),
                 Self::Scan(_) => Some("a workflow scans its folder again by itself"),
             },
+            BulkAction::Delete => self.deleted_with().map(|_| "a step is deleted together with its run"),
         }
     }
 

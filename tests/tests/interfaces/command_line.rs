@@ -143,7 +143,7 @@ fn errors_name_the_next_step() {
         (&address, &["queues", "set", "q", "concurency=4"], 2, "a queue has concurrency"),
         (&address, &["cluster", "handover", "--to", "nobody"], 1, "nobody"),
         (&address, &["node", "drain", "nobody"], 1, "`relais nodes`"),
-        (&address, &["schedules", "rm", "nothing"], 1, "`relais schedules ls`"),
+        (&address, &["schedules", "rm", "nothing"], 1, "`relais schedules list`"),
         (&address, &["token", "create", "--role", "boss"], 2, "possible values"),
         (&address, &["config", "show", "--config", "/nowhere.toml"], 2, "readable TOML file"),
         (&nobody, &["jobs", "--retry-for", "100ms"], 69, "start one with `relais dev`"),
@@ -311,4 +311,36 @@ fn dev_continues_when_a_token_is_created_during_its_start() {
     assert_eq!(ignored.expect("git must not take the keys"), "*\n");
     kill(Pid::from_raw(i32::try_from(dev.id()).expect("a pid")), Signal::SIGINT).expect("it can be told to end");
     assert!(dev.wait().expect("its end").success());
+}
+
+#[test]
+fn waiting_jobs_are_changed_and_ended_ones_are_deleted_by_a_filter() {
+    let (_cluster, address) = small_cluster();
+    let said = |args: &[&str]| {
+        let output = relais(&address, args);
+        assert!(output.status.success(), "{args:?}: {}", text(&output.stderr));
+        text(&output.stdout) + &text(&output.stderr)
+    };
+    let id = said(&["job", "submit", "--queue", "mail", "--delay", "24h", "-o", "quiet", "--", "true"]);
+    let id = id.lines().next().expect("an id");
+
+    assert!(said(&["job", "update", id, "--priority", "90"]).contains("has the priority 90"));
+    said(&["jobs", "start", id]);
+    said(&["jobs", "wait", id]);
+
+    assert!(!said(&["jobs", "list", "--queue", "mail"]).contains("warning"));
+    assert!(said(&["delete", "--queue", "mial"]).contains("warning: there is no queue `mial`"));
+    assert!(said(&["run", "list", "--workflow", "nope"]).contains("warning: there is no workflow `nope`"));
+    assert_eq!(relais(&address, &["jobs", "--state", "failed", "delete", "--all"]).status.code(), Some(2));
+    assert!(said(&["jobs", "delete", "--queue", "mail"]).contains("1 job deleted"));
+}
+
+#[test]
+fn options_before_a_verb_count() {
+    let (_cluster, address) = small_cluster();
+    let nowhere = free_address().to_string();
+    for noun in ["jobs", "runs", "nodes"] {
+        let output = relais(&nowhere, &[noun, "--addr", &address, "-o", "json", "list"]);
+        assert!(text(&output.stdout).contains(&format!("\"{noun}\"")), "{noun}: {}", text(&output.stderr));
+    }
 }

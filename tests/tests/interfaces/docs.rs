@@ -210,25 +210,53 @@ impl Drop for Dev {
     }
 }
 
+impl Dev {
+    /// Starts it in `place`, and waits for a line with `last_words`. Returns the addresses of its nodes, and a further free port.
+    fn start(place: &Path, options: &[&str], last_words: &str) -> (Self, String, u16) {
+        let ports = until("ports in a row", Duration::from_secs(60), || {
+            let ports = [(); 7].map(|()| free_address().port());
+            ports.windows(2).all(|pair| pair[0] + 1 == pair[1]).then_some(ports)
+        });
+        let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
+
+        let mut command = Command::new(program::program());
+        command.args(["dev", "--http", &addresses[0], "--listen", &addresses[3]]).args(options);
+        command.current_dir(place).env_remove("RELAIS_TOKEN");
+        let mut dev = Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the binary runs"));
+
+        let mut lines = BufReader::new(dev.0.stdout.as_mut().expect("an output")).lines().map_while(Result::ok);
+        assert!(lines.any(|line| line.contains(last_words)), "it ended before it was up");
+        (dev, addresses[..3].join(","), ports[6])
+    }
+}
+
+#[test]
+fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
+    let (_permit, place) = (TestPermit::shared(), tempfile::tempdir().expect("a folder"));
+    let (_dev, addresses, _) = Dev::start(place.path(), &["--demo"], "Ctrl-C stops all nodes");
+
+    let story = r#"
+        until [ "$(relais runs --workflow orders --state succeeded -o quiet | wc -l)" -ge 6 ]; do sleep 0.5; done
+        until relais runs --workflow stock --state succeeded -o quiet | grep .; do sleep 0.5; done
+        until relais services | grep healthy; do sleep 0.5; done
+        until relais alerts | grep payments && relais alerts | grep prices; do sleep 0.5; done
+
+        sed -i 's/# sub(/sub(/' ../relais-data/demo/book.sh
+        relais apply ../relais-data/demo
+        relais retry "$(relais runs --workflow payments -o quiet | tail -n 1)" --latest --keep-succeeded --follow
+    "#;
+    let printed = run_blocks("the demo", [story.to_owned()].into_iter(), place.path(), &addresses);
+    assert!(printed.contains("booked 518 EUR"), "{printed}");
+}
+
 #[test]
 fn tutorial() {
     let (_permit, page, place) = (TestPermit::shared(), Page::read(TUTORIAL), tempfile::tempdir().expect("a folder"));
     assert!(page.unexplained.is_empty(), "{:?}", page.unexplained);
-    let ports = until("ports in a row", Duration::from_secs(60), || {
-        let ports = [(); 7].map(|()| free_address().port());
-        ports.windows(2).all(|pair| pair[0] + 1 == pair[1]).then_some(ports)
-    });
-    let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
-    let mut command = Command::new(program::program());
-    command
-        .args(["dev", "--http", &addresses[0], "--listen", &addresses[3]])
-        .current_dir(&place)
-        .env_remove("RELAIS_TOKEN");
-    let mut dev = Dev(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the binary runs"));
-    let mut lines = BufReader::new(dev.0.stdout.take().expect("an output")).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains("Ctrl-C stops all nodes")), "it ended before it was up");
-    let blocks = page.commands.iter().map(|code| code.replace("8099", &ports[6].to_string()));
-    let printed = run_blocks(TUTORIAL, blocks, place.path(), &addresses[..3].join(","));
+    let (_dev, addresses, free_port) = Dev::start(place.path(), &[], "Ctrl-C stops all nodes");
+
+    let blocks = page.commands.iter().map(|code| code.replace("8099", &free_port.to_string()));
+    let printed = run_blocks(TUTORIAL, blocks, place.path(), &addresses);
     for promised in ["exit code 3", "we have sold 7", "sales has failed", "sales has recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }

@@ -163,6 +163,18 @@ fn a_failed_run_is_continued_and_a_step_is_approved() {
 
 #[test]
 #[ignore = "needs Chromium and Node.js"]
+fn four_clicks_lead_from_an_alert_to_the_bad_file_and_the_continued_run() {
+    browse_by("http", "on_call", || Cluster::start(1, Options::default()));
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn the_views_of_work_hold_120_workflows() {
+    browse("tour");
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
 fn past_runs_and_failures_are_found_and_mended() {
     browse("history");
 }

@@ -85,7 +85,7 @@ fn the_package_is_installed_started_upgraded_and_removed() {
     machines[1].run("dpkg --purge relais; ! id relais");
     assert_eq!(machines[1].run(TRACES), clean, "purge leaves nothing");
 
-    machines[0].run("relais node remove n2 --yes");
+    machines[0].run("relais node delete n2 --yes");
     machines[1].run("dpkg --install /tmp/relais_2.deb");
     join(&machines[0], &machines[1..2]);
     jobs_can_do_what_jobs_do(&machines[1]);

@@ -188,7 +188,7 @@ fn the_survivor_of_a_pair_is_a_whole_cluster_without_the_lost_node() {
         early.kill();
     } else {
         assert_eq!(early.reap(SOON).code(), Some(1));
-        assert!(early.log().contains(&format!("relais node remove {lost}")), "{}", early.log());
+        assert!(early.log().contains(&format!("relais node delete {lost}")), "{}", early.log());
     }
     done(&cluster.nodes[other], &["node", "remove", &lost]);
     await_mode(&cluster, other, "single", &[&survivor]);
@@ -243,7 +243,7 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
     let stopped = cluster.others(dispatcher).into_iter().max().expect("another node");
     let mut early = successor(&cluster, &cluster.nodes[stopped]);
     assert_eq!(early.reap(SOON).code(), Some(1));
-    let command = format!("relais node remove {}", early.name);
+    let command = format!("relais node delete {}", early.name);
     assert!(early.log().contains("it is online") && early.log().contains(&command), "{}", early.log());
     assert!(cluster.nodes[stopped].stop(SOON).success());
     early.start();

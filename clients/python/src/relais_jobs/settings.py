@@ -65,7 +65,7 @@ class Settings:
         context = {} if addr else _context_in_use(named)
         if named:
             if not context:
-                raise RelaisError(f"RELAIS_CONTEXT is `{named}`, but there is no such context; see `relais context ls`")
+                raise RelaisError(f"RELAIS_CONTEXT is `{named}`, but there is no such context; see `relais context list`")
             token = token or context.get("token")
         addr = addr or context.get("addr") or f"127.0.0.1:{DEFAULT_PORT}"
         texts = [text for text in addr.split(",") if text.strip()] or [addr] if isinstance(addr, str) else addr

@@ -1,17 +1,20 @@
-// The keyboard: `/` searches for jobs, `?` lists the keys, `g` and a letter open a view, `j` and `k` move in a list.
+// The keyboard: `/` searches, `?` lists the keys, `g` and a letter open a view, `j` and `k` move in a list.
 
 import { signal } from "@preact/signals";
-import { go, hrefOf, type View, where } from "./router";
+import { go, hrefOf, type View } from "./router";
 import { keysOn } from "./theme";
 
 export const VIEW_KEYS: readonly [string, View, string][] = [
-  ["o", "overview", "Overview"],
-  ["n", "nodes", "Nodes"],
-  ["j", "jobs", "Jobs"],
-  ["q", "queues", "Queues"],
-  ["s", "schedules", "Schedules"],
+  ["h", "home", "Home"],
   ["w", "workflows", "Workflows"],
+  ["r", "runs", "Runs"],
+  ["j", "jobs", "Jobs"],
+  ["s", "schedules", "Schedules"],
   ["v", "services", "Services"],
+  ["l", "alerts", "Alerts"],
+  ["o", "cluster", "Overview of the cluster"],
+  ["n", "nodes", "Nodes"],
+  ["q", "queues", "Queues"],
   ["f", "failovers", "Failovers"],
   ["a", "audit", "Audit"],
   ["t", "settings", "Settings"],
@@ -21,25 +24,10 @@ export const VIEW_KEYS: readonly [string, View, string][] = [
 export const helpShown = signal(false);
 
 const CHORD_MS = 1_500;
-/** How long to wait for a view to be drawn. */
-const FRAMES_MAX = 120;
 let goneAt = -Infinity;
 
 function isTyping(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && (target.matches("input, textarea, select") || target.isContentEditable);
-}
-
-/** Focuses the search field for jobs. */
-function search(): void {
-  if (where.peek().view !== "jobs") go(hrefOf("jobs"));
-  focusSoon(FRAMES_MAX);
-}
-
-/** The view may not be drawn yet. */
-function focusSoon(frames: number): void {
-  const field = document.querySelector<HTMLInputElement>("#filter-search");
-  field?.focus();
-  if (field === null && frames > 0) requestAnimationFrame(() => focusSoon(frames - 1));
 }
 
 function walk(step: number): void {
@@ -58,7 +46,7 @@ function pressed(event: KeyboardEvent): void {
   const goal = chord ? VIEW_KEYS.find(([key]) => key === event.key) : undefined;
   if (goal !== undefined) go(hrefOf(goal[1]));
   else if (event.key === "g") goneAt = event.timeStamp;
-  else if (event.key === "/") search();
+  else if (event.key === "/") document.getElementById("search")?.focus();
   else if (event.key === "?") helpShown.value = true;
   else if (event.key === "j") walk(1);
   else if (event.key === "k") walk(-1);

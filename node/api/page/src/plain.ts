@@ -4,6 +4,7 @@
 import { options, type VNode } from "preact";
 
 // Line breaks and tabs stay: they do no harm.
+// oxlint-disable-next-line no-control-regex
 const HIDDEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
 /** The text with an escape such as `\u202e` for each hidden character. */

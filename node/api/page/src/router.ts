@@ -4,25 +4,33 @@
 import { computed, signal } from "@preact/signals";
 import { ROOT } from "./api/client";
 
-export const VIEWS = [
-  "overview",
-  "nodes",
-  "jobs",
-  "queues",
-  "schedules",
+const VIEWS = [
+  "home",
   "workflows",
+  "runs",
+  "jobs",
+  "schedules",
   "services",
+  "alerts",
+  "cluster",
+  "nodes",
+  "queues",
   "failovers",
   "audit",
   "settings",
   "submit",
+  "cursors",
+  "failures",
+  "output",
 ] as const;
-/** Other views lead to these. The navigation does not list them. */
-const INNER_VIEWS = ["runs", "cursors", "failures", "output"] as const;
-export type View = (typeof VIEWS | typeof INNER_VIEWS)[number];
+export type View = (typeof VIEWS)[number];
+
+/** The views of one object, by the list under whose address they lie. */
+const OBJECT_VIEWS = { jobs: "job", nodes: "node", workflows: "workflow", runs: "run", services: "service" } as const;
+export type ObjectView = (typeof OBJECT_VIEWS)[keyof typeof OBJECT_VIEWS];
 
 export interface Where {
-  view: View | "job" | "node" | "workflow" | "run" | "unknown";
+  view: View | ObjectView | "unknown";
   /** The id or the name of the object, where one is shown. */
   id: string;
   query: URLSearchParams;
@@ -35,19 +43,19 @@ function read(href: string): Where {
   const path = url.pathname.startsWith(ROOT.pathname) ? url.pathname.slice(ROOT.pathname.length) : url.pathname;
   const [first = "", second = ""] = path.split("/").map(decodeURIComponent);
   const query = url.searchParams;
-  if (first === "") return { view: "overview", id: "", query };
-  if (first === "jobs" && second !== "") return { view: "job", id: second, query };
-  if (first === "nodes" && second !== "") return { view: "node", id: second, query };
-  if (first === "workflows" && second !== "") return { view: "workflow", id: second, query };
-  if (first === "runs" && second !== "") return { view: "run", id: second, query };
-  const known = [...VIEWS, ...INNER_VIEWS].find((view) => view === first && view !== "overview");
+  if (first === "") return { view: "home", id: "", query };
+
+  const ofObject = Object.entries(OBJECT_VIEWS).find(([list]) => list === first);
+  if (ofObject !== undefined && second !== "") return { view: ofObject[1], id: second, query };
+
+  const known = VIEWS.find((view) => view === first && view !== "home");
   return { view: known ?? "unknown", id: "", query };
 }
 
 export const where = computed<Where>(() => read(address.value));
 
 export function hrefOf(view: View, query?: Record<string, string>): string {
-  const url = new URL(view === "overview" ? "" : view, ROOT);
+  const url = new URL(view === "home" ? "" : view, ROOT);
   for (const [name, value] of Object.entries(query ?? {})) if (value !== "") url.searchParams.append(name, value);
   return url.pathname + url.search;
 }
@@ -62,6 +70,10 @@ export function hrefOfNode(name: string): string {
 
 export function hrefOfWorkflow(name: string): string {
   return new URL(`workflows/${encodeURIComponent(name)}`, ROOT).pathname;
+}
+
+export function hrefOfService(name: string): string {
+  return new URL(`services/${encodeURIComponent(name)}`, ROOT).pathname;
 }
 
 export function hrefOfWorkflowRun(id: string): string {

@@ -9,67 +9,70 @@ import { cluster } from "./live/data";
 import { lastResponseAt, servingNode, link, describeConnection, silentSince } from "./live/connection";
 import { shortId } from "./format";
 import { VIEW_KEYS, helpShown } from "./keys";
-import { CursorsView, Failures, OutputSearch, RunsView, RunView, WorkflowView } from "./on_demand";
+import { Menu } from "./menu";
+import { Search } from "./search/box";
 import { Badge } from "./parts/widgets";
 import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
 import { AccountButton, AccountDialog } from "./parts/account";
 import { mayOpen } from "./rights";
-import { hrefOf, type View, VIEWS, where } from "./router";
+import { hrefOf, where, type Where } from "./router";
 import { keysOn, nextTheme, switchKeys, theme } from "./theme";
+import { Alerts } from "./views/alerts";
 import { Audit } from "./views/audit";
+import { ClusterView, statusTone } from "./views/cluster";
 import { Failovers } from "./views/failovers";
+import { Failures } from "./views/failures";
+import { Home } from "./views/home";
 import { JobView } from "./views/job";
 import { Jobs } from "./views/jobs";
 import { NodeView } from "./views/node";
 import { Nodes } from "./views/nodes";
-import { Overview, statusTone } from "./views/overview";
+import { OutputSearch } from "./views/output";
 import { Queues } from "./views/queues";
 import { Schedules } from "./views/schedules";
+import { ServiceView } from "./views/service";
 import { Services } from "./views/services";
 import { Settings } from "./views/settings";
 import { Submit } from "./views/submit";
 import { Workflows } from "./views/workflows";
+import { CursorsView } from "./views/workflows/cursors";
+import { RunView } from "./views/workflows/run";
+import { RunsView } from "./views/workflows/runs";
+import { WorkflowView } from "./views/workflows/workflow";
 
-const TITLES: Record<string, string> = {
-  overview: "Overview",
-  nodes: "Nodes",
-  node: "Node",
-  jobs: "Jobs",
-  job: "Job",
-  queues: "Queues",
-  schedules: "Schedules",
+const TITLES: Record<Where["view"], string> = {
+  home: "Home",
   workflows: "Workflows",
   workflow: "Workflow",
+  runs: "Runs",
   run: "Run",
+  jobs: "Jobs",
+  job: "Job",
+  schedules: "Schedules",
   services: "Services",
+  service: "Service",
+  alerts: "Alerts",
+  cluster: "Cluster",
+  nodes: "Nodes",
+  node: "Node",
+  queues: "Queues",
   failovers: "Failovers",
   audit: "Audit",
   settings: "Settings",
   submit: "Submit a job",
-  unknown: "Not found",
-  runs: "Runs",
   cursors: "Cursors",
   failures: "Failures",
   output: "Search of output",
-};
-const LISTED_UNDER: Record<string, View> = {
-  job: "jobs",
-  node: "nodes",
-  workflow: "workflows",
-  run: "workflows",
-  runs: "workflows",
-  cursors: "workflows",
-  failures: "jobs",
-  output: "jobs",
+  unknown: "Not found",
 };
 
 export function Shell() {
   const { view, id } = where.value;
-  const title = TITLES[view] ?? "";
+  const title = TITLES[view];
   const heading = useRef<HTMLHeadingElement>(null);
   const first = useRef(true);
   useEffect(() => {
-    document.title = `${title}${id ? ` ${view === "node" || view === "workflow" ? id : shortId(id)}` : ""} · ${cluster.value?.name ?? "Relais"}`;
+    document.title = `${title}${id ? ` ${view === "job" || view === "run" ? shortId(id) : id}` : ""} · ${cluster.value?.name ?? "Relais"}`;
     // For keyboards and screen readers, the focus moves to the top of a new view, unless a key has put it in a field.
     if (!first.current && !document.activeElement?.matches("input")) heading.current?.focus({ preventScroll: true });
     first.current = false;
@@ -80,11 +83,11 @@ export function Shell() {
         Skip to the content
       </a>
       <Top />
-      <Side />
+      <Menu />
       <main id="main" tabIndex={-1}>
         <Gone />
         <OldData />
-        <h1 ref={heading} tabIndex={-1}>
+        <h1 ref={heading} tabIndex={-1} class={id === "" ? undefined : "kind"}>
           {title}
         </h1>
         <Body view={view} id={id} />
@@ -101,12 +104,18 @@ function Body({ view, id }: { view: string; id: string }) {
   if (!mayOpen(view))
     return (
       <p>
-        Your roles do not allow this view. <a href={hrefOf("overview")}>Overview</a>
+        Your roles do not allow this view. <a href={hrefOf("home")}>Home</a>
       </p>
     );
   switch (view) {
-    case "overview":
-      return <Overview />;
+    case "home":
+      return <Home />;
+    case "alerts":
+      return <Alerts />;
+    case "cluster":
+      return <ClusterView />;
+    case "service":
+      return <ServiceView key={id} name={id} />;
     case "nodes":
       return <Nodes />;
     case "node":
@@ -146,7 +155,7 @@ function Body({ view, id }: { view: string; id: string }) {
     default:
       return (
         <p>
-          There is no such page. <a href={hrefOf("overview")}>Overview</a>
+          There is no such page. <a href={hrefOf("home")}>Home</a>
         </p>
       );
   }
@@ -156,7 +165,7 @@ function Top() {
   const now = cluster.value;
   return (
     <header class="top">
-      <a class="brand" href={hrefOf("overview")}>
+      <a class="brand" href={hrefOf("home")}>
         <svg viewBox="0 0 32 32" aria-hidden="true">
           <g fill="none" stroke="currentColor" stroke-width="3" stroke-linecap="round">
             <path d="M8 23 15.2 9 24 23" />
@@ -169,12 +178,8 @@ function Top() {
         </svg>
         <span>{now?.name ?? "relais"}</span>
       </a>
-      {now && <Badge word={now.status} tone={statusTone(now.status)} />}
-      {now && (
-        <span class="top-role">
-          dispatcher <b id="top-dispatcher">{now.dispatcher ?? "none"}</b>
-        </span>
-      )}
+      {now && now.status !== "running" && <Badge word={now.status} tone={statusTone(now.status)} />}
+      <Search />
       <span class="grow" />
       <Connection />
       <button type="button" class="quiet" onClick={nextTheme}>
@@ -209,25 +214,6 @@ function Connection() {
       </span>
       <span class="muted served"> {servingNode()}</span>
     </span>
-  );
-}
-
-function Side() {
-  const { view: shown } = where.value;
-  const now = LISTED_UNDER[shown] ?? shown;
-  const label = (view: View) => (view === "submit" ? "Submit" : TITLES[view]);
-  return (
-    <nav class="side" aria-label="Views">
-      <ul>
-        {VIEWS.filter(mayOpen).map((view) => (
-          <li key={view}>
-            <a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>
-              {label(view)}
-            </a>
-          </li>
-        ))}
-      </ul>
-    </nav>
   );
 }
 
@@ -288,7 +274,7 @@ function Help() {
   return (
     <Dialog title="Keyboard shortcuts" onClose={close}>
       <dl class="keys">
-        {key(["/"], "Search jobs")}
+        {key(["/"], "Search")}
         {VIEW_KEYS.filter(([, view]) => mayOpen(view)).map(([letter, , what]) => key(["g", letter], what))}
         {key(["j"], "Next job of the list")}
         {key(["k"], "Previous job of the list")}

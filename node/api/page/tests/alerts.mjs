@@ -1,4 +1,4 @@
-// "Needs attention" shows the alerts of the cluster, and dismisses and silences them for everybody.
+// The table of alerts, in which they are dismissed and silenced for everybody.
 import assert from "node:assert/strict";
 import { ask, axe, harmless, quiet, until } from "./common.mjs";
 
@@ -27,9 +27,16 @@ export async function alerts(given) {
     await page.getByLabel("Note").fill(note);
     await page.getByRole("dialog").getByRole("button", { name: verb }).click();
   };
-  const taxes = page.locator(".attention li", { hasText: "workflow taxes" });
+  const taxes = page.locator("table.alerts tbody", { hasText: "taxes" });
   await page.goto(node.url);
-  await page.getByText("and 2 more").waitFor();
+  await page.getByRole("link", { name: "All 8 alerts" }).click();
+  await click("Show 2 more");
+  await page.getByRole("link", { name: "Job receipt-0" }).waitFor();
+  assert.doesNotMatch(
+    await page.innerText("table.alerts"),
+    /`|\dT\d\d:|[\da-f]{8}-[\da-f]{4}-/,
+    "no backticks, times in RFC 3339 or whole ids",
+  );
   assert.match(await taxes.innerText(), /land=<img/);
 
   await click("Silence queue shop");
@@ -51,7 +58,7 @@ export async function alerts(given) {
 
   await click("Dismiss all of queue shop");
   await confirm("Dismiss", "printed again");
-  await until("no failure", async () => (await page.locator(".attention").getByRole("button").count()) === 0);
+  await page.getByText("No alert is open").waitFor();
   quiet(seen);
   await context.close();
   harmless();

@@ -1,7 +1,7 @@
 // The page in a real browser, on a real cluster. It is started by tests/tests/interfaces/page.rs, which holds the processes: what
 // this wants done to them it says on a line (`kill n2`, `start n2`), and waits for `done` on its input.
 //
-//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage|schedules|workflows|services|settings|alerts|history|cursors|sign_on"}'
+//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk"}'
 //
 // With "long": true it checks times, and all variants of each view.
 // A node with an https: URL also has the file of its "certificate", the only one that the browser then accepts.
@@ -18,10 +18,12 @@ import { hostile } from "./hostile.mjs";
 import { list } from "./list.mjs";
 import { live } from "./live.mjs";
 import { manage } from "./manage.mjs";
+import { onCall } from "./on_call.mjs";
 import { schedules } from "./schedules.mjs";
 import { services } from "./services.mjs";
 import { settings } from "./settings.mjs";
 import { signOn } from "./sign_on.mjs";
+import { tour } from "./tour.mjs";
 import { workflows } from "./workflows.mjs";
 
 const given = JSON.parse(process.argv[2] ?? "{}");
@@ -59,14 +61,9 @@ async function watched(options = {}) {
   // While one works on the page: the files of this folder, and not those that the program was made with.
   if (process.env.RELAIS_PAGE_BUILT) {
     const built = process.env.RELAIS_PAGE_BUILT;
-    const main = `page-${readFileSync(`${built}/scripts.hash`, "utf8").trim()}.js`;
-    await context.route(/\/assets\/\w+-[0-9a-f]+\.(js|css)$/, (route) => {
-      const name = route.request().url().split("/").at(-1);
-      const plain = name.replace(/-[0-9a-f]+/, "");
-      if (plain === "page.js" && name !== main)
-        return route.fulfill({ body: `import "./${main}";`, contentType: "text/javascript" });
-      return route.fulfill({ path: `${built}/assets/${plain}` });
-    });
+    await context.route(/\/assets\/page-[0-9a-f]+\.(js|css)$/, (route) =>
+      route.fulfill({ path: `${built}/assets/page.${route.request().url().split(".").at(-1)}` }),
+    );
   }
   const origins = new Set(given.nodes.map((node) => new URL(node.url).origin));
   const seen = { foreign: [], complaints: [] };
@@ -75,7 +72,8 @@ async function watched(options = {}) {
     const own = request.frame().url() === "about:blank" ? url.origin : new URL(request.frame().url()).origin;
     const isNavigation =
       request.isNavigationRequest() && (origins.has(url.origin) || options.origins?.includes(url.origin));
-    if (url.protocol !== "blob:" && url.origin !== own && !isNavigation) seen.foreign.push(request.url());
+    if (!["blob:", "data:"].includes(url.protocol) && url.origin !== own && !isNavigation)
+      seen.foreign.push(request.url());
   });
   context.on("console", (message) => {
     const text = message.text();
@@ -100,6 +98,8 @@ const parts = {
   history,
   cursors,
   sign_on: signOn,
+  on_call: onCall,
+  tour,
 };
 // `RELAIS_PAGE_PART` is for whoever works on one part.
 const wanted = [process.env.RELAIS_PAGE_PART ?? given.part];

@@ -1,6 +1,5 @@
 // A week of runs is backfilled, looked at and mended. Failed tasks are grouped, and output is searched.
-import assert from "node:assert/strict";
-import { ask, axe, harmless, isMarked, mark, quiet, until } from "./common.mjs";
+import { ask, axe, harmless, quiet, until } from "./common.mjs";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 const FAILS_ON_THREE_DAYS = `case $RELAIS_DATE in *0[246]) echo "no rows on $RELAIS_DATE ${MARKUP}"; exit 3;; esac; `;
@@ -103,8 +102,9 @@ async function continueTheOthers({ node, page, open, click, tab, shows, has, che
   await tab("runs");
   await shows("count marked as done");
   await check("runs");
-  // In the zone of this browser, each run is for the evening before.
-  await page.getByLabel("Last day").fill("2025-03-03");
+  // In the zone of this browser, each run is for the evening before. The page keeps to the zone of the workflow.
+  await page.getByLabel("Last day").fill("2025-03-04");
+  await shows("2025-03-04 00:00 UTC");
   await has(".runs tbody tr", 4);
   await click("Continue all failed …");
   await shows("1 of 1 run will go on");
@@ -174,20 +174,10 @@ async function output({ page, open, click, shows, has, check }) {
   await shows("0 lines found");
 }
 
-async function upgradeUnderAnOpenTab({ page, open, has }) {
-  await open("/workflows");
-  await mark(page);
-  await page.route(/assets\/workflows-/, (route) => route.fulfill({ status: 404 }), { times: 1 });
-  await page.getByRole("link", { name: "sales", exact: true }).click();
-  await has(".run-grid", 1);
-  assert.equal(await isMarked(page), false, "the tab has reloaded itself");
-}
-
 export async function history(given) {
   const { context, seen } = await given.watched({ timezoneId: "America/New_York" });
   const tools = toolsFor(given, await context.newPage());
-  for (const part of [backfill, markAStep, continueTheOthers, summary, failures, output, upgradeUnderAnOpenTab])
-    await part(tools);
+  for (const part of [backfill, markAStep, continueTheOthers, summary, failures, output]) await part(tools);
   quiet(seen);
   harmless();
   await context.close();

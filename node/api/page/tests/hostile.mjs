@@ -40,6 +40,7 @@ export async function hostile(given) {
   const coded = encodeURIComponent(SCRIPT);
   const views = [
     ["/", "3 of 3"],
+    ["/", IMAGE],
     ["/nodes", node.name],
     ["/jobs", SCRIPT],
     ["/jobs", IMAGE],

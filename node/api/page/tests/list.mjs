@@ -122,7 +122,7 @@ export async function list(given) {
 
   await ask(node, "/v1/queues/held:resume", { method: "POST" });
   await page.goto(node.url);
-  await until("the failure in the overview", async () => (await text(page, ".attention .failure")).includes("oldest"));
+  await until("the failure on the home page", async () => (await text(page, "#failures")).includes("oldest"));
   await page.goto(new URL("/jobs?search=oldest", node.url).href);
   await until("the match of the search", async () => (await page.locator("[data-row]").count()) === 1);
   quiet(seen);

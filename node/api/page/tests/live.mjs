@@ -218,14 +218,14 @@ async function dispatcherDies(given, page) {
   const own = given.nodes.find((node) => node.name !== dispatcher);
   await page.goto(new URL("/nodes", own.url).href);
   await until("the page to be live", () => isLive(page));
-  await until("the dispatcher", async () => (await text(page, "#top-dispatcher")) === dispatcher);
+  await until("the dispatcher", async () => (await text(page, "#dispatcher")) === dispatcher);
   // Figures of the node, to be dated later.
   await until("its figures", async () => /\d %/.test(await text(page, `[data-node=${dispatcher}]`)));
   await mark(page);
   const began = Date.now();
   await given.act("kill", dispatcher);
   const heir = await until("another dispatcher", async () => {
-    const name = await text(page, "#top-dispatcher");
+    const name = await text(page, "#dispatcher");
     return name !== dispatcher && name !== "none" && name;
   });
   const role = page.locator(`[data-node=${heir}]`);

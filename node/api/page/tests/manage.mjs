@@ -1,5 +1,5 @@
-// Work with the page: selected jobs, exact numbers, schedules, queues with jobs that can't run, failures that are
-// acknowledged, the history, many queues, and a node that is removed.
+// Work with the page: selected jobs, exact numbers, schedules, queues with jobs that can't run, failed jobs on the
+// home page, a job that is started early, the history, many queues, and a node that is removed.
 import assert from "node:assert/strict";
 import { ask, axe, harmless, isLive, quiet, until } from "./common.mjs";
 
@@ -12,7 +12,8 @@ export async function manage(given) {
   await grace(given, page);
   await scheduled(given, page);
   await stuck(given, page);
-  await acknowledged(given, page);
+  await failed(given, page);
+  await startedEarly(given, page);
   await recorded(given, page);
   await many(given, page);
   await removed(given, page);
@@ -196,23 +197,29 @@ async function stuck(given, page) {
   await until("the end of the warning", async () => !(await page.innerText("#main")).includes("no online node has"));
 }
 
-async function acknowledged(given, page) {
-  const fail = () =>
-    ask(given.nodes[0], "/v1/jobs?wait=60s", {
-      method: "POST",
-      body: { kind: "exec", payload: { command: ["false"] } },
-    });
-  await fail();
+async function failed(given, page) {
+  await ask(given.nodes[0], "/v1/jobs?wait=60s", {
+    method: "POST",
+    body: { kind: "exec", payload: { command: ["false"] } },
+  });
   const { groups } = await ask(given.nodes[0], "/v1/jobs:count");
-  await until("all failures", async () => (await page.innerText("#failures")).includes(`${groups.failed} jobs failed`));
-  await page.locator("#failures").getByRole("button").click();
-  await until("no open failure", async () => (await page.locator("#failures").count()) === 0);
-  await page.reload();
-  await until("the acknowledged failures", async () =>
-    (await page.innerText("#main")).includes("acknowledged in this browser"),
-  );
-  await fail();
-  await until("only the new failure", async () => (await page.innerText("#failures")).includes("1 job failed"));
+  await page.getByRole("link", { name: `${groups.failed} jobs of the last 24 hours have failed` }).click();
+  await page.locator(".failure-groups").waitFor();
+}
+
+async function startedEarly(given, page) {
+  const { id } = await ask(given.nodes[0], "/v1/jobs", {
+    method: "POST",
+    body: { kind: "noop", payload: {}, delay: "24h" },
+  });
+  await open(given, page, `/jobs/${id}`);
+  await page.getByRole("button", { name: "Priority …" }).click();
+  await page.getByLabel("Priority, from 0 to 100").fill("90");
+  await page.getByRole("button", { name: "Change it" }).click();
+  await until("the new priority", async () => /Priority\s+90/.test(await page.innerText(".facts")));
+
+  await page.getByRole("button", { name: "Start now" }).click();
+  await page.locator("#job-state[data-state=succeeded]").waitFor();
 }
 
 async function recorded(given, page) {
@@ -227,6 +234,7 @@ async function recorded(given, page) {
       sum(history.submitted)
     );
   });
+  await open(given, page, "/cluster");
   await until("the charts", async () => (await page.locator("#main .uplot").count()) >= 3);
   await page.screenshot({ path: `${given.out}/history.png`, fullPage: true });
   given.say(`the history has ${submitted} submitted jobs`);

@@ -4,7 +4,7 @@ import { ask, axe, harmless, quiet, until } from "./common.mjs";
 
 const SERVICES = {
   history: { command: ["sleep", "600"], port: 8080, count: 2, healthy_for: "0s", health: { command: ["true"] } },
-  mailer: { command: ["sh", "-c", "exit 3 # <img src=x onerror=alert(1)>"] },
+  mailer: { command: ["sh", "-c", "echo no mail server; exit 3 # <img src=x onerror=alert(1)>"] },
   trainer: { command: ["sleep", "600"], requires: { resources: { gpu: 1 } } },
 };
 
@@ -32,10 +32,15 @@ export async function services(given) {
     await deploy({ command: ["false"], healthy_for: "1h" });
     await page.goto(node.url);
     await page.locator(".attention li", { hasText: "service trainer" }).getByRole("link").click();
+    await page.locator("#service-state[data-state=down]").waitFor();
+    await page.getByRole("link", { name: "Services", exact: true }).click();
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
     assert.match(await page.locator("#service-trainer").innerText(), /gpu/);
     await page.getByText("has failed and was rolled back").waitFor();
-    await page.getByLabel("Deploys of history").click();
+    await page.getByRole("link", { name: "mailer", exact: true }).click();
+    await page.locator(".log", { hasText: "no mail server" }).waitFor();
+    await page.goBack();
+    await page.getByRole("link", { name: "history", exact: true }).click();
     await page.getByRole("button", { name: "Roll back to 1", exact: true }).waitFor();
     assert.ok(
       await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
@@ -51,7 +56,7 @@ export async function services(given) {
     await until("no instance", async () => (await ask(node, "/v1/services/history")).instances.length === 0);
     await click("Start history");
     await click("Start it");
-    await hasStatus("history", "healthy");
+    await page.locator("#service-state[data-state=healthy]").waitFor();
     await ask(node, "/v1/leases", { method: "POST", body: { worker: "mail-1", tasks: ["mail.send"] } });
     await page.getByRole("link", { name: "Nodes", exact: true }).click();
     await page.getByRole("row", { name: /mail-1.*mail\.send/ }).waitFor();

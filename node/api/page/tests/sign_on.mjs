@@ -162,6 +162,7 @@ async function approvals(world) {
   await world.send("PUT", "/v1/workflows/pay", { defaults: { queue: "etl" }, steps: { sign: { approval } } });
 
   const starter = await openAs(world, "ada", "/workflows/pay");
+  await button(starter, "Start: pay").click();
   await button(starter, "Start").click();
   await shows(starter, "main", "Somebody else must answer");
   assert.equal(await button(starter, "Approve").count(), 0);
@@ -197,7 +198,8 @@ async function refusals(world) {
   await signIn(world, page, "bo");
   await shows(page, "#account", "bo@example.com");
   assert.equal(page.url(), world.node.url, "the code is not left in the address");
-  assert.doesNotMatch(await text(page, "nav.side"), /Submit/);
+  await page.getByRole("link", { name: "Jobs", exact: true }).click();
+  assert.doesNotMatch(await text(page, "nav.ways"), /Submit/);
   await assert.rejects(finish(world.nodes[1], sent), /401/);
 
   await world.asAdmin(["token", "revoke", "bo@example.com"]);

@@ -20,6 +20,33 @@ const server = await createServer({
 });
 
 const tests = {
+  async filesAreReadAsPeopleSaveThem() {
+    const { contentOf } = await server.ssrLoadModule("/src/views/workflows/file_content.ts");
+    const read = (name, bytes) => contentOf(name, new Response(bytes));
+    const text = 'shop;amount\r\n"Café; Nord";12,50\r\n';
+    const saved = [
+      Buffer.from(text),
+      Buffer.from(`\ufeff${text}`),
+      Buffer.from(`\ufeff${text}`, "utf16le"),
+      Buffer.from(text, "latin1"),
+    ];
+    for (const bytes of saved) {
+      assert.deepEqual(await read("a.CSV", bytes), {
+        kind: "rows",
+        rows: [
+          ["shop", "amount"],
+          ["Café; Nord", "12,50"],
+        ],
+        isCut: false,
+      });
+    }
+
+    assert.equal((await read("broken.csv", 'a,b\n"1,2\n')).kind, "text");
+    assert.equal((await read("page.html", "<script>alert(1)</script>")).kind, "text");
+    assert.equal((await read("a.zip", "PK\0\0")).kind, "binary");
+    const long = await read("long.csv", "a,b\n".repeat(100_000));
+    assert.deepEqual([long.rows.length, long.isCut], [201, true]);
+  },
   async secretsAndCopiesSurviveTheForm() {
     const { build, like } = await server.ssrLoadModule("/src/views/submit/spec.ts");
     const rest = {
@@ -225,7 +252,7 @@ const tests = {
     const lines = pretty(text);
     assert.equal(
       lines.replace(/\n */g, "").replaceAll(": ", ":"),
-      text.replace(/([,:\[]) /g, "$1"),
+      text.replace(/([,:[]) /g, "$1"),
       "only spaces differ",
     );
     assert.match(lines, /\n {2}"a": \[\],\n/);

@@ -48,7 +48,9 @@ async function furnish(node) {
 /** Each address, and a text that is there once it is all there. */
 function views(job, name) {
   return [
-    ["overview", "/", "3 of 3"],
+    ["home", "/", "nightly-report"],
+    ["cluster", "/cluster", "3 of 3"],
+    ["alerts", "/alerts", "No alert is open"],
     ["nodes", "/nodes", "dispatcher+worker"],
     ["node", `/nodes/${name}`, "notebook"],
     ["jobs", "/jobs", "render-film"],
@@ -94,11 +96,11 @@ export async function walk(given) {
     await context.close();
   }
   await dialogs(given, node, job);
+  await keyboard(given, node);
   harmless();
   given.say(
     `${views(job, node.name).length} addresses in ${guises.length} guises: axe found nothing, no request left the origin`,
   );
-  await keyboard(given, node);
   await prefixed(given, node, job);
 }
 
@@ -198,8 +200,14 @@ async function keyboard(given, node) {
   await page.getByLabel("Use single keys").check();
   await page.keyboard.press("Escape");
   await page.keyboard.type("/");
-  await page.waitForURL("**/jobs");
-  await until("the cursor in the filter", () => page.evaluate(() => document.activeElement?.id === "filter-search"));
+  await page.keyboard.type("NIGHTLY");
+  await page.getByRole("option", { name: "schedule nightly-report", selected: true }).waitFor();
+  await axe(page, "the search");
+  await page.keyboard.press("Enter");
+  await page.waitForURL("**/schedules?name=nightly-report");
+
+  await page.keyboard.type("gj");
+  await page.locator("#filter-search").focus();
   // What is typed stays when the filter is drawn again, as it is for a new queue.
   await page.keyboard.type("fi");
   await ask(node, "/v1/jobs", { method: "POST", body: { kind: "noop", payload: {}, queue: "meanwhile" } });
@@ -216,7 +224,7 @@ async function keyboard(given, node) {
   await page.evaluate(() => document.activeElement.blur());
   await page.keyboard.press("j");
   await page.keyboard.press("Enter");
-  await until("the job", async () => (await page.innerText("h1")) === "Job");
+  await until("the job", async () => (await page.textContent("h1")) === "Job");
   await page.goBack();
   await until("the filter that the address holds", async () => (await page.inputValue("#filter-search")) === "film");
   quiet(seen);

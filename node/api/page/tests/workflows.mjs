@@ -39,7 +39,7 @@ async function children(given) {
   const [node] = given.nodes;
   const put = (name, body) => ask(node, `/v1/workflows/${name}`, { method: "PUT", body });
   const shop = (run) => ({ params: { name: {} }, steps: { count: { env: { NAME: "${{ params.name }}" }, run } } });
-  await put("shop", shop('test "$NAME" != nice'));
+  await put("shop", shop('echo "counting $NAME"; test "$NAME" != nice'));
   await put("chain", {
     steps: { shops: { for_each: ["nice", MARKUP], workflow: { name: "shop", params: { name: "${{ item }}" } } } },
   });
@@ -58,6 +58,7 @@ async function children(given) {
   await follows.click();
   await page.locator(".run-grid a.bad").first().click();
   await page.getByRole("link", { name: `shop name=${MARKUP}` }).waitFor();
+  await page.locator(".children .log", { hasText: "counting nice" }).waitFor();
   await axe(page, "children");
   await page.screenshot({ path: `${given.out}/children.png`, fullPage: true });
 
@@ -89,10 +90,13 @@ async function keptFiles(given) {
   const { context, seen } = await given.watched({});
   const page = await context.newPage();
   await page.goto(new URL("/workflows/pay", node.url).href);
+  await page.getByRole("img", { name: "check: approval" }).waitFor();
+  await page.getByRole("button", { name: "Start: pay" }).click();
   await page.fill("textarea[name=shops]", "nice, east\n lyon\n");
   await page.getByRole("button", { name: "Start", exact: true }).click();
   await page.getByRole("button", { name: "Approve", exact: true }).waitFor();
 
+  await page.getByRole("button", { name: /^payments.csv/ }).click();
   const [saved] = await Promise.all([
     page.waitForEvent("download"),
     page.getByRole("button", { name: "Download payments.csv" }).click(),
@@ -128,10 +132,11 @@ export async function workflows(given) {
     await page.goto(new URL("/workflows", node.url).href);
     await page.getByRole("link", { name: "orders", exact: true }).waitFor();
     await shoot("workflows");
-    await page.getByRole("link", { name: "orders", exact: true }).click();
+    await click("Start: orders");
     await page.getByRole("combobox", { name: "region" }).selectOption("us");
     await page.getByRole("textbox", { name: "note" }).fill(MARKUP);
     await page.getByLabel("publish", { exact: true }).check();
+    await shoot("start");
     await click("Start");
     await hasState("failed");
     await page.reload();
@@ -144,7 +149,7 @@ export async function workflows(given) {
 
     await page.getByRole("link", { name: "orders", exact: true }).click();
     await page.locator(".run-grid a.bad").first().waitFor();
-    await shoot("form-and-grid");
+    await shoot("grid");
     await page.locator(".run-grid a.bad").first().click();
     writeFileSync(repaired, "");
     // The newest version changes a step that has succeeded. By default the run gets that version, and keeps the success.
@@ -158,7 +163,7 @@ export async function workflows(given) {
       });
       return (await answer.json()).version;
     }, JSON.stringify(mended));
-    await click("Continue from here");
+    await click("Continue");
     assert.match(await page.innerText(".planned-steps"), /publish: it comes after/);
     assert.doesNotMatch(await page.innerText(".planned-steps"), /prepare/);
     await shoot("continue");

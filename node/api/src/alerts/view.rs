@@ -51,6 +51,10 @@ pub(crate) struct AlertView {
     whole: Option<Id>,
     /// The time for which the run is.
     time: Option<Time>,
+    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    local_time: Option<String>,
+    /// Of a job: its name, its task or its program.
+    job_name: Option<String>,
     /// The parameters of the run, as text.
     params: Option<String>,
     /// The last scheduled times whose runs have failed, and have not succeeded since.
@@ -71,13 +75,14 @@ impl AlertView {
     pub(super) fn of(ledger: &Ledger, state: &AlertState, group_total: usize) -> Self {
         let AlertState { alert, work, facts, closure, .. } = state;
         let is_array = facts.whole.is_some_and(|id| ledger.group_with_id(id).is_some());
+        let local_time = ledger.local_time_of_alert(state);
 
         Self {
             id: state.id(),
             subject: alert.subject.kind(),
             name: alert.subject.name().map(str::to_owned),
             event: state.current().event.as_str(),
-            summary: state.summary(),
+            summary: state.summary_with(local_time.as_deref()),
             since: Time(alert.since),
             count: alert.count,
             error: alert.cause.text.clone(),
@@ -91,6 +96,8 @@ impl AlertView {
             step: work.step.clone(),
             whole: facts.whole.map(Id),
             time: facts.time.map(Time),
+            local_time,
+            job_name: facts.name.clone(),
             params: facts.params.clone(),
             times_without_success: state.failed_times.iter().copied().map(Time).collect(),
             silenced_until: ledger.silenced_until(state).map(Time),

@@ -59,7 +59,11 @@ fn of_record(ledger: &Ledger, record: &Record) -> Option<Queues> {
         | Record::ScheduleRemoved(name)
         | Record::ServiceRestarted(name)
         | Record::ServiceRolledBack(name, _) => of_schedule(ledger, name),
-        Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } => of_job(ledger, *job),
+        Record::Cancel { job, .. }
+        | Record::Retry { job, .. }
+        | Record::Delete { job }
+        | Record::StartNow(job)
+        | Record::PrioritySet(job, _) => of_job(ledger, *job),
         Record::CancelGroup { group, .. } => Some(of_spec(&ledger.group_spec(*group)?.spec)),
         Record::Run(record) => of_job(ledger, record.run),
         Record::Approval(answer) => of_job(ledger, answer.job),

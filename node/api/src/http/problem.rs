@@ -413,6 +413,14 @@ impl From<Refusal> for Problem {
                 "the newer job {job} has the same debounce key, and this job must not run after it. Retry the newest job \
                  instead, or clone this one"
             )),
+            Refusal::JobBlocked => conflict(
+                "the job waits for other jobs, or for an earlier run, and can't start before them. `relais explain` \
+                 names them"
+                    .to_owned(),
+            ),
+            Refusal::JobStarted => conflict(
+                "the job is already running, so a priority would change nothing. Nothing was changed".to_owned(),
+            ),
             Refusal::LeaseOver => {
                 conflict("the lease has ended. Stop working on the job and request another lease".to_owned())
             }

@@ -1,4 +1,4 @@
-//! `POST /v1/jobs:cancel` and `POST /v1/jobs:retry`: change all jobs that match a filter.
+//! `POST /v1/jobs:cancel`, `:retry` and `:delete`: change all jobs that match a filter.
 //!
 //! The filter has the parameters of `GET /v1/jobs`, so that you can list the jobs first. `dry_run=true` only counts
 //! them. To change all jobs, `all=true` is required; an empty filter is an error.
@@ -32,6 +32,7 @@ fn states_for(action: BulkAction) -> Vec<StateName> {
     let fits = |state: &StateName| match action {
         BulkAction::Cancel => !state.is_terminal(),
         BulkAction::Retry => state.is_terminal() && *state != StateName::Succeeded,
+        BulkAction::Delete => state.is_terminal(),
     };
     StateName::ALL.into_iter().filter(fits).collect()
 }
@@ -52,7 +53,7 @@ struct LeftOut {
 pub(crate) struct BulkOutcome {
     /// Jobs that matched the filter, without those in `left_out`.
     matched: usize,
-    /// Jobs that were cancelled, are being stopped, or were queued again.
+    /// Jobs that were cancelled, are being stopped, were queued again, or were deleted.
     changed: usize,
     /// Jobs whose state no longer allowed the change.
     refused: usize,
@@ -82,6 +83,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
             Box::new(move |job| Record::Cancel { job, reason: reason.clone() })
         }
         BulkAction::Retry => Box::new(RetryBody::read(&request.body)?),
+        BulkAction::Delete => Box::new(|job| Record::Delete { job }),
     };
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));
@@ -104,6 +106,8 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     match action {
         BulkAction::Cancel => jobs.reverse(),
         BulkAction::Retry => jobs = with_dependents(api, &request.caller, jobs).await?,
+        // A child can be deleted only after the run that has started it.
+        BulkAction::Delete => jobs.sort_by_key(|job| job.order),
     }
     if dry_run || jobs.is_empty() {
         audit::nothing_changed();

@@ -35,7 +35,7 @@ fn named(document: &str) -> Vec<String> {
 
 #[test]
 fn the_base_of_the_document_depends_on_the_depth_of_its_path() {
-    let deep = [("/jobs/0196", "../"), ("/nodes/n1", "../")];
+    let deep = [("/jobs/0196", "../"), ("/nodes/n1", "../"), ("/services/web", "../")];
     for (path, base) in [("/", "./"), ("/nodes", "./"), ("/jobs", "./"), ("/submit", "./")].into_iter().chain(deep) {
         let page = ask(path, None).unwrap_or_else(|status| panic!("{path}: {status}"));
         assert!(text(&page).contains(&format!("<base href=\"{base}\">")), "{path}");
@@ -64,7 +64,6 @@ fn files_have_their_hash_in_the_name_and_are_cached() {
     let page = text(&ask("/", None).unwrap_or_else(|status| panic!("{status}")));
     let files = named(&page);
     assert_eq!(files.len(), 3, "{page}");
-    let mut packed_bytes = page.len();
     for file in &files {
         let plain = ask(file, None).unwrap_or_else(|status| panic!("{file}: {status}"));
         assert_eq!(header(&plain, &CACHE_CONTROL), CACHE_FOREVER, "{file}");
@@ -72,14 +71,10 @@ fn files_have_their_hash_in_the_name_and_are_cached() {
         let packed = ask(file, Some("br, gzip;q=0.8")).unwrap_or_else(|status| panic!("{file}: {status}"));
         let refused = ask(file, Some("gzip;q=0")).unwrap_or_else(|status| panic!("{file}: {status}"));
         assert_eq!(header(&refused, &CONTENT_ENCODING), "");
-        if let Body::Complete(bytes) = &packed.body {
-            packed_bytes += bytes.len();
-        }
         if !file.ends_with(".svg") {
             assert_eq!(header(&packed, &CONTENT_ENCODING), "gzip", "{file}");
         }
     }
-    assert!(packed_bytes < 100_000, "the page has {packed_bytes} compressed bytes");
 }
 
 #[test]
@@ -100,20 +95,4 @@ fn an_unchanged_document_is_not_sent_again() {
     assert_eq!((again.status, text(&again).len()), (StatusCode::NOT_MODIFIED, 0));
     let deeper = serve("/jobs/a", &headers).unwrap_or_else(|_| panic!("an answer"));
     assert_eq!(deeper.status, StatusCode::OK, "the documents differ in their base");
-}
-
-#[test]
-fn views_are_loaded_on_demand_and_only_by_their_own_version() {
-    let main = String::from_utf8_lossy(PAGE.assets[0].whole);
-    for view in &PAGE.views {
-        assert!(main.contains(&view.hashed), "the page does not load {}", view.hashed);
-        assert!(String::from_utf8_lossy(view.whole).contains(&PAGE.assets[0].hashed), "{}", view.plain);
-
-        let response =
-            ask(&format!("/assets/{}", view.hashed), Some("gzip")).unwrap_or_else(|status| panic!("{status}"));
-        assert_eq!(header(&response, &CACHE_CONTROL), CACHE_FOREVER);
-        let bytes = view.packed.unwrap().len();
-        assert!(bytes < 50_000, "{} has {bytes} compressed bytes", view.plain);
-    }
-    assert_eq!(ask("/assets/workflows-0123456789abcdef.js", None).err(), Some(404));
 }

@@ -12,6 +12,7 @@ use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
 use crate::jobs::retry::RetryBody;
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
+use crate::jobs::waiting::{self, JobPatch};
 use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
 use crate::jobs::{CancelBody, Counts, Page};
 use crate::routes::operation::{Content, Operation, operation};
@@ -160,6 +161,31 @@ fn changes() -> Vec<Operation> {
             .query(&[FAILURE, DRY_RUN, ALL])
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
+        operation("POST", "/v1/jobs:delete", "deleteJobs", "Delete all ended jobs that match a filter")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
+                bulk::change(api, request, BulkAction::Delete).boxed()
+            })
+            .idempotent()
+            .query(&FILTER)
+            .query(&[DRY_RUN, ALL])
+            .response(200, tally(), "The number of deleted jobs."),
+        operation("PATCH", "/v1/jobs/{id}", "updateJob", "Give a waiting job another priority")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::update(api, request).boxed())
+            .idempotent()
+            .request_body(schema_of::<JobPatch>())
+            .response(200, job(), "The job has the priority.")
+            .problems(&[409, 422]),
+        operation(
+            "POST",
+            "/v1/jobs/{id}:start",
+            "startJob",
+            "Queue a job now that waits for its time or its next attempt",
+        )
+        .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::start(api, request).boxed())
+        .details("The job still needs a free slot, and obeys the limits of its queue.")
+        .idempotent()
+        .response(200, job(), "The job is queued, or has started.")
+        .problems(&[409]),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")
             .served(Permission::Submit, QueueAccess::Job, |api, request| jobs::delete(api, &request.object).boxed())
             .no_content("The job is deleted.")

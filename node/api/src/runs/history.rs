@@ -40,6 +40,8 @@ struct RunSummary {
     #[schema(value_type = schema::State)]
     state: &'static str,
     time: Time,
+    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    local_time: String,
     #[schema(value_type = schema::Anything)]
     params: Json,
     /// How often it was continued.
@@ -88,8 +90,9 @@ impl StepSummary {
 }
 
 impl RunSummary {
-    fn of(run: retention::RunSummary, stored: bool) -> Self {
+    fn of(ledger: &Ledger, run: retention::RunSummary, stored: bool) -> Self {
         Self {
+            local_time: ledger.local_time_of_run(Some(run.id), &run.workflow, run.time),
             id: Id(run.id),
             workflow: run.workflow,
             version: run.version,
@@ -134,11 +137,11 @@ impl PageRequest {
             if !self.caller.may_use_job(&run.spec) || !self.filter.has_params(&params::stored(&run.spec)) {
                 return None;
             }
-            return Some(RunSummary::of(ledger.summarize(&run, now)?, true));
+            return Some(RunSummary::of(ledger, ledger.summarize(&run, now)?, true));
         }
 
         let summary = ledger.stored_summary(id).filter(|run| self.caller.may_use_all(&run.queues))?;
-        let run = RunSummary::of(summary, false);
+        let run = RunSummary::of(ledger, summary, false);
         self.filter.has_params(&run.params).then_some(run)
     }
 

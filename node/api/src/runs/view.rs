@@ -38,6 +38,8 @@ pub(crate) struct WorkflowRun {
     state: &'static str,
     /// The time for which it runs.
     time: Time,
+    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    local_time: String,
     #[schema(value_type = schema::Anything)]
     params: Json,
     /// How often it was continued.
@@ -178,12 +180,17 @@ impl WorkflowRun {
     pub(super) fn without_steps(backend: &dyn Backend, run: &Job, summary: Option<&RunSummary>) -> Self {
         let whole_ms = run.finished_at.unwrap_or_else(|| backend.now()).since(run.created_at);
         let entry = relais_core::ledger::RunEntry::of(run);
+        let workflow = entry.as_ref().map(|entry| entry.workflow.clone()).unwrap_or_default();
+        let time = entry.map_or(run.created_at, |entry| entry.time);
+        let local_time = backend.ledger().local_time_of_run(Some(run.id), &workflow, time);
+
         Self {
             id: Id(run.id),
-            workflow: entry.as_ref().map(|entry| entry.workflow.clone()).unwrap_or_default(),
+            workflow,
             version: run.role().workflow_run().map(|run| run.version.name()).unwrap_or_default(),
             state: run.state.name().as_str(),
-            time: Time(entry.map_or(run.created_at, |entry| entry.time)),
+            time: Time(time),
+            local_time,
             params: params::stored(&run.spec),
             round: run.rerun,
             queues: run.spec.queues().map(str::to_owned).collect(),

@@ -62,3 +62,18 @@ async fn a_retry_by_filter_does_not_revive_a_debounced_job() {
     let outcome = server.post("/v1/jobs:retry?state=cancelled", "{}").await.json();
     assert_eq!([&outcome["changed"], &outcome["left_out"][0]["count"]], [0, 1]);
 }
+
+#[actix_web::test]
+async fn a_delete_by_filter_takes_only_ended_jobs() {
+    let server = TestServer::current(0);
+    for (queue, name) in [("a", "old"), ("a", "old"), ("a", "new"), ("b", "old")] {
+        server.job(&json!({"kind": "noop", "payload": {}, "queue": queue, "name": name}).to_string()).await;
+    }
+    server.post("/v1/jobs:cancel?name=old", "").await;
+
+    server.post("/v1/jobs:delete", "").await.problem(400);
+    assert_eq!(server.post("/v1/jobs:delete?queue=a&dry_run=true", "").await.json()["matched"], 2);
+    assert_eq!(server.post("/v1/jobs:delete?queue=a", "").await.json()["changed"], 2);
+    assert_eq!(server.post("/v1/jobs:delete?state=queued", "").await.json()["refused"], 1);
+    assert_eq!(server.get("/v1/jobs:count").await.json()["total"], 2);
+}

@@ -29,7 +29,7 @@ pub(crate) async fn lines_about(client: &Client, kind: &str, name: &str) -> Resu
 
     let mut lines: Vec<String> = page.alerts.iter().map(|alert| format!("{} {}", alert.id, headline(alert))).collect();
     if left_out(&page) > 0 {
-        lines.push(format!("and {} more; see `relais alerts ls --{kind} {name}`", left_out(&page)));
+        lines.push(format!("and {} more; see `relais alerts list --{kind} {name}`", left_out(&page)));
     }
     Ok(lines)
 }
@@ -44,7 +44,7 @@ pub(super) fn list(printer: Printer, response: &Response, are_dismissed: bool) -
     let print = if are_dismissed { print_dismissed } else { print_open };
     printer.list(response, "alerts", summary, |alerts| print(printer, alerts, response.date))?;
     if left_out(&page) > 0 {
-        tell!("relais: {} more are not listed; `relais alerts ls --help` has the filters", left_out(&page));
+        tell!("relais: {} more are not listed; `relais alerts list --help` has the filters", left_out(&page));
     }
     if printer.format != Format::Table || page.undelivered.is_empty() {
         return Ok(());
@@ -108,7 +108,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
     table.field("no success for", &alert.times_without_success.join(", "));
     table.field("goes to", &joined_or(&alert.channels, "nobody"));
     for (name, value) in [
-        ("time", &alert.time),
+        ("time", if alert.local_time.is_some() { &alert.local_time } else { &alert.time }),
         ("parameters", &alert.params),
         ("job", &alert.job),
         ("queue", &alert.queue),

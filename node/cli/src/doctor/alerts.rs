@@ -38,7 +38,7 @@ fn warning(alert: &Alert) -> Finding {
     }
 
     if alert.group_total > 1 {
-        let next = format!("see `relais alerts ls --{subject}`");
+        let next = format!("see `relais alerts list --{subject}`");
         return Finding::warning(subject, format!("{} open alerts, such as: {detail}", alert.group_total), next);
     }
     Finding::warning(subject, detail, format!("see `relais alerts show {}`", alert.id))

@@ -76,7 +76,7 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
         }
         "limited" | "suspect" => Some(Finding::warning(subject, detail, "check the node's log, disk and network")),
         _ => {
-            let next = format!("start it again; if it is gone for good, run `relais node remove {}`", node.name);
+            let next = format!("start it again; if it is gone for good, run `relais node delete {}`", node.name);
             Some(Finding::bad(subject, detail, next))
         }
     }

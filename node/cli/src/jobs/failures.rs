@@ -37,7 +37,9 @@ impl Failures {
         self.filter.append_exact(&mut query);
         query.append_pair("limit", &self.limit.to_string());
 
-        let response = self.options.client()?.send(&Request::get(query.path("/v1/jobs:failures"))).await?;
+        let client = self.options.client()?;
+        self.filter.warn_of_unknown_names(&client).await?;
+        let response = client.send(&Request::get(query.path("/v1/jobs:failures"))).await?;
         let page: FailurePage = response.json()?;
         match printer.format {
             Format::Json => printer.json(&response)?,

@@ -1,7 +1,10 @@
-//! The filter options of `relais jobs`, `relais cancel` and `relais retry`.
+//! The filter options of `relais jobs` and its verbs.
 
 use crate::args::{label, past_time};
+use crate::failure::Failure;
+use crate::unknown_names;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
+use relais_client::Client;
 use relais_client::url::Query;
 
 const STATES: [&str; 9] =
@@ -51,6 +54,11 @@ pub(crate) struct Filter {
 impl Filter {
     pub(crate) fn names_group(&self) -> bool {
         self.group.is_some()
+    }
+
+    pub(crate) async fn warn_of_unknown_names(&self, client: &Client) -> Result<(), Failure> {
+        unknown_names::warn(client, &["queue"], self.queue.as_deref()).await?;
+        unknown_names::warn(client, &["schedule", "workflow"], self.schedule.as_deref()).await
     }
 
     /// Selects the jobs of a group.

@@ -43,6 +43,17 @@ pub(crate) struct Found {
     pub(crate) child: Option<String>,
 }
 
+impl Found {
+    /// Returns the job, for a command that would otherwise change only one member of a group.
+    ///
+    /// # Errors
+    /// If it stands for a group.
+    pub(crate) fn single_job(self) -> Result<String, Failure> {
+        let Some(group) = self.group else { return Ok(self.job) };
+        Err(Failure::Local(format!("this is an array; list its jobs with `relais jobs --group {group} -o quiet`")))
+    }
+}
+
 impl JobRef {
     /// Returns the id or prefix of the job for use in a path. The API accepts both.
     ///

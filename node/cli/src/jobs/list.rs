@@ -21,10 +21,9 @@ const MAX_TITLE_LENGTH: usize = 40;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  relais jobs
-  relais jobs --state failed --queue reports
-  relais jobs --label team=data --limit 500 -o jsonl")]
-pub(crate) struct Jobs {
+  relais jobs list --state failed --queue reports
+  relais jobs list --label team=data --limit 500 -o jsonl")]
+pub(crate) struct List {
     #[command(flatten)]
     filter: Filter,
     /// The maximum number of jobs
@@ -43,16 +42,29 @@ struct Page {
     next_cursor: Option<String>,
 }
 
-impl Jobs {
+impl List {
+    pub(crate) fn has_filter(&self) -> bool {
+        !self.filter.is_empty()
+    }
+
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let response = self.fetch().await?;
-        printer.list(&response, "jobs", |job: &types::Job| job.id.clone(), |jobs| print(printer, &response, jobs))?;
+        let print_table = |jobs: &[types::Job]| {
+            if jobs.is_empty() && self.has_filter() {
+                printer.note("no jobs match");
+                return Ok(());
+            }
+            print(printer, &response, jobs)
+        };
+        printer.list(&response, "jobs", |job: &types::Job| job.id.clone(), print_table)?;
         Ok(0)
     }
 
     async fn fetch(&self) -> Result<Response, Failure> {
         let (client, limit) = (self.options.client()?, usize::from(self.limit));
+        self.filter.warn_of_unknown_names(&client).await?;
+
         let first = client.send(&Request::get(self.path(limit, self.cursor.as_deref()))).await?;
         read_on(&client, first, limit, |missing, cursor| self.path(missing, Some(cursor))).await
     }

@@ -71,7 +71,7 @@ impl Removal<'_> {
     }
 }
 
-/// `relais node remove`. At a terminal, asks before. A node that is refused does not keep the others in the cluster.
+/// `relais node delete`. At a terminal, asks before. A node that is refused does not keep the others in the cluster.
 pub(super) async fn remove(
     printer: Printer,
     client: &Client,

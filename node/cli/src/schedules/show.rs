@@ -1,4 +1,4 @@
-//! `relais schedules ls` and `relais schedules show`.
+//! `relais schedules list` and `relais schedules show`.
 
 use crate::definitions::lacking;
 use crate::failure::Failure;

@@ -53,6 +53,7 @@ impl RetryRuns {
             return Err(Failure::Usage("give either the ids of runs, or a filter like --workflow NAME".to_owned()));
         }
 
+        self.filter.warn_of_unknown_names(client).await?;
         let mut ids = if has_filter { None } else { Some(self.whole_ids(client).await?) };
         if !self.dry_run && !self.yes && printer.can_ask() {
             let preview: ContinuedRuns = self.send(client, ids.as_deref(), true).await?.json()?;

@@ -101,7 +101,14 @@ fn list_of(text: &str, param: &Value) -> Value {
 pub(super) async fn stored(client: &Client, name: &str) -> Result<Value, Failure> {
     let name = workflow_name(name)
         .map_err(|why| Failure::Usage(format!("`{name}` is neither a YAML file nor a name: {why}")))?;
-    Ok(client.send(&Request::get(format!("/v1/workflows/{name}"))).await?.json()?)
+    match client.send(&Request::get(format!("/v1/workflows/{name}"))).await {
+        Err(relais_client::Error::Refused(problem))
+            if problem.status == 404 && ["list", "ls", "history"].contains(&&*name) =>
+        {
+            Err(Failure::Local(format!("there is no workflow `{name}` to start; did you mean `relais runs {name}`?")))
+        }
+        response => Ok(response?.json()?),
+    }
 }
 
 impl Run {

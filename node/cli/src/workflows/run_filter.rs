@@ -55,6 +55,10 @@ pub(super) struct Listed {
 }
 
 impl RunFilter {
+    pub(super) async fn warn_of_unknown_names(&self, client: &Client) -> Result<(), Failure> {
+        crate::unknown_names::warn(client, &["workflow"], self.workflow.as_deref()).await
+    }
+
     pub(super) fn query(&self) -> Query {
         let mut query = Query::default();
         for (name, value) in [
@@ -76,6 +80,8 @@ impl RunFilter {
 
     /// Reads up to `limit` matching runs. A page can be short, or even empty, although more runs follow.
     pub(super) async fn list(&self, client: &Client, path: &str, limit: usize) -> Result<Listed, Failure> {
+        self.warn_of_unknown_names(client).await?;
+
         let mut all = Listed::default();
         loop {
             let mut query = self.query();

@@ -4,23 +4,26 @@ use super::history::History;
 use super::mark_done::MarkDone;
 use super::retry_runs::RetryRuns;
 use super::run_filter::{Listed, RunFilter};
-use super::source;
+use super::{approve, kept_files, source};
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::job_actions;
 use crate::jobs::job_ref::JobRef;
+use crate::jobs::{delete, wait};
+use crate::logs::Logs;
 use crate::logs::steps::{in_order, summary};
-use crate::output::humanize::{elapsed, format_ms, or_dash, relative_time};
+use crate::output::humanize::{elapsed, format_ms, or_dash, relative_time, run_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::WorkflowRun;
-use relais_client::{Request, Response};
+use relais_client::{Client, Request, Response};
 use relais_protocol::time::UnixMs;
 use relais_workflow::StepKind;
 
 /// List, show and continue the runs of workflows
 #[derive(clap::Args)]
 #[command(after_help = "\
-`relais wait`, `logs`, `explain`, `cancel` and `retry` take the id of a run, too.
+Without a verb, it lists the runs. `relais run NAME` starts one.
 
 Examples:
   relais runs --workflow orders --state failed
@@ -30,24 +33,63 @@ pub(crate) struct Runs {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    filter: RunFilter,
-    /// The most runs to list, newest first
-    #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u8).range(1..=200))]
-    limit: u8,
+    list: List,
     #[command(flatten)]
     options: ClientOptions,
 }
 
+#[derive(clap::Args)]
+struct List {
+    #[command(flatten)]
+    filter: RunFilter,
+    /// The most runs to list, newest first
+    #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u8).range(1..=200))]
+    limit: u8,
+}
+
+#[derive(clap::Args)]
+struct Ids {
+    /// The runs: an id, a short id, or `last`
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<JobRef>,
+}
+
 #[derive(clap::Subcommand)]
 enum Command {
+    /// List runs, newest first
+    #[command(after_help = "Example:\n  relais runs list --workflow orders --state failed")]
+    List(List),
     /// Show a run with its steps
     #[command(after_help = "Example:\n  relais runs show last -o json")]
     Show {
         /// The run: its id, its short id, or `last`
         id: JobRef,
     },
-    History(History),
+    /// Show the output of a run's steps
+    Logs(Logs),
+    /// Cancel runs; the steps that clean up still run
+    #[command(after_help = "Example:\n  relais runs cancel last --reason 'wrong day'")]
+    Cancel {
+        #[command(flatten)]
+        runs: Ids,
+        /// The reason, stored with the run
+        #[arg(long)]
+        reason: Option<String>,
+    },
     Retry(RetryRuns),
+    /// Delete ended runs with their steps and their summaries
+    #[command(after_help = "Example:\n  relais runs delete last")]
+    Delete(Ids),
+    /// Approve a step of a run, so that the run goes on
+    #[command(after_help = "Example:\n  relais runs approve last check --comment 'the totals are right'")]
+    Approve(approve::Answer),
+    /// Reject a step of a run, so that it fails
+    #[command(after_help = "Example:\n  relais runs reject last check --comment 'two files are missing'")]
+    Reject(approve::Answer),
+    Files(kept_files::Files),
+    /// Wait until runs have ended
+    Wait(wait::Wait),
+    History(History),
     MarkDone(MarkDone),
     /// Print the version of its workflow that a run has, as YAML
     #[command(after_help = "Example:\n  relais runs source last")]
@@ -62,7 +104,7 @@ impl Runs {
         let printer = self.options.printer();
         let client = self.options.client()?;
         match self.command {
-            None => list(printer, &self.filter.list(&client, "/v1/runs", self.limit.into()).await?).map(|()| 0),
+            None => self.list.run(printer, &client).await,
             Some(Command::Show { id }) => {
                 let response = client.send(&Request::get(format!("/v1/runs/{}", id.resolve(&client).await?))).await?;
                 match printer.format {
@@ -73,9 +115,17 @@ impl Runs {
                 Ok(0)
             }
             // If these filters were ignored, `retry` would change more runs than were meant.
-            Some(_) if self.filter != RunFilter::default() => Err(Failure::Usage(
-                "put the filters after the subcommand, as in `relais runs retry --workflow NAME`".to_owned(),
+            Some(_) if self.list.filter != RunFilter::default() => Err(Failure::Usage(
+                "put the filters after the verb, as in `relais runs retry --workflow NAME`".to_owned(),
             )),
+            Some(Command::List(list)) => list.run(printer, &client).await,
+            Some(Command::Logs(logs)) => logs.run().await,
+            Some(Command::Cancel { runs, reason }) => job_actions::cancel(&self.options, &runs.ids, reason).await,
+            Some(Command::Delete(runs)) => delete::by_ids(&self.options, &runs.ids).await,
+            Some(Command::Approve(answer)) => answer.run("approve").await,
+            Some(Command::Reject(answer)) => answer.run("reject").await,
+            Some(Command::Files(files)) => files.run().await,
+            Some(Command::Wait(wait)) => wait.run().await,
             Some(Command::History(history)) => history.run(printer, &client).await,
             Some(Command::Retry(retry)) => retry.run(printer, &client).await,
             Some(Command::MarkDone(mark)) => mark.run(printer, &client).await,
@@ -83,6 +133,12 @@ impl Runs {
                 source::print(printer, &client, format!("/v1/runs/{}/source", id.resolve(&client).await?)).await
             }
         }
+    }
+}
+
+impl List {
+    async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
+        list(printer, &self.filter.list(client, "/v1/runs", self.limit.into()).await?).map(|()| 0)
     }
 }
 
@@ -118,9 +174,10 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
             let mut table = Table::new(printer, &["ID", "WORKFLOW", "STATE", "TIME", "TOOK", "AT STEP"]);
             for run in &runs {
                 let at = or_dash(notable_step(run));
+                let time = run_time(&run.local_time, &run.time);
                 let took = took(run, listed.now);
                 let workflow = if run.trial { format!("{} (trial)", run.workflow) } else { run.workflow.clone() };
-                table.row([&printer.id(&run.id), &workflow, &run.state, &run.time, &took, &at]);
+                table.row([&printer.id(&run.id), &workflow, &run.state, &time, &took, &at]);
             }
             table.print()
         }
@@ -136,7 +193,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("goes on from", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);
     table.field("error", run.error.as_deref().unwrap_or_default());
-    table.field("time", &run.time);
+    table.field("time", &run_time(&run.local_time, &run.time));
     table.field("parameters", &Some(run.params.to_string()).filter(|text| text != "{}").unwrap_or_default());
     table.field("started", &relative_time(Some(&run.created_at), response.date));
     table.field("took", &took(&run, response.date));

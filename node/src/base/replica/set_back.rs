@@ -69,7 +69,7 @@ impl Replica {
 
         exit::refuse_old_data(&format!(
             "the data directory {} was set back to a snapshot, so its journal lacks data that this node has acknowledged; \
-             run `relais node remove {}`, and join again with an empty --data-dir",
+             run `relais node delete {}`, and join again with an empty --data-dir",
             self.node.folders.path().display(),
             row.name
         ));

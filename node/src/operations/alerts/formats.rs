@@ -159,7 +159,14 @@ mod tests {
             let state = AlertState::new(alert, Work::only(WorkKind::Job), facts, Vec::new());
             let command = state.next_command(false);
             summary.message.contents.named.push(state.clone());
-            summary.entries.push(Entry { state, item: None, question: None, command, link: String::new() });
+            summary.entries.push(Entry {
+                state,
+                local_time: None,
+                item: None,
+                question: None,
+                command,
+                link: String::new(),
+            });
         }
         summary.message.contents.more = 777;
 

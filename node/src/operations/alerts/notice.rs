@@ -41,6 +41,7 @@ pub(super) struct Notice {
 /// An alert, with what the ledger knows of its job.
 pub(super) struct Entry {
     pub(super) state: AlertState,
+    pub(super) local_time: Option<String>,
     pub(super) item: Option<String>,
     pub(super) question: Option<String>,
     pub(super) command: Option<String>,
@@ -63,11 +64,16 @@ impl Entry {
 
         Self {
             state: state.clone(),
+            local_time: ledger.local_time_of_alert(state),
             item: job.as_ref().and_then(item_of),
             question: if state.work.kind == WorkKind::Approval { job.as_ref().and_then(question_of) } else { None },
             command: state.next_command(is_array),
             link: format!("{page}/{}", path_of(ledger, &current.subject, shown)),
         }
+    }
+
+    pub(super) fn summary(&self) -> String {
+        self.state.summary_with(self.local_time.as_deref())
     }
 
     /// Returns a line for each thing that is known of open trouble.
@@ -77,10 +83,9 @@ impl Entry {
             return Vec::new();
         }
 
-        let time = facts.time.map(|time| time.to_string());
         let known = [
             ("Question", &self.question),
-            ("Run for", &time),
+            ("Run for", &self.local_time),
             ("Parameters", &facts.params),
             ("Step", &work.step),
             ("Item", &self.item),
@@ -92,7 +97,7 @@ impl Entry {
 
     fn in_brief(&self) -> String {
         let error = self.state.current().cause.text;
-        let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.state.summary())];
+        let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.summary())];
         lines.push(format!("{:.BRIEF_CHARS$}", self.question.as_ref().unwrap_or(&error).replace('\n', " ")));
         lines.extend(self.command.as_ref().map(|command| format!("Next: {command}")));
         if self.question.is_some() {
@@ -115,7 +120,7 @@ fn question_of(approval: &Job) -> Option<String> {
 fn path_of(ledger: &Ledger, subject: &Subject, job: Option<JobId>) -> String {
     match (job, subject) {
         (Some(id), _) if ledger.group_with_id(id).is_some() => format!("jobs?group={id}"),
-        (_, Subject::Service(_)) => "services".to_owned(),
+        (_, Subject::Service(name)) => format!("services/{name}"),
         (Some(id), Subject::Workflow(_)) => format!("runs/{id}"),
         (None, Subject::Workflow(name)) => format!("workflows/{name}"),
         (Some(id), _) => format!("jobs/{id}"),
@@ -165,7 +170,7 @@ impl Notice {
 
     /// Returns the headline, on one line.
     pub(super) fn title(&self) -> String {
-        self.title_for(&self.message.summary())
+        self.title_for(&self.message.summary_with(self.entries.first().map(Entry::summary)))
     }
 
     pub(super) fn title_for(&self, summary: &str) -> String {

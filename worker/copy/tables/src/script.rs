@@ -160,7 +160,7 @@ impl Script {
         session.begin_script(self.spec.transaction, self.may_write())?;
         let result = result.insert(self.execute(session, stopper, tell)?);
         let of_all = |error| self.after(&self.statements, error);
-        let unexpected = |why| Error::Failed(format!("`expect` has failed: {why}; `relais result JOB` shows the rows"));
+        let unexpected = |why| Error::Failed(format!("`expect` has failed: {why}; the result of the job has the rows"));
         self.spec.expect.check(result).map_err(unexpected).map_err(of_all)?;
 
         let has_receipt = self.sign(session, receipt, result).map_err(of_all)?;

@@ -82,7 +82,7 @@ def warn_of_double_runs(sender: Any, **_: Any) -> None:
         if task_of(schedule) in sent_by_beat and not schedule["paused"]:
             log.warning(
                 "%s runs twice, since the cluster has a schedule for it, too; stop `celery beat`, or run "
-                "`relais schedules rm %s`",
+                "`relais schedules delete %s`",
                 task_of(schedule),
                 schedule["name"],
             )

@@ -17,6 +17,8 @@ impl Ledger {
             Record::Cancel { job, reason } => self.cancel(job, reason),
             Record::Retry { job, fields } if fields.from_start().is_some() => self.retry_from_start(job),
             Record::Retry { job, .. } => self.retry(job),
+            Record::StartNow(job) => self.start_now(job),
+            Record::PrioritySet(job, priority) => self.set_priority(job, priority),
             Record::Delete { job } => self.delete(job),
             Record::Join(join) => self.join(*join),
             Record::JoinWorkerOnly(join) => self.join_worker_only(*join),

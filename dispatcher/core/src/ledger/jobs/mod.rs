@@ -22,6 +22,7 @@ mod rows;
 mod search;
 mod table;
 mod unique_keys;
+mod waiting;
 mod webhooks;
 
 pub use filter::{CountBy, JobFilter};

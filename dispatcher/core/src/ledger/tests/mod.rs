@@ -58,6 +58,7 @@ mod state_rows;
 mod stop_sequence;
 mod unique_keys;
 mod upgrade;
+mod waiting;
 mod webhooks;
 mod worker_only;
 

@@ -3,7 +3,9 @@
 use super::{RunEntry, Workflows};
 use crate::ledger::Ledger;
 use crate::ledger::schedules::predates;
+use relais_protocol::alert_state::AlertState;
 use relais_protocol::ids::JobId;
+use relais_protocol::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -38,6 +40,22 @@ impl Ledger {
     #[must_use]
     pub fn run_entry(&self, id: JobId) -> Option<&RunEntry> {
         self.workflows.entry(id)
+    }
+
+    /// Returns the time of a run as the page, the command line and alerts show it: in the time zone of its `run.date`.
+    /// `name` is that of its workflow or schedule, whose zone stands in for that of a deleted run.
+    #[must_use]
+    pub fn local_time_of_run(&self, run: Option<JobId>, name: &str, time: UnixMs) -> String {
+        let of_run = || Some(self.job(run?)?.role().scheduled()?.time_zone.clone());
+        let of_definition = || Some(self.schedule(&ScheduleName::parse(name).ok()?)?.0.schedule.time_zone.clone());
+        time.local_text(&of_run().or_else(of_definition).unwrap_or_else(|| "UTC".to_owned()))
+    }
+
+    /// Like [`Ledger::local_time_of_run`], for the run that an alert is about.
+    #[must_use]
+    pub fn local_time_of_alert(&self, state: &AlertState) -> Option<String> {
+        let name = state.alert.subject.name().unwrap_or_default();
+        Some(self.local_time_of_run(state.facts.whole, name, state.facts.time?))
     }
 
     /// Returns the trials that have the workflow and the time of a run, oldest first.

@@ -19,7 +19,7 @@ const QUEUES_CALM_MS = 2_000;
 /** Queues that are shown at once. */
 export const QUEUES_MAX = 100;
 /** The views that show queues beside other things, or offer their names. */
-const QUEUE_VIEWS: ReadonlySet<string> = new Set(["overview", "jobs", "schedules", "submit"]);
+const QUEUE_VIEWS: ReadonlySet<string> = new Set(["home", "cluster", "jobs", "schedules", "submit"]);
 
 export const cluster = signal<Cluster | null>(null);
 export const nodes = signal<NodeRow[] | null>(null);
@@ -85,6 +85,15 @@ const parts: Part[] = [
 /** Whether a node in this status reports current figures. */
 export function isReporting(row: NodeRow): boolean {
   return row.status !== "offline" && row.status !== "left";
+}
+
+/** The slots of the nodes that report. An instance of a service runs without a slot, unless it asks for one. */
+export function slotsInUse(rows: NodeRow[]): { used: number; all: number } {
+  const working = rows.filter(isReporting);
+  return {
+    used: working.reduce((sum, row) => sum + row.slots_used, 0),
+    all: working.reduce((sum, row) => sum + row.slots, 0),
+  };
 }
 
 function takeNodes(rows: NodeRow[]): void {

@@ -23,6 +23,7 @@ const RETRY_MS = 1_000;
 const SILENCE_MS = 40_000;
 
 // The escape sequences of terminals. The text between them is kept.
+// oxlint-disable-next-line no-control-regex
 const ESCAPES = /\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g;
 
 /** A line as a terminal would end up showing it. */

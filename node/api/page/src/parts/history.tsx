@@ -150,13 +150,10 @@ export function Depth({ resource }: { resource: HistoryResource }) {
       empty=""
       text={count}
       tick={wholeTick}
-      words={(history) =>
-        `${count(last(history.queued))} queued, ${count(last(history.running))} running, ${count(last(history.slots))} slots`
-      }
+      words={(history) => `${count(last(history.queued))} queued, ${count(last(history.running))} running`}
       lines={(history) => [
         { label: "queued", colour: "--chart-warn", values: history.queued },
         { label: "running", colour: "--chart-calm", values: history.running },
-        { label: "slots", colour: "--edge", values: history.slots },
       ]}
     />
   );

@@ -17,8 +17,6 @@ import {
 } from "../api/types";
 import { curl, relais } from "../commands";
 import { bytes, count, gist, instant, plural, moment, span } from "../format";
-import { pretty } from "../json";
-import { acknowledge, isOpen } from "../live/acknowledged";
 import { listen } from "../live/connection";
 import { useResource } from "../live/resource";
 import { described, testCommandOf } from "../live/rows";
@@ -40,12 +38,14 @@ import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
+import { Json, Result } from "../parts/values";
 import { may, mayDescribe } from "../rights";
-import { hrefOf, hrefOfJob, hrefOfWorkflowRun } from "../router";
+import { hrefOf, hrefOfJob, hrefOfService, hrefOfWorkflowRun } from "../router";
 import { CopiedFiles } from "./job/copied_files";
 import { CopiedRange } from "./job/copied_range";
 import { Relatives } from "./job/relatives";
-import { RunView } from "../on_demand";
+import { WaitingActions } from "./job/waiting";
+import { RunView } from "./workflows/run";
 
 const DEBOUNCE_MS = 120;
 /** How often a running job's progress is asked for: no event tells it. */
@@ -190,7 +190,7 @@ export function JobView({ id }: { id: string }) {
               <p>A job can write one to the file in RELAIS_RESULT_FILE.</p>
             </Empty>
           ) : (
-            <Json text={one.exact.result} label="Result" />
+            <Result kind={one.kind} text={one.exact.result} />
           )}
         </Panel>
       </div>
@@ -297,18 +297,10 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
             Retry
           </button>
         )}
+        {mayChange && waits(job) && <WaitingActions job={job} />}
         {!ENDED.has(job.state) && mayChange && (
           <button type="button" onClick={() => cancelJob(job)}>
             Cancel …
-          </button>
-        )}
-        {job.state === "failed" && isOpen(job) && (
-          <button
-            type="button"
-            title="It no longer needs attention. This is stored in your browser."
-            onClick={() => acknowledge(job)}
-          >
-            Acknowledge
           </button>
         )}
         {mayDescribe(job) && (
@@ -525,7 +517,7 @@ function Facts({ job }: { job: JobRow }) {
           </>
         ),
       )}
-      {fact("Service", job.service && <a href={hrefOf("services")}>{job.service}</a>)}
+      {fact("Service", job.service && <a href={hrefOfService(job.service)}>{job.service}</a>)}
       {fact(
         "Step",
         job.run && (
@@ -547,14 +539,6 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Stored on", job.durability === "majority" ? "a majority of the voters" : "one node")}
       {fact("Ran twice", job.duplicate_executions > 0 ? plural(job.duplicate_executions, "duplicate execution") : null)}
     </dl>
-  );
-}
-
-function Json({ text, label }: { text: string; label: string }) {
-  return (
-    <pre tabIndex={0} aria-label={label}>
-      <code>{pretty(text)}</code>
-    </pre>
   );
 }
 

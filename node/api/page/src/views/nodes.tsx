@@ -37,7 +37,7 @@ export function Nodes() {
       <div class="bar">
         <p class="figure">
           {rows.filter((row) => row.status === "online").length} of {rows.length} online; the dispatcher is{" "}
-          {cluster.value?.dispatcher ?? "none"}
+          <b id="dispatcher">{cluster.value?.dispatcher ?? "none"}</b>
         </p>
         {mayEverywhere("admin") && (
           <button type="button" onClick={() => handOver(null)}>

@@ -1,41 +1,10 @@
 // The services, one in each row: how it fares, where its instances run, and the actions on it.
 
-import { requestJson } from "../api/client";
-import type { Instance, Service, ServicePage } from "../api/types";
+import type { Service, ServicePage } from "../api/types";
 import { useResource } from "../live/resource";
-import { confirmed } from "../parts/dialogs";
-import { Lacks } from "../parts/lacks";
-import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Prose, type Tone } from "../parts/widgets";
-import { may } from "../rights";
-import { hrefOfJob } from "../router";
-import { DeployHistory, LastDeploy } from "./deploys";
-
-/** Not each change of an instance is an event of its service. */
-const POLL_MS = 2_000;
-const TONES: Record<Service["status"] | Instance["state"], Tone> = {
-  stopped: "calm",
-  failing: "bad",
-  down: "bad",
-  degraded: "warn",
-  updating: "busy",
-  healthy: "ok",
-  waiting: "warn",
-  starting: "busy",
-  stopping: "calm",
-  unreachable: "bad",
-  unknown: "warn",
-};
-const EFFECTS = {
-  Restart: "Its instances are replaced, one after the other.",
-  Stop: "All its instances stop, until somebody starts it again.",
-  Start: "Its instances start again.",
-};
-
-export function isTroubled(row: Service): boolean {
-  if (row.lacks !== undefined && row.status !== "stopped") return true;
-  if (row.rolled_back !== null && row.status !== "stopped") return true;
-  return TONES[row.status] === "bad" || TONES[row.status] === "warn";
-}
+import { DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
+import { hrefOfService } from "../router";
+import { Actions, isTroubled, POLL_MS, Status } from "./services/parts";
 
 export function Services() {
   const { value, error, again } = useResource<ServicePage>(
@@ -45,7 +14,8 @@ export function Services() {
   );
   if (value.value === null)
     return error.value === null ? <Loading what="services" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  const rows = [...value.value.services].sort((a, b) => Number(isTroubled(b)) - Number(isTroubled(a)));
+
+  const rows = value.value.services.toSorted((a, b) => Number(isTroubled(b)) - Number(isTroubled(a)));
   if (rows.length === 0) {
     return (
       <Empty title="No services yet">
@@ -55,28 +25,6 @@ export function Services() {
       </Empty>
     );
   }
-  const button = ({ name, queue = "default" }: Service, verb: keyof typeof EFFECTS) => {
-    const act = async () => {
-      await requestJson(`v1/services/${name}:${verb.toLowerCase()}`, { method: "POST" });
-      again();
-      return `${name} is ${verb === "Stop" ? "stopping" : `${verb.toLowerCase()}ing`}.`;
-    };
-    const ask = () =>
-      confirmed({
-        title: `${verb} ${name}?`,
-        body: <p>{EFFECTS[verb]}</p>,
-        verb: `${verb} it`,
-        danger: verb === "Stop",
-        act,
-      });
-    return (
-      may("submit", queue) && (
-        <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>
-          {verb}
-        </button>
-      )
-    );
-  };
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
@@ -96,31 +44,17 @@ export function Services() {
             {rows.map((row) => (
               <tr key={row.name} id={`service-${row.name}`}>
                 <th scope="row">
-                  {row.name}
+                  <a href={hrefOfService(row.name)}>{row.name}</a>
                   <small>{row.command.join(" ").slice(0, 80)}</small>
                 </th>
                 <td class="schedule-status">
-                  <Badge word={row.status} tone={TONES[row.status]} />
-                  <Lacks of={row} />
-                  <LastDeploy of={row} />
+                  <Status of={row} />
                 </td>
                 <td>
-                  <div>
-                    {row.instances.map((one) => (
-                      <InstanceLine key={one.job} one={one} />
-                    ))}
-                    <DeployHistory of={row} onChange={again} />
-                  </div>
+                  <Instances of={row} />
                 </td>
                 <td class="acts">
-                  {row.status === "stopped" ? (
-                    button(row, "Start")
-                  ) : (
-                    <>
-                      {button(row, "Restart")}
-                      {button(row, "Stop")}
-                    </>
-                  )}
+                  <Actions of={row} onChange={again} />
                 </td>
               </tr>
             ))}
@@ -131,30 +65,17 @@ export function Services() {
   );
 }
 
-function InstanceLine({ one }: { one: Instance }) {
+function Instances({ of: { instances, healthy } }: { of: Service }) {
+  const nodes = [...new Set(instances.flatMap(({ node }) => node ?? []))];
+  const trouble = instances.map((one) => one.reason ?? one.error).find((text) => text !== null);
   return (
-    <div>
-      <Badge word={one.state} tone={TONES[one.state]} />{" "}
-      <a href={hrefOfJob(one.job)}>{one.node === null ? "its job" : `on ${one.node}`}</a> {one.address}
-      {one.started_at !== null && (
-        <span class="muted">
-          {" "}
-          started <Ago at={one.started_at} />
-        </span>
-      )}
-      {one.reason !== null && (
+    <>
+      {healthy} of {instances.length} healthy{nodes.length > 0 && <span class="muted">, on {nodes.join(", ")}</span>}
+      {trouble && (
         <small>
-          <Prose text={one.reason} />
+          <Prose text={trouble} />
         </small>
       )}
-      {one.outdated_secrets.length > 0 && (
-        <small>Until a restart, it has an older value of {one.outdated_secrets.join(", ")}.</small>
-      )}
-      {one.error !== null && (
-        <small>
-          Last failure: <Prose text={one.error} />
-        </small>
-      )}
-    </div>
+    </>
   );
 }

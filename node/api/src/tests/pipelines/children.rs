@@ -181,3 +181,23 @@ async fn depth_and_descendants_have_limits() {
     let wide = start(&server, "w0", "03-01T22:00").await;
     assert_says(&get(&server, &wide).await["error"], "more than 10000 children");
 }
+
+#[actix_web::test]
+async fn children_are_listed_newest_first_on_all_pages() {
+    let server = TestServer::current(4);
+    put(&server, "shop", json!({"params": {"number": {"type": "integer"}}, "steps": one_step()})).await;
+    let call = json!({"name": "shop", "params": {"number": "${{ item }}"}});
+    put(&server, "all", json!({"steps": {"each": {"for_each": [1, 2, 3, 4, 5, 6, 7], "workflow": call}}})).await;
+    start(&server, "all", "03-01T02:30").await;
+    work(&server, None);
+
+    let mut numbers = Vec::new();
+    let mut cursor = String::new();
+    loop {
+        let page = get(&server, &format!("runs?workflow=shop&limit=3{cursor}")).await;
+        numbers.extend(page["runs"].as_array().unwrap().iter().map(|run| run["params"]["number"].as_u64().unwrap()));
+        let Some(next) = page["next_cursor"].as_str() else { break };
+        cursor = format!("&cursor={next}");
+    }
+    assert_eq!(numbers, [7, 6, 5, 4, 3, 2, 1]);
+}

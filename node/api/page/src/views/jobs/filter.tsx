@@ -6,6 +6,7 @@ import { STATES } from "../../api/types";
 import { durationMs } from "../../format";
 import { nodes, queueCount, queues } from "../../live/data";
 import { FilterInput } from "../../parts/filter_input";
+import { may } from "../../rights";
 import { hrefOf, setInQuery, where } from "../../router";
 
 const WAYS = [
@@ -74,8 +75,8 @@ export function Filter({ view }: { view: Way }) {
           field="search"
           id="filter-search"
           type="search"
-          placeholder="id, name, argument, error … …"
-          title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error. Press / to search."
+          placeholder="id, name, argument, error …"
+          title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error."
         />
       </label>
       {value("name") !== "" && (
@@ -194,6 +195,11 @@ export function Ways() {
           {label}
         </a>
       ))}
+      {may("submit") && (
+        <a class="button primary" href={hrefOf("submit")}>
+          Submit a job
+        </a>
+      )}
     </nav>
   );
 }

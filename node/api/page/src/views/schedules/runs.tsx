@@ -21,7 +21,7 @@ export const STATUS_TONE: Record<ScheduleStatus, Tone> = {
 };
 const WITHOUT_JOB: Record<string, Tone> = { skipped: "warn", missed: "warn", refused: "bad" };
 /** The places in a strip, and the measures of each, in pixels. */
-const PLACES = 20;
+export const PLACES = 20;
 const STEP = 9;
 const HEIGHT = 24;
 const HEIGHT_MIN = 10;

@@ -1,9 +1,10 @@
-// The children of a step, inside the view of their parent.
+// The children of a step, inside the view of their parent. One that has failed shows its output there.
 
 import { useSignal } from "@preact/signals";
 import type { RunPage, RunStep, WorkflowRun } from "../../api/types";
 import { span } from "../../format";
 import { useResource } from "../../live/resource";
+import { JobOutput } from "../../parts/job_output";
 import { Badge, ErrorMessage, Prose, StateBadge } from "../../parts/widgets";
 import { hrefOfWorkflowRun } from "../../router";
 import { paramsText } from "./history";
@@ -14,7 +15,19 @@ const POLL_MS = 2_000;
 const ROWS = 20;
 const STEPS_SHOWN = 12;
 
-function Child({ run }: { run: WorkflowRun }) {
+function failedStep(run: WorkflowRun): [string, RunStep] | undefined {
+  return run.state === "failed" ? inOrder(run).find(([, step]) => step.state === "failed") : undefined;
+}
+
+/** The failed step may have children itself. */
+function Cause({ run }: { run: WorkflowRun }) {
+  const [name, step] = failedStep(run) ?? [];
+  if (name === undefined || step === undefined) return null;
+  if (step.kind === "workflow") return <Children parent={run.id} name={name} step={step} />;
+  return step.job && <JobOutput key={step.job} id={step.job} />;
+}
+
+function Child({ run, isOpen, onOpen }: { run: WorkflowRun; isOpen: boolean; onOpen: () => void }) {
   const href = hrefOfWorkflowRun(run.id);
   const all = inOrder(run);
   const steps = all.length > STEPS_SHOWN ? all.filter(([, step]) => step.state !== "succeeded") : all;
@@ -39,6 +52,17 @@ function Child({ run }: { run: WorkflowRun }) {
           <Prose text={run.error} />
         </p>
       )}
+      {isOpen ? (
+        <Cause run={run} />
+      ) : (
+        failedStep(run) && (
+          <p>
+            <button type="button" onClick={onOpen}>
+              Show its output
+            </button>
+          </p>
+        )
+      )}
     </li>
   );
 }
@@ -47,6 +71,7 @@ export function Children({ parent, name, step }: { parent: string; name: string;
   const isLong = (step.items?.total ?? 0) > ROWS;
   const hidesSuccesses = useSignal(isLong && step.state === "failed");
   const cursors = useSignal<string[]>([]);
+  const opened = useSignal<string | null>(null);
   const toggle = () => {
     cursors.value = [];
     hidesSuccesses.value = !hidesSuccesses.value;
@@ -57,6 +82,9 @@ export function Children({ parent, name, step }: { parent: string; name: string;
   if (cursor !== undefined) query.set("cursor", cursor);
   if (hidesSuccesses.value) query.set("state", "blocked,running,failed,cancelled");
   const { value, error, again } = useResource<RunPage>(`v1/runs?${query}`, ["reset"], POLL_MS);
+  const runs = value.value?.runs ?? [];
+  const failed = runs.filter(failedStep);
+  const open = failed.find((run) => run.id === opened.value) ?? failed[0];
 
   return (
     <>
@@ -68,8 +96,8 @@ export function Children({ parent, name, step }: { parent: string; name: string;
         </label>
       )}
       <ul class="children" aria-label={`Children of ${name}`}>
-        {value.value?.runs.map((run) => (
-          <Child key={run.id} run={run} />
+        {[...failed, ...runs.filter((run) => !failed.includes(run))].map((run) => (
+          <Child key={run.id} run={run} isOpen={run === open} onOpen={() => (opened.value = run.id)} />
         ))}
       </ul>
       {(cursor ?? value.value?.next_cursor) && <Pager cursors={cursors} next={value.value?.next_cursor} />}

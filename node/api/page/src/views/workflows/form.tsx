@@ -83,13 +83,32 @@ export function Field({ name, param }: { name: string; param: ParamSpec }) {
         {help}
       </label>
     );
+  // An `input` would join the lines of a text.
   return (
     <label>
       {name}
-      <input {...common} required={param.default === undefined} />
+      <textarea
+        {...common}
+        class="text"
+        rows={first.split("\n").length}
+        required={param.default === undefined}
+        onKeyDown={submitOnEnter}
+      />
       {help}
     </label>
   );
+}
+
+/** In a text of one line, Enter does what it does in other fields. Shift and Enter begin a second line. */
+function submitOnEnter(event: KeyboardEvent): void {
+  const field = event.currentTarget as HTMLTextAreaElement;
+  if (event.key !== "Enter" || event.shiftKey || event.isComposing || field.value.includes("\n")) return;
+  event.preventDefault();
+  field.form?.requestSubmit();
+}
+
+function withUnixLineEnds(text: string): string {
+  return text.replace(/\r\n?/g, "\n");
 }
 
 function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
@@ -97,7 +116,11 @@ function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
   if (param.type === "list") return listOf(param, text ?? "");
   if (param.type === "integer" && !Number.isSafeInteger(Number(text)))
     throw new Error(`${name} is too large for a browser; use \`relais run\`.`);
-  return isNumber(param) ? Number(text) : text;
+  if (isNumber(param)) return Number(text);
+
+  // A browser changes the line ends in a field, so a text that nobody has edited is sent as it came.
+  const typed = withUnixLineEnds(text ?? "");
+  return typeof param.default === "string" && withUnixLineEnds(param.default) === typed ? param.default : typed;
 }
 
 export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Record<string, unknown> {
@@ -106,7 +129,15 @@ export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Re
   );
 }
 
-export function RunForm({ path, params }: { path: string; params: Record<string, ParamSpec> }) {
+export function RunForm({
+  path,
+  params,
+  onCancel,
+}: {
+  path: string;
+  params: Record<string, ParamSpec>;
+  onCancel?: () => void;
+}) {
   const error = useSignal<string | null>(null);
   const isBusy = useSignal(false);
   const start = async (form: HTMLFormElement) => {
@@ -138,6 +169,11 @@ export function RunForm({ path, params }: { path: string; params: Record<string,
         ))}
       </div>
       <div class="buttons">
+        {onCancel && (
+          <button type="button" onClick={onCancel}>
+            Go back
+          </button>
+        )}
         <button class="primary" disabled={isBusy.value}>
           Start
         </button>

@@ -1,38 +1,36 @@
-// The steps of a run as a graph that can be zoomed, moved and turned.
+// The steps of a run or of a workflow as a graph that can be zoomed, moved and turned.
 
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
-import type { RunStep } from "../../api/types";
-import { span } from "../../format";
-import { Panel, toneOf } from "../../parts/widgets";
+import { toneOf } from "../../parts/widgets";
 import { BOX_HEIGHT, type Drawing, isBetterSideways, NAME_CHARS, place } from "./layout";
-import { signOf, stateOf } from "./steps";
-import { useWidth } from "./width";
+import { useSize } from "./size";
+import { type Box, signOf } from "./steps";
 
 const ZOOM_STEP = 1.25;
 const ZOOM_MAX = 2.5;
 /** A graph that would have to be smaller begins at this size, around the chosen step. */
 const ZOOM_READABLE = 0.7;
 /** In pixels. */
-const HEIGHT_MAX = 900;
 const SCROLLBAR = 18;
 
 interface Props {
-  steps: [string, RunStep][];
-  chosen: string | null;
-  onChoose: (name: string) => void;
+  steps: [string, Box][];
+  chosen?: string;
+  onChoose?: (name: string) => void;
 }
 
 export function Graph({ version, ...props }: Props & { version: string }) {
   const { steps, chosen } = props;
   const frame = useRef<HTMLDivElement>(null);
-  const room = useWidth(frame) - SCROLLBAR;
+  const size = useSize(frame);
+  const room = size.width - SCROLLBAR;
   const isTurned = useSignal(false);
   const isSideways = isBetterSideways(steps, room) !== isTurned.value;
   const drawing = useMemo(() => place(room > 0 ? steps : [], isSideways), [version, isSideways, room > 0]);
 
   const wanted = useSignal<number | null>(null);
-  const fitting = Math.min(1, room / drawing.width, HEIGHT_MAX / drawing.height);
+  const fitting = Math.min(1, room / drawing.width, (size.height - SCROLLBAR) / drawing.height);
   const zoom = wanted.value ?? Math.max(fitting, ZOOM_READABLE);
 
   // The point of the drawing that stays in the middle while the zoom changes.
@@ -76,7 +74,7 @@ export function Graph({ version, ...props }: Props & { version: string }) {
   };
 
   const tools = (
-    <div class="buttons">
+    <div class="buttons graph-tools">
       <button type="button" aria-label="Zoom out" onClick={() => zoomBy(1 / ZOOM_STEP)}>
         −
       </button>
@@ -93,21 +91,27 @@ export function Graph({ version, ...props }: Props & { version: string }) {
     </div>
   );
   return (
-    <Panel title="Graph" id="graph" side={tools}>
+    <>
       <div
         ref={frame}
         class="graph-frame"
-        style={{ maxHeight: `${HEIGHT_MAX + SCROLLBAR}px` }}
         tabIndex={0}
-        role="img"
-        aria-label="The graph of the steps. The timeline has them as a list."
+        role="group"
+        aria-label="The graph of the steps"
         onWheel={wheel}
         onPointerMove={drag}
       >
-        <Picture {...props} drawing={drawing} zoom={zoom} />
+        {room > 0 && <Picture {...props} drawing={drawing} zoom={zoom} />}
       </div>
-      <p class="note">{zoom > fitting && "Drag to see the rest. "}A dashed edge has another condition than success.</p>
-    </Panel>
+      <div class="ends">
+        <small>
+          {zoom > fitting && "Drag to see the rest. "}
+          {drawing.edges.some((edge) => edge.condition !== "succeeded") &&
+            "A dashed edge has another condition than success."}
+        </small>
+        {tools}
+      </div>
+    </>
   );
 }
 
@@ -115,24 +119,12 @@ function shortened(name: string): string {
   return name.length <= NAME_CHARS ? name : `${name.slice(0, NAME_CHARS / 2 - 1)}…${name.slice(-NAME_CHARS / 2)}`;
 }
 
-function detailOf(step: RunStep): string {
-  if (step.duration_ms === null) return stateOf(step);
-  const items = step.items && `${step.items.succeeded}/${step.items.total}`;
-  return [span(step.duration_ms), items, step.attempts > 1 && `↻${step.attempts}`].filter(Boolean).join(" ");
-}
-
 function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: Drawing; zoom: number }) {
   const { width, height, boxWidth, centres, edges } = drawing;
   const pointed = useSignal<string | null>(null);
   const lit = pointed.value ?? chosen;
   return (
-    <svg
-      class="graph"
-      viewBox={`0 0 ${width} ${height}`}
-      width={width * zoom}
-      height={height * zoom}
-      aria-hidden="true"
-    >
+    <svg class="graph" viewBox={`0 0 ${width} ${height}`} width={width * zoom} height={height * zoom}>
       <marker id="arrow" markerUnits="userSpaceOnUse" markerWidth="6" markerHeight="8" refX="6" refY="4" orient="auto">
         <polygon points="0 0 6 4 0 8" />
       </marker>
@@ -146,19 +138,28 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
           <title>{`${to} needs ${from}: ${condition}`}</title>
         </path>
       ))}
-      {steps.map(([name, step], at) => {
+      {steps.map(([name, { state, detail }], at) => {
         const centre = centres[at];
-        const state = stateOf(step);
+        const label = `${name}: ${state ?? detail}`;
+        const asButton = onChoose && {
+          role: "button" as const,
+          tabindex: 0,
+          "aria-pressed": name === chosen,
+          onClick: () => onChoose(name),
+          onKeyDown: (event: KeyboardEvent) => ["Enter", " "].includes(event.key) && onChoose(name),
+        };
         return (
           centre && (
             <g
               key={name}
-              class={`${toneOf(state)}${name === chosen ? " chosen" : ""}`}
-              onClick={() => onChoose(name)}
+              role="img"
+              {...asButton}
+              aria-label={label}
+              class={toneOf(state ?? "")}
               onPointerEnter={() => (pointed.value = name)}
               onPointerLeave={() => (pointed.value = null)}
             >
-              <title>{`${name}: ${state}`}</title>
+              <title>{label}</title>
               <rect
                 x={centre.x - boxWidth / 2}
                 y={centre.y - BOX_HEIGHT / 2}
@@ -167,10 +168,11 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
                 rx="6"
               />
               <text x={centre.x} y={centre.y - 7}>
-                {signOf(state)} {shortened(name)}
+                {state && `${signOf(state)} `}
+                {shortened(name)}
               </text>
               <text x={centre.x} y={centre.y + 9} class="detail">
-                {detailOf(step)}
+                {detail}
               </text>
             </g>
           )

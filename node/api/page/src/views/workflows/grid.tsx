@@ -6,11 +6,11 @@ import type { RunSummary, Workflow } from "../../api/types";
 import { plural, span } from "../../format";
 import { Empty, ErrorMessage, Loading, MARKED, Panel, toneOf } from "../../parts/widgets";
 import { median, tiny } from "./durations";
-import { Clock, hrefOfSummary, monthOf, paramsText, useHistory } from "./history";
+import { hrefOfSummary, monthOf, paramsText, timeOf, useHistory } from "./history";
 import { Pager } from "./pager";
 import { signOf, stateOf, stepNames, stepOf } from "./steps";
 import { durationsOf, samplesOf, TrendLine } from "./trends";
-import { useWidth } from "./width";
+import { useSize } from "./size";
 
 const POLL_MS = 3_000;
 /** The widths of the columns in pixels, as in the style sheet. */
@@ -28,7 +28,7 @@ export function Grid({ workflow }: { workflow: Workflow }) {
   const box = useRef<HTMLDivElement>(null);
 
   const sides = isNarrow ? NARROW : WIDE;
-  const room = useWidth(box) - sides.names - sides.trend;
+  const room = useSize(box).width - sides.names - sides.trend;
   const columns = Math.max(1, Math.floor(room / (showsDurations.value ? CELL.withDuration : CELL.plain)));
   const { value, error, again } = useHistory(
     [
@@ -96,8 +96,8 @@ function Table({
   showsDurations: boolean;
 }) {
   if (runs.length === 0) return <Empty title="No run has started yet" />;
-  const clock = new Clock(workflow);
-  const times = runs.map((run) => clock.minute(run.time));
+  const times = runs.map((run) => timeOf(run).slice(0, 16));
+  const zones = [...new Set(runs.map((run) => timeOf(run).split(" ").at(-1)))];
   const sharesDays = new Set(times.map((time) => time.slice(0, 10))).size < runs.length;
   const longest = Math.max(1, ...runs.map((run) => run.duration_ms ?? 0));
 
@@ -150,7 +150,7 @@ function Table({
         <tr>
           <th scope="col">
             <small>up to {span(longest)}</small>
-            {times[0]?.slice(0, 4)}, {clock.zone}
+            {times[0]?.slice(0, 4)}, {zones.join(", ")}
           </th>
           {runs.map(head)}
           <th scope="col" class="grid-trend">

@@ -1,46 +1,71 @@
-// The files that a step has kept. An approval shows those of all steps, since they are what a person approves.
+// The files that a step has kept, and those that it got from earlier steps. A bad input is often the cause of a failure.
 
-import { download } from "../../api/download";
-import type { KeptFile, KeptFilePage } from "../../api/types";
+import { useSignal } from "@preact/signals";
+import type { KeptFile, KeptFilePage, WorkflowRun } from "../../api/types";
 import { bytes, plural } from "../../format";
 import { useResource } from "../../live/resource";
-import { done } from "../../parts/dialogs";
+import { Preview } from "./preview";
+import { stepsBefore } from "./steps";
 
 const POLL_MS = 30_000;
-const SHOWN_MAX = 20;
-
-function save(file: KeptFile): Promise<null> {
-  const name = file.path.slice(file.path.lastIndexOf("/") + 1);
-  return download(`v1/jobs/${file.job}/file?path=${encodeURIComponent(file.path)}`, name);
-}
+const SHOWN_AT_FIRST = 12;
 
 function origin({ step, item, from_failure }: KeptFile): string {
   const place = item === null ? step : `${step}[${item}]`;
   return from_failure ? `a failed attempt of ${place}` : place;
 }
 
-export function KeptFiles({ run, step }: { run: string; step: string | null }) {
-  const query = step === null ? "" : `?step=${step}`;
-  const files = useResource<KeptFilePage>(`v1/runs/${run}/files${query}`, ["reset"], POLL_MS).value.value?.files ?? [];
+function keyOf(file: KeptFile): string {
+  return `${file.job}/${file.path}`;
+}
+
+export function KeptFiles({ run, name }: { run: WorkflowRun; name: string }) {
+  const chosen = useSignal<string | null>(null);
+  const showsAll = useSignal(false);
+
+  // The list of a whole run can be cut short, so the step's own files are read by themselves.
+  const path = `v1/runs/${run.id}/files`;
+  const own = useResource<KeptFilePage>(`${path}?step=${name}`, ["reset"], POLL_MS).value.value;
+  const all = useResource<KeptFilePage>(path, ["reset"], POLL_MS).value.value;
+
+  // A person approves what all steps have made.
+  const before = stepsBefore(run, name);
+  const isInput = (file: KeptFile) =>
+    run.steps[name]?.kind === "approval" || (before.has(file.step) && !file.from_failure);
+  const files = [...(own?.files ?? []), ...(all?.files.filter(isInput) ?? [])];
   if (files.length === 0) return null;
 
+  const shown = showsAll.value ? files : files.slice(0, SHOWN_AT_FIRST);
+  const open = files.find((file) => keyOf(file) === chosen.value);
   return (
-    <ul class="kept-files" aria-label="Kept files">
-      {files.slice(0, SHOWN_MAX).map((file) => (
-        <li key={file.job + file.path}>
-          <button type="button" onClick={() => void done(() => save(file))}>
-            Download {file.path}
-          </button>
-          <span class="muted">
-            {bytes(file.size)}, from {origin(file)}
-          </span>
-        </li>
-      ))}
-      {files.length > SHOWN_MAX && (
-        <li class="muted">
-          {plural(files.length - SHOWN_MAX, "more file")}: <code>relais files {run}</code>
-        </li>
-      )}
-    </ul>
+    <div class="stack">
+      <ul class="kept-files" aria-label="Kept files">
+        {shown.map((file) => (
+          <li key={keyOf(file)}>
+            <button
+              type="button"
+              aria-pressed={file === open}
+              onClick={() => (chosen.value = file === open ? null : keyOf(file))}
+            >
+              {file.path}{" "}
+              <span class="muted">
+                {bytes(file.size)}, from {origin(file)}
+              </span>
+            </button>
+          </li>
+        ))}
+        {shown.length < files.length && (
+          <li>
+            <button type="button" class="as-link" onClick={() => (showsAll.value = true)}>
+              Show {plural(files.length - shown.length, "more file")}
+            </button>
+          </li>
+        )}
+        {showsAll.value && all?.has_more && (
+          <li class="muted">The run has more files. Look at the step that has kept them.</li>
+        )}
+      </ul>
+      {open && <Preview key={keyOf(open)} file={open} />}
+    </div>
   );
 }

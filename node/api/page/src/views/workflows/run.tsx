@@ -1,9 +1,9 @@
-// One run: the step that needs a person at the top, then its graph and its timeline.
+// One run on one screen: its graph beside the chosen step. At first, that is the step which needs a person.
 
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../../api/client";
-import { ENDED, RETRIABLE, type WorkflowRun } from "../../api/types";
-import { moment, plural, shortId, span } from "../../format";
+import { ENDED, RETRIABLE, type RunStep, type WorkflowRun } from "../../api/types";
+import { plural, shortId, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
 import { Badge, ErrorMessage, Loading, MARKED, Prose, StateBadge } from "../../parts/widgets";
@@ -11,14 +11,31 @@ import { may } from "../../rights";
 import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun, setInQuery, where } from "../../router";
 import { Graph } from "./graph";
 import { continueRun } from "./continue";
-import { paramsText } from "./history";
+import { paramsText, timeOf } from "./history";
 import { Source } from "./source";
+import { StartButton } from "./start";
 import { StepPanel } from "./step";
-import { inOrder } from "./steps";
+import { boxOf, inOrder } from "./steps";
 import { Summary } from "./summary";
 import { Timeline } from "./timeline";
 
 const POLL_MS = 1_000;
+
+const TABS = ["graph", "timeline", "source"] as const;
+
+function mostNotable(steps: [string, RunStep][]): [string, RunStep] | undefined {
+  const first = (has: (step: RunStep) => unknown) => steps.find(([, step]) => has(step));
+  return (
+    first((step) => step.state === "waiting" && step.approval) ??
+    first((step) => step.state === "failed") ??
+    first((step) => step.state === "waiting" || step.state === "retrying") ??
+    first((step) => step.state === "running") ??
+    first((step) => step.marked_done) ??
+    first((step) => step.kind === "workflow") ??
+    steps.findLast(([, step]) => step.state === "succeeded") ??
+    steps[0]
+  );
+}
 
 export function RunView({ id }: { id: string }) {
   const { value, error, again } = useResource<WorkflowRun>(
@@ -26,47 +43,59 @@ export function RunView({ id }: { id: string }) {
     ["reset"],
     POLL_MS,
   );
-  const showsSource = useSignal(false);
-  const chosen = where.value.query.get("step");
+  const tab = useSignal<(typeof TABS)[number]>("graph");
   const run = value.value;
   if (error.value?.includes("summary")) return <Summary id={id} />;
   if (run === null)
     return error.value === null ? <Loading what="the run" /> : <ErrorMessage what={error.value} onAgain={again} />;
+
   const steps = inOrder(run);
-  const first = (state: string) => steps.find(([, step]) => step.state === state);
-  const asking = steps.find(([, step]) => step.state === "waiting" && step.approval);
-  const shown =
-    steps.find(([name]) => name === chosen) ??
-    asking ??
-    first("failed") ??
-    first("waiting") ??
-    first("running") ??
-    steps.find(([, step]) => step.marked_done) ??
-    steps.find(([, step]) => step.kind === "workflow");
+  const shown = steps.find(([name]) => name === where.value.query.get("step")) ?? mostNotable(steps);
   const choose = (name: string) => {
     setInQuery("step", name);
-    scrollTo(0, 0);
+    // On a narrow screen, the step stands above the graph.
+    document.getElementById("step")?.scrollIntoView({ block: "nearest" });
   };
   const changed = () => {
     setInQuery("step", "");
     again();
   };
+
   return (
-    <>
+    <div class="run-view">
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      <Head run={run} onChange={changed} />
-      {shown && <StepPanel run={run} name={shown[0]} step={shown[1]} onChange={changed} />}
-      <Graph steps={steps} version={run.version} chosen={shown?.[0] ?? null} onChoose={choose} />
-      <Timeline run={run} steps={steps} onChoose={choose} />
-      <details class="panel" onToggle={(event) => (showsSource.value = event.currentTarget.open)}>
-        <summary>Source of version {run.version}</summary>
-        {showsSource.value && <Source key={run.version} path={`v1/runs/${run.id}/source`} />}
-      </details>
-    </>
+      <Head run={run} shownStep={shown?.[1]} onChange={changed} />
+      <div class="run-panes">
+        {shown && <StepPanel key={shown[0]} run={run} name={shown[0]} step={shown[1]} onChange={changed} />}
+        <section class="panel steps-pane" aria-label="All steps">
+          <div class="buttons switch" role="group" aria-label="Form of the steps">
+            {TABS.map((one) => (
+              <button type="button" key={one} aria-pressed={one === tab.value} onClick={() => (tab.value = one)}>
+                {one}
+              </button>
+            ))}
+          </div>
+          {tab.value === "graph" && (
+            <Graph
+              steps={steps.map(([name, step]) => [name, boxOf(step)])}
+              version={run.version}
+              chosen={shown?.[0]}
+              onChoose={choose}
+            />
+          )}
+          {tab.value === "timeline" && <Timeline run={run} steps={steps} onChoose={choose} />}
+          {tab.value === "source" && (
+            <div class="fills">
+              <Source key={run.version} path={`v1/runs/${run.id}/source`} />
+            </div>
+          )}
+        </section>
+      </div>
+    </div>
   );
 }
 
-function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
+function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunStep; onChange: () => void }) {
   const params = paramsText(run.params);
   const marked = Object.values(run.steps).filter((step) => step.marked_done).length;
   const mayRun = may("run", ...(run.queues ?? []));
@@ -77,7 +106,7 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
         <p>
           {run.cancel_requested
             ? "The steps that clean up are stopped, too."
-            : "Its steps are stopped. Those that need `finished` still run."}
+            : "Its steps are stopped. Those that clean up after them still run."}
         </p>
       ),
       verb: "Cancel it",
@@ -92,9 +121,8 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
     <div class="job-head">
       <div>
         <p class="job-title">
-          <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {moment(run.time)}
+          <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {timeOf(run)}
         </p>
-        <p class="mono muted">{run.id}</p>
         <p class="note">
           {[
             params,
@@ -104,7 +132,8 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
             run.round > 0 && `continued ${plural(run.round, "time")}`,
           ]
             .filter(Boolean)
-            .join(" · ")}
+            .join(" · ")}{" "}
+          · <span class="mono">{run.id}</span>
         </p>
         {run.parent && (
           <p class="note workflow-links">
@@ -137,7 +166,7 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
           <span class="muted">(waited {span(run.waited_ms)})</span>
         </span>
         {run.cancel_requested && !ENDED.has(run.state) && <Badge word="cancel requested" tone="warn" />}
-        {run.error && (
+        {run.error && shownStep?.state !== "failed" && (
           <span class="job-error">
             <Prose text={run.error} />
           </span>
@@ -148,9 +177,12 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
           Search output
         </a>
         {RETRIABLE.has(run.state) && mayRun && (
-          <button type="button" onClick={() => continueRun(run, null, onChange)}>
+          <button type="button" class="primary" onClick={() => continueRun(run, null, onChange)}>
             Continue
           </button>
+        )}
+        {ENDED.has(run.state) && mayRun && !run.trial && (
+          <StartButton workflow={run.workflow} label="Run again" values={run.params as Record<string, unknown>} />
         )}
         {!ENDED.has(run.state) && mayRun && (
           <button type="button" onClick={cancel}>

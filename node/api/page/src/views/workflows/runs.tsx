@@ -1,39 +1,38 @@
 // The table of runs, of one workflow or of all, with filters that stand in the address.
 
 import { useSignal } from "@preact/signals";
-import { RETRIABLE, type RunSummary } from "../../api/types";
-import { moment, plural, shortId, span } from "../../format";
+import { RETRIABLE, type RunSummary, type WorkflowPage } from "../../api/types";
+import { plural, shortId, span } from "../../format";
+import { useResource } from "../../live/resource";
 import { FilterInput } from "../../parts/filter_input";
 import { Badge, DataTable, Empty, ErrorMessage, Loading, Prose, StateBadge } from "../../parts/widgets";
 import { may } from "../../rights";
-import { hrefOfWorkflow, setInQuery, where } from "../../router";
+import { setInQuery, where } from "../../router";
 import { continueMany } from "./continue_many";
-import { hrefOfSummary, paramsText, useHistory } from "./history";
+import { DAY_MS, hrefOfSummary, paramsText, timeOf, useHistory } from "./history";
 import { Pager } from "./pager";
 
 const POLL_MS = 5_000;
+const NAMES_POLL_MS = 60_000;
 const ROWS = 50;
 const STATES = ["succeeded", "failed", "running", "blocked", "scheduled", "cancelled", "expired"];
 const FIELDS = ["workflow", "state", "since", "until", "param"];
 /** Of the steps in a remark, so many are named. */
 const NAMED = 3;
 
-/** The address has times. `until` is the first one that is left out, while its field shows the last day that is included. */
+/** A date counts in the time zone of each workflow, as its runs are shown. `until` is the first date that is left out, while
+ * its field shows the last one that is included. Links from other views have times instead. */
 function DayInput({ field }: { field: "since" | "until" }) {
   const isEnd = field === "until";
-  const time = Date.parse(where.value.query.get(field) ?? "") - Number(isEnd);
+  const dateOf = (time: number) => (Number.isNaN(time) ? "" : new Date(time).toISOString().slice(0, 10));
+  const shown = dateOf(Date.parse(where.value.query.get(field) ?? "") - Number(isEnd));
+
   const change = (day: string) => {
-    const bound = new Date(`${day}T${isEnd ? "24" : "00"}:00`);
+    const bound = Date.parse(day) + (isEnd ? DAY_MS : 0);
     // While a year is being typed, it is 2, 20 and 202.
-    if (day === "" || bound.getTime() > 0) setInQuery(field, day && bound.toISOString());
+    if (day === "" || bound > 0) setInQuery(field, dateOf(bound));
   };
-  return (
-    <input
-      type="date"
-      defaultValue={Number.isNaN(time) ? "" : moment(new Date(time).toISOString()).slice(0, 10)}
-      onChange={(event) => change(event.currentTarget.value)}
-    />
-  );
+  return <input type="date" defaultValue={shown} onChange={(event) => change(event.currentTarget.value)} />;
 }
 
 export function RunsView({ workflow }: { workflow?: string }) {
@@ -46,7 +45,7 @@ export function RunsView({ workflow }: { workflow?: string }) {
         {workflow === undefined && (
           <label>
             Workflow
-            <FilterInput field="workflow" placeholder="all" />
+            <WorkflowInput />
           </label>
         )}
         <label>
@@ -74,6 +73,31 @@ export function RunsView({ workflow }: { workflow?: string }) {
         </label>
       </form>
       <Table key={filter.toString()} filter={filter} namesWorkflow={workflow === undefined} />
+    </>
+  );
+}
+
+/** A misspelt name would look like a workflow without runs. */
+function WorkflowInput() {
+  const names = useResource<WorkflowPage>(
+    "v1/workflows?consistency=local",
+    ["reset"],
+    NAMES_POLL_MS,
+  ).value.value?.workflows.map(({ name }) => name);
+  const chosen = where.value.query.get("workflow");
+  return (
+    <>
+      <FilterInput field="workflow" placeholder="all" list="workflow-names" />
+      <datalist id="workflow-names">
+        {names?.map((name) => (
+          <option key={name} value={name} />
+        ))}
+      </datalist>
+      {chosen && names?.includes(chosen) === false && (
+        <small class="schedule-warning" role="status">
+          There is no such workflow.
+        </small>
+      )}
     </>
   );
 }
@@ -129,7 +153,7 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
               <th scope="col">
                 <span class="offscreen">Select</span>
               </th>
-              <th scope="col">For</th>
+              <th scope="col">Run</th>
               <th scope="col">State</th>
               <th scope="col" class="num">
                 Took
@@ -146,16 +170,16 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
                     <input
                       type="checkbox"
                       checked={ids.includes(run.id)}
-                      aria-label={`Select the run for ${moment(run.time)}`}
+                      aria-label={`Select the run for ${timeOf(run)}`}
                       onChange={() => toggle(run.id)}
                     />
                   )}
                 </td>
                 <th scope="row">
-                  <a href={hrefOfSummary(run)}>{moment(run.time)}</a>
+                  <a href={hrefOfSummary(run)}>{namesWorkflow ? run.workflow : timeOf(run)}</a>
                   {run.trial && <Badge word="trial" tone="calm" />}
                   <small>
-                    {namesWorkflow ? <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> : shortId(run.id)}
+                    {namesWorkflow ? timeOf(run) : shortId(run.id)}
                     {run.backfill && ", backfill"}
                   </small>
                 </th>

@@ -2,12 +2,11 @@
 
 import { requestText } from "../../api/client";
 import type { Workflow } from "../../api/types";
-import { moment } from "../../format";
 import { members } from "../../json";
 import { useResource } from "../../live/resource";
 import { ErrorMessage, Loading, Panel } from "../../parts/widgets";
 import { setInQuery, where } from "../../router";
-import { useHistory } from "./history";
+import { timeOf, useHistory } from "./history";
 import { yamlOf } from "./yaml";
 
 /** A version never changes. */
@@ -46,7 +45,7 @@ export function Versions({ workflow }: { workflow: Workflow }) {
   const chosen = where.value.query.get("version") ?? workflow.version;
   const versions = new Map([[workflow.version, "newest"]]);
   for (const run of runs) {
-    if (run.stored && !versions.has(run.version)) versions.set(run.version, `until ${moment(run.time).slice(0, 10)}`);
+    if (run.stored && !versions.has(run.version)) versions.set(run.version, `until ${timeOf(run).slice(0, 10)}`);
   }
   if (!versions.has(chosen)) versions.set(chosen, "older");
 

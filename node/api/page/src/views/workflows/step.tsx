@@ -1,21 +1,21 @@
-// One step of a run: why it ended as it did, its output, and what a person can do about it.
+// One step of a run: why it ended as it did, its output, result and files, and what a person can do about it.
 
 import { requestJson } from "../../api/client";
-import { ENDED, type Job, type RunStep, type WorkflowRun } from "../../api/types";
-import { count, moment, plural, span } from "../../format";
-import { useResource } from "../../live/resource";
+import { type Attempt, ENDED, type RunStep, type WorkflowRun } from "../../api/types";
+import { bytes, count, moment, plural, span } from "../../format";
 import { confirmed } from "../../parts/dialogs";
-import { LogView } from "../../parts/logview";
-import { Badge, Panel, Prose } from "../../parts/widgets";
+import { OutputOf, useJobOnly } from "../../parts/job_output";
+import { where } from "../../parts/timeline";
+import { Result } from "../../parts/values";
+import { Badge, ErrorMessage, Prose } from "../../parts/widgets";
 import { may, mayAnswer } from "../../rights";
 import { hrefOf, hrefOfJob } from "../../router";
+import { startNow } from "../job/waiting";
 import { Children } from "./children";
 import { continueRun } from "./continue";
 import { KeptFiles } from "./kept_files";
 import { canBeMarked, markDone } from "./mark";
 import { stateOf } from "./steps";
-
-const POLL_MS = 2_000;
 
 function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onChange: () => void): void {
   let comment = "";
@@ -40,91 +40,140 @@ function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onCh
   });
 }
 
-function Output({ id }: { id: string }) {
-  const job = useResource<Job>(`v1/jobs/${id}`, ["reset"], POLL_MS).value.value;
-  if (job === null || job.attempts.length === 0) return null;
-  return <LogView job={id} attempts={job.attempts.map((one) => one.number)} />;
-}
-
-export function StepPanel({
-  run,
-  name,
-  step,
-  onChange,
-}: {
+interface Props {
   run: WorkflowRun;
   name: string;
   step: RunStep;
   onChange: () => void;
-}) {
-  // To name a failed step would repeat its items that have succeeded, too.
-  const from = step.state === "succeeded" || run.state === "succeeded" ? name : null;
+}
+
+/** The kinds of steps whose job runs no program. */
+const WITHOUT_OUTPUT = ["approval", "workflow", "wait"];
+
+export function StepPanel(props: Props) {
+  const { run, name, step } = props;
+  const files = may("run", ...(run.queues ?? [])) && <KeptFiles key={step.state} run={run} name={name} />;
+  const hasOutput = step.job !== null && !WITHOUT_OUTPUT.includes(step.kind);
+
+  return (
+    <section class="panel step" aria-labelledby="step">
+      <header>
+        <h2 id="step">
+          Step {name} <Badge word={stateOf(step)} />
+        </h2>
+        <Actions {...props} />
+      </header>
+      {step.approval && <p class="job-title">{step.approval.text}</p>}
+      {step.marked_done && (
+        <p class="warning">
+          Relais has not seen this step succeed. {step.marked_done.by ?? "Somebody"} marked it as done at{" "}
+          {moment(step.finished_at)}: <b>{step.marked_done.note}</b>
+        </p>
+      )}
+      {step.reason && !step.marked_done && (
+        <p class={step.state === "failed" ? "job-error" : "muted"}>
+          <Prose text={step.reason} />
+        </p>
+      )}
+      {step.items && (
+        <p>
+          {count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.{" "}
+          {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
+        </p>
+      )}
+      {hasOutput && step.job ? <Work key={step.job} id={step.job} step={step} /> : <Figures step={step} />}
+      {step.kind === "workflow" && <Children parent={run.id} name={name} step={step} />}
+      {files}
+    </section>
+  );
+}
+
+function Actions({ run, name, step, onChange }: Props) {
   const { queues = [] } = run;
   const mayRun = may("run", ...queues);
+  const maySubmit = may("submit", ...queues);
+  const hasEnded = ENDED.has(run.state);
   const isWaiting = step.kind === "approval" && step.state === "waiting";
   const isAsking = isWaiting && mayRun && (!step.approval || mayAnswer(step.approval));
+  const retrying = step.state === "retrying" && !step.items ? step.job : null;
+
   return (
-    <Panel title={`Step ${name}`} id="step" side={<Badge word={stateOf(step)} />}>
-      <div class="step">
-        {step.approval && <p class="job-title">{step.approval.text}</p>}
-        {isWaiting && !isAsking && (
-          <p class="note">Somebody else must answer this step. {step.approval?.by.join(", ")}</p>
-        )}
-        {step.marked_done && (
-          <p class="warning">
-            Relais has not seen this step succeed. {step.marked_done.by ?? "Somebody"} marked it as done at{" "}
-            {moment(step.finished_at)}: <b>{step.marked_done.note}</b>
-          </p>
-        )}
-        {step.duration_ms !== null && (
-          <p class="muted">
-            Took {span(step.duration_ms)} · waited {span(step.waited_ms)} · {plural(step.attempts, "attempt")}
-          </p>
-        )}
-        {step.reason && !step.marked_done && (
-          <p class={step.state === "failed" ? "job-error" : "muted"}>
-            <Prose text={step.reason} />
-          </p>
-        )}
-        {step.items && (
-          <p>
-            {count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.
-          </p>
-        )}
-        {mayRun && (
-          <KeptFiles key={run.id + name + step.state} run={run.id} step={step.kind === "approval" ? null : name} />
-        )}
-        <div class="buttons">
-          {isAsking && (
-            <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>
-              Approve
-            </button>
-          )}
-          {isAsking && (
-            <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>
-              Reject
-            </button>
-          )}
-          {ENDED.has(run.state) && mayRun && (
-            <button
-              type="button"
-              class={step.state === "failed" ? "primary" : undefined}
-              onClick={() => continueRun(run, from, onChange)}
-            >
-              Continue from here
-            </button>
-          )}
-          {ENDED.has(run.state) && canBeMarked(step) && may("submit", ...queues) && (
-            <button type="button" onClick={() => markDone(run, name, onChange)}>
-              Mark as done …
-            </button>
-          )}
-          {step.job && <a href={hrefOfJob(step.job)}>Show the job</a>}
-          {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
-        </div>
-        {step.kind === "workflow" && <Children key={run.id + name} parent={run.id} name={name} step={step} />}
-        {step.job && !["approval", "workflow", "wait"].includes(step.kind) && <Output key={step.job} id={step.job} />}
-      </div>
-    </Panel>
+    <div class="buttons">
+      {isWaiting && !isAsking && (
+        <span class="muted">Somebody else must answer this step. {step.approval?.by.join(", ")}</span>
+      )}
+      {isAsking && (
+        <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>
+          Approve
+        </button>
+      )}
+      {isAsking && (
+        <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>
+          Reject
+        </button>
+      )}
+      {retrying && maySubmit && (
+        <button type="button" onClick={() => startNow(retrying)}>
+          Retry now
+        </button>
+      )}
+      {/* The run's own button continues at the steps that have failed. */}
+      {hasEnded && mayRun && (step.state === "succeeded" || run.state === "succeeded") && (
+        <button type="button" onClick={() => continueRun(run, name, onChange)}>
+          Continue from here
+        </button>
+      )}
+      {hasEnded && maySubmit && canBeMarked(step) && (
+        <button type="button" onClick={() => markDone(run, name, onChange)}>
+          Mark as done …
+        </button>
+      )}
+    </div>
+  );
+}
+
+function Figures({ step, attempt }: { step: RunStep; attempt?: Attempt }) {
+  const figures = [
+    step.duration_ms !== null && `Took ${span(step.duration_ms)}`,
+    step.waited_ms > 0 && `waited ${span(step.waited_ms)}`,
+    step.attempts > 1 && plural(step.attempts, "attempt"),
+    attempt && `on ${where(attempt)}`,
+    typeof attempt?.peak_memory_bytes === "number" && `peak memory ${bytes(attempt.peak_memory_bytes)}`,
+    typeof attempt?.cpu_ms === "number" && `CPU time ${span(attempt.cpu_ms)}`,
+  ].filter(Boolean);
+  return (
+    <p class="figure">
+      {figures.join(" · ")}
+      {step.job && (
+        <>
+          {figures.length > 0 && " · "}
+          <a href={hrefOfJob(step.job)}>Show the job</a>
+        </>
+      )}
+    </p>
+  );
+}
+
+/** What the job of a step has used, printed and returned. */
+function Work({ id, step }: { id: string; step: RunStep }) {
+  const { value, error, again } = useJobOnly(id);
+  const job = value.value;
+  if (job === null) return error.value === null ? null : <ErrorMessage what={error.value} onAgain={again} />;
+
+  const result = job.exact.result !== null && (
+    <div>
+      <h3>Result</h3>
+      <Result kind={job.kind} text={job.exact.result} />
+    </div>
+  );
+  // The rows of a query say more than its output.
+  const isQuery = job.kind === "sql";
+  return (
+    <>
+      <Figures step={step} attempt={job.attempts.at(-1)} />
+      {isQuery && result}
+      <OutputOf job={job} />
+      {!isQuery && result}
+    </>
   );
 }

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import type { RunStep, WorkflowRun } from "../../api/types";
 import { moment, span } from "../../format";
-import { Panel, toneOf, useNow } from "../../parts/widgets";
+import { toneOf, useNow } from "../../parts/widgets";
 import { signOf, stateOf } from "./steps";
 import { type Span, timeScale } from "./time_scale";
 
@@ -66,7 +66,7 @@ export function Timeline({
     </label>
   );
   return (
-    <Panel title="Timeline" id="timeline" side={choice}>
+    <div class="fills">
       <ol class="step-times">
         <li class="muted" aria-hidden="true">
           <span />
@@ -115,6 +115,7 @@ export function Timeline({
         A bar is an attempt, and a thin line is waiting.
         {shades !== "" && " In the shaded times no step was executing; they are cut short."}
       </p>
-    </Panel>
+      {choice}
+    </div>
   );
 }

@@ -1,27 +1,27 @@
-// One workflow: how it fares, and tabs for its runs, its history, its cursors and its source.
+// One workflow: how it fares, and tabs for its runs, its graph, its history, its cursors and its source.
 
-import { requestJson } from "../../api/client";
 import type { Workflow } from "../../api/types";
 import { useResource } from "../../live/resource";
-import { done } from "../../parts/dialogs";
 import { Lacks } from "../../parts/lacks";
-import { Badge, ErrorMessage, Loading, Panel, Prose } from "../../parts/widgets";
+import { Badge, ErrorMessage, Loading, Prose } from "../../parts/widgets";
 import { may } from "../../rights";
 import { hrefOf, hrefOfJob, hrefOfWorkflow, hrefOfWorkflowRun, where } from "../../router";
 import { STATUS_TONE } from "../schedules/runs";
 import { BackfillForm } from "./backfill";
 import { Calendar } from "./calendar";
 import { CursorsView } from "./cursors";
-import { RunForm } from "./form";
+import { Graph } from "./graph";
 import { Grid } from "./grid";
 import { hrefOfTab } from "./history";
 import { Links } from "./links";
 import { RunsView } from "./runs";
 import { Versions } from "./source";
+import { PauseButton, StartButton } from "./start";
+import { plannedSteps } from "./steps";
 import { Trends } from "./trends";
 
 const POLL_MS = 3_000;
-const TABS = ["grid", "runs", "calendar", "trends", "cursors", "source", "backfill"] as const;
+const TABS = ["grid", "graph", "runs", "calendar", "trends", "cursors", "source", "backfill"] as const;
 
 export function WorkflowView({ name }: { name: string }) {
   const path = `v1/workflows/${encodeURIComponent(name)}`;
@@ -29,16 +29,11 @@ export function WorkflowView({ name }: { name: string }) {
   const workflow = value.value;
   if (workflow === null)
     return error.value === null ? <Loading what="the workflow" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  const toggle = () =>
-    done(async () => {
-      await requestJson(`${path}:${workflow.paused ? "resume" : "pause"}`, { method: "POST" });
-      again();
-      return `${name} is ${workflow.paused ? "resumed" : "paused"}.`;
-    });
   const { queues = [] } = workflow;
   const mayRun = may("run", ...queues);
   const tabs = TABS.filter((one) => one !== "backfill" || mayRun);
-  const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? "grid";
+  const hasRun = (workflow.backfill_runs ?? workflow.runs).length > 0;
+  const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? (hasRun ? "grid" : "graph");
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
@@ -59,11 +54,8 @@ export function WorkflowView({ name }: { name: string }) {
           <a class="button" href={hrefOf("output", { workflow: name })}>
             Search output
           </a>
-          {may("submit", ...queues) && (
-            <button type="button" onClick={() => void toggle()}>
-              {workflow.paused ? "Resume" : "Pause"}
-            </button>
-          )}
+          {mayRun && <StartButton workflow={name} label="Start" />}
+          <PauseButton workflow={workflow} onChange={again} />
         </div>
       </div>
       {workflow.failed_scan && (
@@ -95,10 +87,10 @@ export function WorkflowView({ name }: { name: string }) {
           ))}
         </ul>
       </nav>
-      {tab === "grid" && mayRun && (
-        <Panel title="Start a run" id="start">
-          <RunForm path={path} params={workflow.params ?? {}} />
-        </Panel>
+      {tab === "graph" && (
+        <div class="panel plan">
+          <Graph steps={plannedSteps(workflow)} version={workflow.version} />
+        </div>
       )}
       {tab === "grid" && <Grid workflow={workflow} />}
       {tab === "runs" && <RunsView workflow={name} />}

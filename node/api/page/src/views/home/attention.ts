@@ -1,9 +1,9 @@
 // What somebody should look at, the worst first. Pure: it shows what the API says, and only adds the order.
 
-import type { Alert, Cluster, NodeRow, Queue, Schedule, Service, Workflow } from "../api/types";
-import { plural, span } from "../format";
-import type { Tone } from "../parts/widgets";
-import { hrefOf, hrefOfNode, hrefOfWorkflow } from "../router";
+import type { Alert, Cluster, NodeRow, Queue, Schedule, Service, Workflow } from "../../api/types";
+import { plural, span } from "../../format";
+import type { Tone } from "../../parts/widgets";
+import { hrefOf, hrefOfNode, hrefOfService, hrefOfWorkflow } from "../../router";
 
 export interface Item {
   word: string;
@@ -64,7 +64,7 @@ export function attention(
     items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name), lacks));
   for (const { name, status, lacks, rolled_back } of services) {
     const isBack = rolled_back !== null && (status === "healthy" || status === "updating");
-    items.push(ofTrouble(isBack ? "rolled back" : status, "service", name, hrefOf("services"), lacks));
+    items.push(ofTrouble(isBack ? "rolled back" : status, "service", name, hrefOfService(name), lacks));
   }
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);

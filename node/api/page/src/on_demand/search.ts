@@ -1,4 +1,0 @@
-// The views of the script `search.js`.
-
-export { Failures } from "../views/failures";
-export { OutputSearch } from "../views/output";

@@ -1,0 +1,65 @@
+// The deploys of a service, with a way back to each that has succeeded.
+
+import { requestJson } from "../../api/client";
+import type { Deploy, DeployPage, Service } from "../../api/types";
+import { useResource } from "../../live/resource";
+import { confirmed } from "../../parts/dialogs";
+import { Ago, Badge, ErrorMessage, Loading, Prose, type Tone } from "../../parts/widgets";
+import { may } from "../../rights";
+import { hrefOfJob } from "../../router";
+
+const POLL_MS = 5_000;
+const TONES: Record<Deploy["state"], Tone> = { running: "busy", succeeded: "ok", failed: "bad", superseded: "calm" };
+
+export function Deploys({ of, onChange }: { of: Service; onChange: () => void }) {
+  const { value, error, again } = useResource<DeployPage>(
+    `v1/services/${of.name}/deploys?consistency=local`,
+    ["service.", "reset"],
+    POLL_MS,
+  );
+  if (value.value === null)
+    return error.value === null ? <Loading what="deploys" /> : <ErrorMessage what={error.value} onAgain={again} />;
+
+  const rollBack = (to: number) =>
+    confirmed({
+      title: `Roll ${of.name} back to deploy ${to}?`,
+      body: <p>The service gets that definition again. Its instances are replaced, one after the other.</p>,
+      verb: "Roll back",
+      act: async () => {
+        await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
+        again();
+        onChange();
+        return `${of.name} is rolling back.`;
+      },
+    });
+  const isCurrent = (deploy: Deploy) => deploy.number === of.deploy?.number || deploy.number === of.deploy?.restores;
+  const mayRollBack = may("submit", of.queue ?? "default");
+
+  return (
+    <ul class="attention">
+      {value.value.deploys.map((deploy) => (
+        <li key={deploy.number}>
+          <b>{deploy.number}</b>
+          <Badge word={deploy.state} tone={TONES[deploy.state]} />
+          <span>
+            {deploy.cause.replace("_", " ")}
+            {deploy.restores !== null && ` to ${deploy.restores}`}
+          </span>
+          <span class="muted grow">
+            <Ago at={deploy.started_at} />
+          </span>
+          {deploy.state === "succeeded" && !isCurrent(deploy) && mayRollBack && (
+            <button type="button" onClick={() => rollBack(deploy.number)}>
+              Roll back to {deploy.number}
+            </button>
+          )}
+          {deploy.error !== null && (
+            <small>
+              <Prose text={deploy.error} /> {deploy.job !== null && <a href={hrefOfJob(deploy.job)}>Its output</a>}
+            </small>
+          )}
+        </li>
+      ))}
+    </ul>
+  );
+}

@@ -1,0 +1,90 @@
+// What the list of services and the view of one share: their status, and the actions on them.
+
+import { requestJson } from "../../api/client";
+import type { Instance, Service } from "../../api/types";
+import { confirmed } from "../../parts/dialogs";
+import { Lacks } from "../../parts/lacks";
+import { Badge, type Tone } from "../../parts/widgets";
+import { may } from "../../rights";
+
+/** Not each change of an instance is an event of its service. */
+export const POLL_MS = 2_000;
+export const TONES: Record<Service["status"] | Instance["state"], Tone> = {
+  stopped: "calm",
+  failing: "bad",
+  down: "bad",
+  degraded: "warn",
+  updating: "busy",
+  healthy: "ok",
+  waiting: "warn",
+  starting: "busy",
+  stopping: "calm",
+  unreachable: "bad",
+  unknown: "warn",
+};
+const EFFECTS = {
+  Restart: "Its instances are replaced, one after the other.",
+  Stop: "All its instances stop, until somebody starts it again.",
+  Start: "Its instances start again.",
+};
+
+export function isTroubled(row: Service): boolean {
+  if (row.lacks !== undefined && row.status !== "stopped") return true;
+  if (row.rolled_back !== null && row.status !== "stopped") return true;
+  return TONES[row.status] === "bad" || TONES[row.status] === "warn";
+}
+
+export function Status({ of }: { of: Service }) {
+  return (
+    <>
+      <Badge word={of.status} tone={TONES[of.status]} />
+      <Lacks of={of} />
+      <LastDeploy of={of} />
+    </>
+  );
+}
+
+function LastDeploy({ of }: { of: Service }) {
+  if (of.rolled_back !== null) return <small>Deploy {of.rolled_back.number} has failed and was rolled back.</small>;
+  if (of.deploy?.state !== "running" || of.status === "stopped" || of.status === "unknown") return null;
+
+  const done = of.instances.filter((one) => one.proven && !one.outdated).length;
+  return (
+    <small>
+      Deploy {of.deploy.number}: {done} of {of.instances.length} have stayed healthy.
+    </small>
+  );
+}
+
+export function Actions({ of: { name, queue = "default", status }, onChange }: { of: Service; onChange: () => void }) {
+  if (!may("submit", queue)) return null;
+
+  const button = (verb: keyof typeof EFFECTS) => {
+    const act = async () => {
+      await requestJson(`v1/services/${name}:${verb.toLowerCase()}`, { method: "POST" });
+      onChange();
+      return `${name} is ${verb === "Stop" ? "stopping" : `${verb.toLowerCase()}ing`}.`;
+    };
+    const ask = () =>
+      confirmed({
+        title: `${verb} ${name}?`,
+        body: <p>{EFFECTS[verb]}</p>,
+        verb: `${verb} it`,
+        danger: verb === "Stop",
+        act,
+      });
+    return (
+      <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>
+        {verb}
+      </button>
+    );
+  };
+  return status === "stopped" ? (
+    button("Start")
+  ) : (
+    <>
+      {button("Restart")}
+      {button("Stop")}
+    </>
+  );
+}

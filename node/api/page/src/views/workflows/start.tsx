@@ -1,0 +1,73 @@
+// The buttons that start a workflow and pause it.
+
+import { useSignal } from "@preact/signals";
+import { requestJson } from "../../api/client";
+import type { ParamSpec, Workflow } from "../../api/types";
+import { Dialog, done } from "../../parts/dialogs";
+import { may } from "../../rights";
+import { RunForm } from "./form";
+
+interface Props {
+  workflow: string;
+  label: string;
+  /** The parameters of an earlier run, with which the form is filled. */
+  values?: Record<string, unknown>;
+}
+
+function pathOf(workflow: string): string {
+  return `v1/workflows/${encodeURIComponent(workflow)}`;
+}
+
+export function StartButton({ workflow, label, values = {} }: Props) {
+  const params = useSignal<Record<string, ParamSpec> | null>(null);
+  const close = () => (params.value = null);
+
+  const open = () =>
+    done(async () => {
+      const newest = await requestJson<Workflow>(pathOf(workflow));
+      const earlier = new Map(Object.entries(values));
+      const filled = Object.entries(newest.params ?? {}).map(([name, param]) => [
+        name,
+        { ...param, default: earlier.get(name) ?? param.default },
+      ]);
+      params.value = Object.fromEntries(filled);
+      return null;
+    });
+
+  return (
+    <>
+      <button type="button" aria-label={`${label}: ${workflow}`} onClick={open}>
+        {label}
+      </button>
+      {params.value !== null && (
+        <Dialog title={`Start ${workflow}?`} onClose={close}>
+          <p class="dialog-body">This starts a new run of the newest version, for the current time.</p>
+          <RunForm path={pathOf(workflow)} params={params.value} onCancel={close} />
+        </Dialog>
+      )}
+    </>
+  );
+}
+
+export function PauseButton({
+  workflow: { name, paused, queues = [] },
+  onChange,
+}: {
+  workflow: Workflow;
+  onChange: () => void;
+}) {
+  if (!may("submit", ...queues)) return null;
+
+  const verb = paused ? "Resume" : "Pause";
+  const toggle = () =>
+    done(async () => {
+      await requestJson(`${pathOf(name)}:${verb.toLowerCase()}`, { method: "POST" });
+      onChange();
+      return `${name} is ${paused ? "resumed" : "paused"}.`;
+    });
+  return (
+    <button type="button" aria-label={`${verb} ${name}`} onClick={toggle}>
+      {verb}
+    </button>
+  );
+}

@@ -1,0 +1,14 @@
+#!/bin/sh
+# Stands in for a download: it invents the orders of one shop and one day.
+set -eu
+
+shop=$1
+seed=$(echo "$shop $RELAIS_DATE" | cksum | cut -c 1-6)
+
+awk -v shop="$shop" -v seed="$seed" 'BEGIN {
+    srand(seed)
+    print "order,shop,amount"
+    for (left = 20 + int(rand() * 60); left > 0; left--) print seed + left "," shop "," 5 + int(rand() * 95)
+}' >"$shop.csv"
+
+echo "fetched $(($(wc -l <"$shop.csv") - 1)) orders of $shop for $RELAIS_DATE"
