@@ -91,6 +91,8 @@ pages! {
     kubernetes: "docs/kubernetes.md",
     on_call: "docs/on-call.md",
     glossary: "docs/glossary.md",
+    web_page: "docs/web-page.md",
+    command_line: "docs/command-line.md",
 }
 
 /// The parts of a page that a test can check.

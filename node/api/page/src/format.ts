@@ -58,7 +58,8 @@ export function relative(at: string | null | undefined, now: number): string {
   if (!at) return DASH;
   const away = Date.parse(at) - now;
   if (Math.abs(away) < 1_000) return "now";
-  const text = span(Math.floor(Math.abs(away) / 1_000) * 1_000);
+  const seconds = Math.floor(Math.abs(away) / 1_000);
+  const text = seconds < 60 ? `${seconds} s` : span(Math.floor(seconds / 60) * 60_000);
   return away < 0 ? `${text} ago` : `in ${text}`;
 }
 

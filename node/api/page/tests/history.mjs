@@ -88,6 +88,7 @@ async function markAStep({ page, click, shows, check }) {
   await page.locator("#run-state[data-state=succeeded]").getByText("1 step marked as done").waitFor();
   await shows(`: ${MARKUP}`);
   await check("marked");
+  await click("timeline");
   await click("report: succeeded");
   await shows("412 rows");
 }

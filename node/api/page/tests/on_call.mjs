@@ -24,7 +24,7 @@ function payments(book) {
 async function fourClicks({ node, page, send, out, program }) {
   const messages = [];
   const receiver = createServer(async (request, response) => {
-    messages.push(await json(request));
+    messages.push((await json(request)).data);
     response.end();
   });
   await new Promise((done) => receiver.listen(0, "127.0.0.1", done));
@@ -93,7 +93,7 @@ async function rowsOfAFailedCheck({ node, page, send }) {
   const run = await send("POST", "workflows/check:run?wait=60s", {});
 
   await page.goto(`${node.url}runs/${run.id}`);
-  await page.getByRole("row", { name: "9007199254740993 null 2" }).waitFor();
+  await page.getByRole("row", { name: "9007199254740993 2 null" }).waitFor();
   assert.doesNotMatch(await page.innerText("main"), /relais result/);
   await axe(page, "rows of SQL");
   rmSync(folder, { recursive: true });

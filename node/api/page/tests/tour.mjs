@@ -18,21 +18,21 @@ function lastTimeOf(number) {
 }
 
 function definition(name, time) {
-  const noop = { job: { kind: "noop", payload: {} } };
+  const short = { run: "true" };
   const failing = {
     fetch: { run: "printf 'order,amount\\n41,7.50\\n42,n/a\\n' > orders.csv", keep: ["orders.csv"] },
-    rates: noop,
+    rates: short,
     load: {
       needs: ["fetch", "rates"],
-      run: "echo 'loading orders.csv'; echo 'ValueError: line 3: n/a is no amount' >&2; exit 1",
+      run: "{ echo 'loading orders.csv'; echo 'ValueError: line 3: n/a is no amount'; } >&2; exit 1",
     },
-    report: { needs: ["load"], ...noop },
+    report: { needs: ["load"], ...short },
   };
   return {
     workflow: name,
     description: `The daily ${name.split("-").slice(1).join(" ")}.`,
     on: { schedule: { cron: `${time.getUTCMinutes()} ${time.getUTCHours()} * * *` } },
-    steps: FAILING.includes(name) ? failing : { work: noop },
+    steps: FAILING.includes(name) ? failing : { work: short },
   };
 }
 
@@ -44,7 +44,7 @@ async function furnish(send) {
     await send("POST", "apply", { project: team, documents });
   }
   await send("PUT", "services/gateway", {
-    command: ["sh", "-c", "echo listening; exec sleep 600"],
+    command: ["sh", "-c", "echo listening on port $((8000 + 80)); exec sleep 600"],
     count: 2,
     healthy_for: "0s",
   });
@@ -83,7 +83,7 @@ export async function tour(given) {
 
   const views = [
     ["home", "", "3 failed"],
-    ["alerts", "alerts", FAILING[2]],
+    ["alerts", "alerts", "n/a is no amount"],
     ["workflows", "workflows", "120 workflows"],
     ["new-workflow", `workflows/${NAMES[0]}`, "Turn"],
     ["workflow", `workflows/${FAILING[0]}`, "Whole run"],
@@ -91,7 +91,7 @@ export async function tour(given) {
     ["run", `runs/${runs.get(FAILING[0])}`, "n/a is no amount"],
     ["jobs", "jobs", "shown"],
     ["services", "services", "2 of 2 healthy"],
-    ["service", "services/gateway", "listening"],
+    ["service", "services/gateway", "on port 8080"],
   ];
   for (const [guise, options] of Object.entries(GUISES)) {
     const { context, seen } = await given.watched(options);

@@ -10,7 +10,7 @@ const TOMORROW: &str = r#"{"kind": "noop", "payload": {}, "delay": "24h"}"#;
 async fn a_job_is_started_unless_it_waits_for_others_or_has_ended() {
     let server = TestServer::current(0);
     let parent = server.job(TOMORROW).await;
-    let child = server.job(&json!({"kind": "noop", "payload": {}, "depends_on": [{"job": parent}]}).to_string()).await;
+    let child = server.job(&json!({"kind": "noop", "payload": {}, "depends_on": [{"id": parent}]}).to_string()).await;
 
     for _ in 0..2 {
         assert_eq!(server.post(&format!("/v1/jobs/{parent}:start"), "").await.json()["state"], "queued");

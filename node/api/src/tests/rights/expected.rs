@@ -50,11 +50,11 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (RUNNERS, Scope::Object, "runWorkflow backfillWorkflow approveStep rejectStep cancelRun continueRun previewRetry"),
     (SUBMITTERS, Scope::Filtered, "export"),
     (SUBMITTERS, Scope::Filtered, "findMissingFiles storeFiles readFiles"),
-    (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs retryJobs dismissAlerts setSilence liftSilence"),
+    (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs retryJobs deleteJobs dismissAlerts setSilence liftSilence"),
     (
         SUBMITTERS,
         Scope::Object,
-        "submitJob cloneJob deleteJob cancelJob retryJob cancelGroup setSchedule changeSchedule \
+        "submitJob cloneJob startJob updateJob deleteJob cancelJob retryJob cancelGroup setSchedule changeSchedule \
          removeSchedule triggerSchedule pauseSchedule resumeSchedule setService changeService removeService \
          restartService rollBackService startService stopService setWorkflow removeWorkflow pauseWorkflow \
          resumeWorkflow tryWorkflow previewTrial markStepsDone apply setCursor resetCursor deleteCursor",

@@ -149,7 +149,7 @@ impl World {
         let object = self.jobs.get(role_of_job).or(self.objects.get(word)).map_or("none", String::as_str);
         let query = match route.id {
             "listEvents" | "listJobEvents" => "?follow=false",
-            "cancelJobs" | "retryJobs" => "?all=true",
+            "cancelJobs" | "retryJobs" | "deleteJobs" => "?all=true",
             "continueRuns" => "?state=running",
             "searchLogs" => "?pattern=.",
             "countJobs" => "?group_by=queue",

@@ -3,12 +3,17 @@
 import { useSignal } from "@preact/signals";
 import type { Alert } from "../../api/types";
 import { count, gist } from "../../format";
+import { shown as shownLine } from "../../live/log";
+import { useResource } from "../../live/resource";
 import { Ago, Badge, DataTable, Prose } from "../../parts/widgets";
 import { may, mayEverywhere } from "../../rights";
 import { dismiss, dismissGroup, inWords, silence } from "./actions";
 import { hrefOfAlert, hrefOfGroup } from "./links";
 
 const TICK_MS = 5_000;
+const OUTPUT_POLL_MS = 600_000;
+/** Only so many groups show output, since each of their rows costs a request. */
+const GROUPS_WITH_OUTPUT = 10;
 
 interface Props {
   alerts: Alert[];
@@ -56,7 +61,7 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
       <table class="alerts">
         <thead>
           <tr>
-            <th scope="col">Of</th>
+            <th scope="col">Belongs to</th>
             <th scope="col">Work</th>
             <th scope="col">Cause</th>
             <th scope="col">Since</th>
@@ -67,15 +72,28 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
         </thead>
         {grouped(alerts)
           .slice(0, groupsMax)
-          .map((group) => (
-            <Group key={group[0]?.group} alerts={group} rowsMax={rowsMax} onChange={onChange} />
+          .map((group, at) => (
+            <Group
+              key={group[0]?.group}
+              alerts={group}
+              isNearTop={at < GROUPS_WITH_OUTPUT}
+              rowsMax={rowsMax}
+              onChange={onChange}
+            />
           ))}
       </table>
     </DataTable>
   );
 }
 
-function Group({ alerts, rowsMax, onChange }: Props) {
+/** An exit code is seldom the cause. A list of alerts has no output, so each one is read by itself. */
+function LastLine({ id }: { id: string }) {
+  const output = useResource<Alert>(`v1/alerts/${id}?consistency=local`, [], OUTPUT_POLL_MS).value.value?.output ?? "";
+  const line = shownLine(output.trim().split("\n").at(-1) ?? "");
+  return line === "" ? null : <small class="mono call">{line}</small>;
+}
+
+function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: boolean }) {
   const showsAll = useSignal(false);
   const [first] = alerts;
   if (first === undefined) return null;
@@ -84,7 +102,7 @@ function Group({ alerts, rowsMax, onChange }: Props) {
 
   return (
     <tbody>
-      {shown.map((alert) => (
+      {shown.map((alert, at) => (
         <tr key={alert.id}>
           {alert === first ? <GroupName alert={alert} onChange={onChange} /> : <td />}
           <td class="alert-work">
@@ -98,6 +116,7 @@ function Group({ alerts, rowsMax, onChange }: Props) {
               <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />{" "}
               <Prose text={gist(alert.error)} />
             </div>
+            {isNearTop && at < rowsMax && alert.event === "failed" && <LastLine key={alert.count} id={alert.id} />}
           </td>
           <td class="when">
             <Ago at={alert.since} tick={TICK_MS} />

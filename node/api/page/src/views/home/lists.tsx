@@ -1,6 +1,6 @@
 // What ran last night, and what comes next.
 
-import { count, span } from "../../format";
+import { count } from "../../format";
 import { Ago, Badge, Panel, type Tone, useNow } from "../../parts/widgets";
 import { hrefOf } from "../../router";
 import { toneOfRun } from "../schedules/runs";
@@ -38,8 +38,7 @@ export function LastDay({ work }: { work: Work[] }) {
               {run.name}
             </a>
             <span>
-              <Badge word={run.state} tone={toneOfRun(run.state)} />{" "}
-              {run.duration_ms !== null && <span class="muted">{span(run.duration_ms)}</span>}
+              <Badge word={run.state} tone={toneOfRun(run.state)} />
             </span>
             <span class="num muted">
               <Ago at={run.time} tick={TICK_MS} />

@@ -60,7 +60,7 @@ interface Row {
   next: string[];
 }
 
-/** Work with a failure comes first. The rest is in the order of the day. */
+/** Work with a failure comes first. Then comes the work that is nearest to now. */
 function rowsOf(all: Work[], axis: Axis): Row[] {
   const rows = all.map((work) => ({
     work,
@@ -68,10 +68,13 @@ function rowsOf(all: Work[], axis: Axis): Row[] {
     next: work.next.filter((time) => axis.has(Date.parse(time))),
   }));
   const isFine = ({ runs }: Row) => Number(!runs.some((run) => toneOfRun(run.state) === "bad"));
-  const firstTime = ({ runs, next }: Row) => runs.at(-1)?.time ?? next[0] ?? "";
+  const distance = ({ runs, next }: Row) => {
+    const times = [...runs.map((run) => axis.endOf(run)), ...next.map(Date.parse)];
+    return Math.min(...times.map((time) => Math.abs(time - axis.now)));
+  };
   return rows
-    .filter((row) => firstTime(row) !== "")
-    .toSorted((a, b) => isFine(a) - isFine(b) || firstTime(a).localeCompare(firstTime(b)));
+    .filter((row) => row.runs.length + row.next.length > 0)
+    .toSorted((a, b) => isFine(a) - isFine(b) || distance(a) - distance(b));
 }
 
 export function WorkTimeline({ work }: { work: Work[] }) {

@@ -141,6 +141,7 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
       {steps.map(([name, { state, detail }], at) => {
         const centre = centres[at];
         const label = `${name}: ${state ?? detail}`;
+        const title = state ? `${signOf(state)} ${shortened(name)}` : shortened(name);
         const asButton = onChoose && {
           role: "button" as const,
           tabindex: 0,
@@ -154,7 +155,7 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
               key={name}
               role="img"
               {...asButton}
-              aria-label={label}
+              aria-label={onChoose ? `${title} ${detail} (${label})` : label}
               class={toneOf(state ?? "")}
               onPointerEnter={() => (pointed.value = name)}
               onPointerLeave={() => (pointed.value = null)}
@@ -168,8 +169,7 @@ function Picture({ steps, chosen, onChoose, drawing, zoom }: Props & { drawing: 
                 rx="6"
               />
               <text x={centre.x} y={centre.y - 7}>
-                {state && `${signOf(state)} `}
-                {shortened(name)}
+                {`${title} `}
               </text>
               <text x={centre.x} y={centre.y + 9} class="detail">
                 {detail}
