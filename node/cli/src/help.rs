@@ -102,9 +102,20 @@ pub(crate) fn under_heading(option: Arg) -> Arg {
     }
 }
 
-/// Prints the help or the error of the parser, and ends the process.
-pub(crate) fn exit(error: &clap::Error) -> ! {
+/// Returns a sentence that names the verbs of a command.
+pub(crate) fn verbs_of(noun: &Command) -> String {
+    let verbs: Vec<&str> = noun.get_subcommands().map(Command::get_name).collect();
+    format!("The verbs of `relais {}` are: {}", noun.get_name(), verbs.join(", "))
+}
+
+/// Prints the help or the error of the parser, and ends the process. `verbs` is said if the verb is unknown.
+pub(crate) fn exit(error: &clap::Error, verbs: Option<String>) -> ! {
     let text = error.to_string();
+    if let Some(verbs) = verbs.filter(|_| error.kind() == clap::error::ErrorKind::InvalidSubcommand) {
+        crate::terminal::write_error(&format!("{text}{verbs}\n"));
+        std::process::exit(error.exit_code())
+    }
+
     let Some((said, plain)) = NUMBER_ERRORS.iter().find(|(said, _)| error.use_stderr() && text.contains(said)) else {
         error.exit()
     };

@@ -83,7 +83,8 @@ pub(crate) struct Retry {
 /// Delete ended jobs with their output
 #[derive(clap::Args)]
 #[command(after_help = "\
-A run is deleted with its steps and its summary. A filter without --state selects the ended jobs.
+A filter without --state selects the ended jobs, and leaves out runs and their steps. A run that is
+given by its id is deleted with its steps and its summary.
 
 Examples:
   relais delete last
@@ -325,6 +326,9 @@ impl BulkSelection {
             (true, true) => Ok(true),
             (true, false) => {
                 Err(Failure::Usage("no jobs given; give their ids, or a filter like --state failed".to_owned()))
+            }
+            (false, true) if self.dry_run => {
+                Err(Failure::Usage("--dry-run counts the jobs that match a filter, so it takes no ids".to_owned()))
             }
             (false, true) => Err(Failure::Usage("ids and filters can't be combined; give only one of them".to_owned())),
         }

@@ -30,6 +30,7 @@ enum Command {
     Cancel(job_actions::Cancel),
     Retry(job_actions::Retry),
     Start(waiting::Start),
+    #[command(alias = "set")]
     Update(waiting::Update),
     Delete(job_actions::Delete),
     Submit(Box<submit::Submit>),

@@ -176,8 +176,9 @@ fn tree() -> clap::Command {
 pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode, check_documents: CheckDocuments) -> ExitCode {
     let tree = help::with_overview(tree());
     let command = typed::translate(&tree, std::env::args_os().collect()).map(|words| {
+        let verbs = words.get(1).and_then(|word| tree.find_subcommand(word)).map(help::verbs_of);
         let parsed = tree.try_get_matches_from(words).and_then(|matches| Cli::from_arg_matches(&matches));
-        parsed.unwrap_or_else(|error| help::exit(&error)).command
+        parsed.unwrap_or_else(|error| help::exit(&error, verbs)).command
     });
     let result = match command {
         Ok(Command::Start(start)) => return start.run(run_node),

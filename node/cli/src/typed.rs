@@ -3,6 +3,7 @@
 //! Where a name can mean only one thing, it is an alias. Otherwise the error has the right command.
 
 use crate::failure::Failure;
+use crate::verbs;
 use clap::Command;
 use std::ffi::OsString;
 
@@ -53,6 +54,7 @@ const HINTS: [(&[&str], &str); 8] = [
 /// If the command does not exist, but something similar does.
 pub(crate) fn translate(tree: &Command, mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let context = take_context(&mut words);
+    put_noun_first(&mut words);
     if let Some(plural) = meant_plural(tree, &words) {
         words[1] = plural.into();
     }
@@ -62,6 +64,24 @@ pub(crate) fn translate(tree: &Command, mut words: Vec<OsString>) -> Result<Vec<
         words.splice(2..2, context);
     }
     Ok(words)
+}
+
+/// Other programs have the verb first, as in `get runs` and `delete secret NAME`.
+fn put_noun_first(words: &mut [OsString]) {
+    let word = |at: usize| words.get(at).and_then(|word| word.to_str()).unwrap_or_default();
+    if !verbs::is_common_verb(word(1)) || !verbs::is_noun(word(2)) {
+        return;
+    }
+
+    let names_none = words.len() == 3 || word(3).starts_with('-');
+    if word(1) == "get" && names_none {
+        words[1] = "list".into();
+    }
+    // `run list` would start a workflow.
+    if words[2] == "run" {
+        words[2] = "runs".into();
+    }
+    words.swap(1, 2);
 }
 
 /// `job ID` shows a job, and `run NAME` starts a workflow. With a verb, they are the singular of `jobs` and `runs`.
@@ -130,6 +150,10 @@ mod tests {
         for (line, expected) in [
             ("job cancel last", "jobs cancel last"),
             ("job last", "job last"),
+            ("get runs -o json", "runs list -o json"),
+            ("list run", "runs list"),
+            ("delete secret db", "secret delete db"),
+            ("show job last", "jobs show last"),
             ("run show last", "runs show last"),
             ("run list --state failed", "runs list --state failed"),
             ("run history -p day=1 --wait", "run history -p day=1 --wait"),

@@ -23,15 +23,27 @@ pub(crate) const NOUNS: [&str; 15] = [
 ];
 
 /// The other spellings of each verb.
-const SYNONYMS: [(&str, &[&str]); 4] = [
+const SYNONYMS: [(&str, &[&str]); 6] = [
     ("list", &["ls"]),
     ("show", &["get", "describe", "inspect"]),
     ("delete", &["rm", "remove"]),
+    ("retry", &["continue"]),
+    ("trigger", &["run", "start"]),
     ("revoke", &["delete", "rm", "remove"]),
 ];
 
 pub(crate) fn singular(noun: &'static str) -> &'static str {
     noun.strip_suffix('s').unwrap_or(noun)
+}
+
+/// Returns whether a word is one of the verbs that all nouns share, in any spelling.
+pub(crate) fn is_common_verb(word: &str) -> bool {
+    let mut common = SYNONYMS.iter().filter(|(verb, _)| ["list", "show", "delete"].contains(verb));
+    common.any(|(verb, others)| *verb == word || others.contains(&word))
+}
+
+pub(crate) fn is_noun(word: &str) -> bool {
+    NOUNS.into_iter().any(|noun| word == noun || word == singular(noun))
 }
 
 /// Adds the singular of each noun, and the other spellings of each verb. `job` and `run` are commands of their own, so

@@ -172,7 +172,12 @@ impl<'a> JobRole<'a> {
                 Self::Instance(_) => Some("a service restarts its instances itself"),
                 Self::Scan(_) => Some("a workflow scans its folder again by itself"),
             },
-            BulkAction::Delete => self.deleted_with().map(|_| "a step is deleted together with its run"),
+            BulkAction::Delete => match self {
+                Self::Plain(_) | Self::Instance(_) | Self::Scan(_) => None,
+                // Without the run, a backfill would repeat its day.
+                Self::Run(_) => Some("to delete a run with its history, use `relais runs delete RUN`"),
+                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => Some("a step stays as long as its run"),
+            },
         }
     }
 

@@ -106,8 +106,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     match action {
         BulkAction::Cancel => jobs.reverse(),
         BulkAction::Retry => jobs = with_dependents(api, &request.caller, jobs).await?,
-        // A child can be deleted only after the run that has started it.
-        BulkAction::Delete => jobs.sort_by_key(|job| job.order),
+        BulkAction::Delete => {}
     }
     if dry_run || jobs.is_empty() {
         audit::nothing_changed();

@@ -46,7 +46,7 @@ pub(crate) struct Candidate {
     /// Whether the request has named it. Otherwise it depends on one that it has named.
     pub(crate) is_selected: bool,
     /// A parent is always submitted before its children. Its id may be higher, if both were in one batch.
-    pub(crate) order: (Stamp, JobPosition),
+    order: (Stamp, JobPosition),
     created_at: UnixMs,
     group: Option<JobId>,
     parents: Vec<JobId>,

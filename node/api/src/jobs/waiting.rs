@@ -1,6 +1,6 @@
 //! Changes of a job that waits: its start and its priority.
 
-use super::{job_response, resolve};
+use super::job_response;
 use crate::commit::{check_feature, commit};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -9,6 +9,7 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
+use relais_protocol::state::StateName;
 use relais_spec::json;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -26,11 +27,16 @@ pub(crate) struct JobPatch {
 
 /// `POST /v1/jobs/{id}:start`.
 pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
-    let id = resolve(api, &request.object).await?;
+    let freshness = read::refresh(api, false).await;
+    let (job, _) = read::find_job(api, &request.object, freshness)?;
+    if !job.role().takes_slot() && job.state.name() == StateName::Running {
+        let detail = "this run, approval or wait has begun already. `relais explain` says what it waits for";
+        return Err(Problem::new(ProblemKind::Conflict, detail));
+    }
     check_feature(api, Feature::JobChanges, "")?;
 
-    let (_, index) = commit(api, Record::StartNow(id)).await?;
-    job_response(api, id, index, StatusCode::OK).await
+    let (_, index) = commit(api, Record::StartNow(job.id)).await?;
+    job_response(api, job.id, index, StatusCode::OK).await
 }
 
 /// `PATCH /v1/jobs/{id}`.

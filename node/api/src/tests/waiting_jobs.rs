@@ -37,3 +37,17 @@ async fn only_a_waiting_job_gets_another_priority() {
     }
     assert_eq!(server.get(&waiting).await.json()["priority"], 90);
 }
+
+#[actix_web::test]
+async fn a_run_is_not_taken_for_a_job() {
+    let server = TestServer::current(1);
+    server.send_json("PUT", "/v1/workflows/pay", &json!({"steps": {"work": {"run": ":"}}})).await;
+    let run = server.post("/v1/workflows/pay:run", "{}").await.json();
+    let path = format!("/v1/jobs/{}", run["id"].as_str().unwrap());
+
+    server.post(&format!("{path}:start"), "").await.problem(409);
+    server.send_json("PATCH", &path, &json!({"priority": 90})).await.problem(409);
+
+    let outcome = server.post("/v1/jobs:delete?state=running&dry_run=true", "").await.json();
+    assert_eq!((&outcome["matched"], &outcome["left_out"][0]["role"]), (&json!(0), &json!("run")));
+}

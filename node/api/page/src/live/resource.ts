@@ -2,7 +2,7 @@
 
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { requestJson, errorText } from "../api/client";
+import { requestJson, errorText, token } from "../api/client";
 import { listen } from "./connection";
 
 export interface Resource<T> {
@@ -31,6 +31,11 @@ export function useResource<T>(
   const value = useSignal<T | null>(null);
   const error = useSignal<string | null>(null);
   const turn = useSignal(0);
+  // Another token may see other things.
+  useEffect(() => {
+    value.value = null;
+    error.value = null;
+  }, [token.value]);
   useEffect(() => {
     const stop = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
@@ -61,6 +66,6 @@ export function useResource<T>(
       clearInterval(poll);
       unsubscribe();
     };
-  }, [path, turn.value]);
+  }, [path, turn.value, token.value]);
   return { value, error, again: () => (turn.value += 1) };
 }

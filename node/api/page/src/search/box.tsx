@@ -3,9 +3,11 @@
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { go, hrefOf } from "../router";
+import { hrefOfRun } from "../views/schedules/runs";
 import { askNode, type Hit, matching, readNames } from "./find";
 
 const DEBOUNCE_MS = 200;
+const WHOLE_ID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 
 /** The hits of the node for this text; none until it has answered. */
 function useHitsOfNode(text: string): Hit[] {
@@ -33,8 +35,10 @@ export function Search() {
   const hasFocus = useSignal(false);
 
   const text = typed.value.trim();
-  const allJobs: Hit = { kind: "jobs", name: `All jobs with “${text}”`, href: hrefOf("jobs", { search: text }) };
-  const hits = [...matching(names.value, text), ...useHitsOfNode(text), allJobs];
+  const lastResort: Hit = WHOLE_ID.test(text)
+    ? { kind: "id", name: text, href: hrefOfRun(text) }
+    : { kind: "jobs", name: `All jobs with “${text}”`, href: hrefOf("jobs", { search: text }) };
+  const hits = [...matching(names.value, text), ...useHitsOfNode(text), lastResort];
   const isOpen = hasFocus.value && text !== "";
 
   const close = () => {
@@ -48,7 +52,7 @@ export function Search() {
   const press = (event: KeyboardEvent) => {
     if (event.key === "Escape") close();
     else if (!isOpen) return;
-    else if (event.key === "Enter") open(hits[chosen.value] ?? allJobs);
+    else if (event.key === "Enter") open(hits[chosen.value] ?? lastResort);
     else if (event.key === "ArrowDown") chosen.value = (chosen.value + 1) % hits.length;
     else if (event.key === "ArrowUp") chosen.value = (chosen.value + hits.length - 1) % hits.length;
     else return;

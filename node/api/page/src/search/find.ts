@@ -1,7 +1,7 @@
 // Finds objects of any kind by a part of their name or of their id.
 
 import { requestJson } from "../api/client";
-import type { Alert, JobPage, QueuePage } from "../api/types";
+import type { Alert, Job, JobPage, QueuePage } from "../api/types";
 import { shortId } from "../format";
 import { queuesPath } from "../live/data";
 import { described } from "../live/rows";
@@ -18,6 +18,7 @@ export interface Hit {
 const NAMED_MAX = 8;
 const QUEUES_MAX = 3;
 const JOBS_MAX = 5;
+const JOBS_READ = 30;
 
 /** The kinds of which the API lists all objects at once, each with the address of one. */
 const NAMED: [kind: string, href: (name: string) => string][] = [
@@ -64,17 +65,22 @@ async function queuesWith(text: string, signal: AbortSignal): Promise<Hit[]> {
 }
 
 async function jobsWith(text: string, signal: AbortSignal): Promise<Hit[]> {
-  const query = new URLSearchParams({ search: text, limit: String(JOBS_MAX), consistency: "local" });
+  const query = new URLSearchParams({ search: text, limit: String(JOBS_READ), consistency: "local" });
   const { jobs } = await requestJson<JobPage>(`v1/jobs?${query}`, { signal });
-  return jobs.map((job) => {
-    const isRun = job.run === job.id;
-    return {
-      kind: isRun ? "run" : "job",
-      name: job.name ?? described(job),
-      href: isRun ? hrefOfWorkflowRun(job.id) : hrefOfJob(job.id),
-      detail: `${job.state}, ${shortId(job.id)}`,
-    };
-  });
+  // The steps of a workflow have its name, and would crowd out its runs.
+  const isStep = (job: Job) => Number(job.run !== null && job.run !== job.id);
+  return jobs
+    .toSorted((a, b) => isStep(a) - isStep(b))
+    .slice(0, JOBS_MAX)
+    .map((job) => {
+      const isRun = job.run === job.id;
+      return {
+        kind: isRun ? "run" : "job",
+        name: job.name ?? described(job),
+        href: isRun ? hrefOfWorkflowRun(job.id) : hrefOfJob(job.id),
+        detail: `${job.state}, ${shortId(job.id)}`,
+      };
+    });
 }
 
 async function alertWith(id: string, signal: AbortSignal): Promise<Hit[]> {

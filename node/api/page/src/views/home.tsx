@@ -5,6 +5,7 @@ import { count, plural } from "../format";
 import { cluster, dataError, nodes, refresh, slotsInUse } from "../live/data";
 import { useResource } from "../live/resource";
 import { Badge, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { mayEverywhere } from "../rights";
 import { hrefOf } from "../router";
 import { statusTone } from "./cluster";
 import { Broken } from "./home/broken";
@@ -38,7 +39,9 @@ export function Home() {
       {error !== null && <ErrorMessage what={error} onAgain={again} />}
       <Broken workflows={allWorkflows} schedules={allSchedules} onChange={again} />
       {work?.length === 0 && (
-        <Empty title="No workflows or schedules yet">
+        <Empty
+          title={mayEverywhere("read") ? "No workflows or schedules yet" : "Your queues have no workflows or schedules"}
+        >
           <p>
             <code>relais init</code> writes a first project. <code>relais dev --demo</code> starts a cluster with
             examples.

@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { readFullPage } from "../api/job_pages";
 import type { Instance, JobPage, Service } from "../api/types";
+import { quoted } from "../commands";
 import { useResource } from "../live/resource";
 import { JobOutput } from "../parts/job_output";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Panel, Prose } from "../parts/widgets";
@@ -26,7 +27,7 @@ export function ServiceView({ name }: { name: string }) {
       <div class="job-head">
         <div>
           <p class="job-title">{name}</p>
-          <p class="mono muted call">{service.command.join(" ")}</p>
+          <p class="mono muted call">{service.command.map(quoted).join(" ")}</p>
         </div>
         <p class="job-state" id="service-state" data-state={service.status}>
           <Status of={service} />

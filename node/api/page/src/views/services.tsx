@@ -1,6 +1,7 @@
 // The services, one in each row: how it fares, where its instances run, and the actions on it.
 
 import type { Service, ServicePage } from "../api/types";
+import { quoted } from "../commands";
 import { useResource } from "../live/resource";
 import { DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
 import { hrefOfService } from "../router";
@@ -45,7 +46,7 @@ export function Services() {
               <tr key={row.name} id={`service-${row.name}`}>
                 <th scope="row">
                   <a href={hrefOfService(row.name)}>{row.name}</a>
-                  <small>{row.command.join(" ").slice(0, 80)}</small>
+                  <small>{row.command.map(quoted).join(" ").slice(0, 80)}</small>
                 </th>
                 <td class="schedule-status">
                   <Status of={row} />

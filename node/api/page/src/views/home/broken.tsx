@@ -51,6 +51,7 @@ export function Broken({ workflows, schedules, onChange }: Props) {
     onChange();
   };
 
+  const hidden = new Set(alerts.map(({ group }) => group)).size - GROUPS_SHOWN;
   const allAlerts = page !== null && page.total > 0 && (
     <a href={hrefOf("alerts")}>{page.total === 1 ? "1 alert" : `All ${plural(page.total, "alert")}`}</a>
   );
@@ -77,6 +78,13 @@ export function Broken({ workflows, schedules, onChange }: Props) {
       </ul>
       {alerts.length > 0 && (
         <AlertTable alerts={alerts} groupsMax={GROUPS_SHOWN} rowsMax={ROWS_PER_GROUP} onChange={changed} />
+      )}
+      {hidden > 0 && (
+        <p class="note">
+          <a href={hrefOf("alerts")}>
+            More alerts, of {plural(hidden, "other workflow or queue", "other workflows or queues")}
+          </a>
+        </p>
       )}
       <FailedJobs />
     </Panel>

@@ -17,7 +17,7 @@ export function LastDay({ work }: { work: Work[] }) {
   const rank = (state: string) => WORST_FIRST.indexOf(toneOfRun(state));
   const latest = work
     .flatMap(({ name, runs }) => {
-      const run = runs.toSorted((a, b) => b.time.localeCompare(a.time))[0];
+      const run = runs.toSorted((a, b) => b.time.localeCompare(a.time) || rank(a.state) - rank(b.state))[0];
       return run && Date.parse(run.time) >= since ? [{ name, ...run }] : [];
     })
     .toSorted((a, b) => rank(a.state) - rank(b.state) || b.time.localeCompare(a.time));

@@ -90,6 +90,6 @@ export function monthOf(date: string): string {
 
 export function paramsText(params: object): string {
   return Object.entries(params)
-    .map(([name, value]) => `${name}=${String(value)}`)
+    .map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`)
     .join(", ");
 }

@@ -52,6 +52,7 @@ export function Preview({ file }: { file: KeptFile }) {
       )}
       <div class="ends">
         <small>
+          {file.size === 0 && "This file is empty."}
           {isTooLarge && "This file is too large for a preview."}
           {shown?.kind === "binary" && "This file is no text, so it has no preview."}
           {shown !== null && "isCut" in shown && shown.isCut && "This is only the beginning of the file."}

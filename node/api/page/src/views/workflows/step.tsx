@@ -84,6 +84,7 @@ export function StepPanel(props: Props) {
       {hasOutput && step.job ? <Work key={step.job} id={step.job} step={step} /> : <Figures step={step} />}
       {step.kind === "workflow" && <Children parent={run.id} name={name} step={step} />}
       {files}
+      {!files && step.approval && <p class="note">Your roles do not allow you to see the files of this run.</p>}
     </section>
   );
 }
