@@ -26,7 +26,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("sync-skipped", "model of the store", Profile::Any, 13),
     ("failed-sync-ignored", "model of the store", Profile::Journals, 13),
     ("damage-ignored", "model of the store: votes after damage", Profile::Any, 104),
-    ("raft-id-reused", "model of the store", Profile::Any, 58),
+    ("raft-id-reused", "model of the store", Profile::Any, 63),
     ("snapshot-without-keys", "model of the store", Profile::Any, 1),
     ("keys-not-kept", "ledger", Profile::Any, 1),
     ("one-copy", "model of the journal: acknowledged after one copy", Profile::Any, 2),

@@ -107,7 +107,7 @@ impl Simulation {
         let (index, from) = (node.disk.checkpoint, node.raft_id());
         let mut rows = Vec::new();
         node.disk.rows.scan(&[0], &[0xff], false, &mut |key, row| {
-            if !(planted("snapshot-without-keys") && key[0] == b'k') {
+            if !(planted("snapshot-without-keys") && key[0] == b'I') {
                 rows.push((key.to_vec(), Some(row.to_vec())));
             }
             true
