@@ -98,7 +98,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("step-decided-twice", "driver of runs", Profile::Workflows, 1),
     ("open-runs-forgotten", "driver of runs", Profile::Workflows, 12),
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
-    ("basis-ignored", "driver of runs", Profile::PairWorkflows, 62),
+    ("basis-ignored", "driver of runs", Profile::PairWorkflows, 90),
     ("child-not-awaited", "driver of runs", Profile::Workflows, 4),
     ("follows-too-early", "driver of runs", Profile::Workflows, 4),
     ("backfill-too-parallel", "model of the API", Profile::Workflows, 1),
