@@ -132,8 +132,8 @@ fn queues_are_listed_and_settings_not_given_are_kept() {
 
 #[test]
 fn nodes_are_listed() {
-    let row = json!({"name": "n1", "role": "dispatcher+worker", "status": "online", "slots": 4, "running": 2,
-        "cpu_percent": 12.4, "memory_available_bytes": 3_650_722_201u64, "net_in_bytes_per_second": 2048,
+    let row = json!({"name": "n1", "role": "dispatcher+worker", "status": "online", "slots": 4, "slots_used": 2,
+        "running": 3, "cpu_percent": 12.4, "memory_available_bytes": 3_650_722_201u64, "net_in_bytes_per_second": 2048,
         "net_out_bytes_per_second": 0, "journal_index": 77, "last_heard_ms": 25, "http": "http://127.0.0.1:7700"});
     let ill = json!({"name": "n2", "role": "worker", "status": "limited", "http": null, "version": null, "reason": "disk below its floor"});
     let node = FakeNode::new(move |_, _| Reply::json(200, json!({ "nodes": [row, ill] })));

@@ -152,6 +152,11 @@ fn warnings_are_printed_for_people_only() {
     }
 }
 
+/// Leaves out the requests that only check the names in a filter.
+fn posts(node: &FakeNode) -> usize {
+    node.requests().iter().filter(|request| request.method == "POST").count()
+}
+
 #[test]
 fn names_are_exact_for_changes() {
     let node = FakeNode::new(|_, request| match request.path.contains("name_is=") {
@@ -164,7 +169,7 @@ fn names_are_exact_for_changes() {
     assert!(result.err.contains("can't select jobs by their exact name"), "{}", result.err);
     // Without a terminal there is no question.
     assert_eq!(run(&[&node], &["cancel", "--queue", "q"]).out, "2 jobs cancelled or being stopped\n");
-    assert_eq!(node.requests().len(), 2);
+    assert_eq!(posts(&node), 2);
 }
 
 #[test]
@@ -179,7 +184,7 @@ fn a_person_is_asked_before_many_jobs_are_changed() {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program `script`");
         child.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned(), node.requests().len())
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned(), posts(&node))
     };
     let (code, output, requests) = in_terminal("cancel --queue q", "n\n");
     assert_eq!((code, requests), (Some(1), 1), "{output}");
