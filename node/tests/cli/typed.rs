@@ -189,7 +189,7 @@ fn a_person_is_asked_before_many_jobs_are_changed() {
     let (code, output, requests) = in_terminal("cancel --queue q", "n\n");
     assert_eq!((code, requests), (Some(1), 1), "{output}");
     assert!(output.contains("cancel 2 jobs? [y/N]") && output.contains("nothing was changed"), "{output}");
-    assert!(node.requests()[0].path.ends_with("dry_run=true"));
+    assert!(node.requests().last().unwrap().path.ends_with("dry_run=true"));
     let (code, output, requests) = in_terminal("cancel --queue q", "y\n");
     assert_eq!((code, requests), (Some(0), 3), "{output}");
     let (code, output, requests) = in_terminal("cancel --queue q --yes", "");

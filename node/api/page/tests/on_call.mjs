@@ -35,7 +35,7 @@ async function fourClicks({ node, page, send, out, program }) {
 
   const [alert] = (await send("GET", "alerts")).alerts;
   const listed = execFileSync(program, ["runs", "--addr", new URL(node.url).host], { encoding: "utf8" });
-  for (const text of [alert.summary, listed]) assert.ok(text.includes(RUN_TIME.local), text);
+  for (const text of [alert.local_summary, listed]) assert.ok(text.includes(RUN_TIME.local), text);
 
   // The first click is the link.
   await page.goto(message.url);

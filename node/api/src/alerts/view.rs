@@ -29,6 +29,8 @@ pub(crate) struct AlertView {
     #[schema(value_type = schema::AlertEvent)]
     event: &'static str,
     summary: String,
+    /// The summary for people: it has `local_time` in place of `time`.
+    local_summary: String,
     since: Time,
     /// How often it has failed or was late since then.
     count: u64,
@@ -82,7 +84,8 @@ impl AlertView {
             subject: alert.subject.kind(),
             name: alert.subject.name().map(str::to_owned),
             event: state.current().event.as_str(),
-            summary: state.summary_with(local_time.as_deref()),
+            summary: state.summary(),
+            local_summary: state.summary_with(local_time.as_deref()),
             since: Time(alert.since),
             count: alert.count,
             error: alert.cause.text.clone(),
