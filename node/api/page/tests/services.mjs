@@ -31,7 +31,8 @@ export async function services(given) {
     await deploy({ env: { LOOK: look } });
     await deploy({ command: ["false"], healthy_for: "1h" });
     await page.goto(node.url);
-    await page.locator(".attention li", { hasText: "service trainer" }).getByRole("link").click();
+    // After a while the service has an alert, whose row takes the place of its line.
+    await page.locator('[aria-labelledby=attention] a[href="/services/trainer"]').first().click();
     await page.locator("#service-state[data-state=down]").waitFor();
     await page.getByRole("link", { name: "Services", exact: true }).click();
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
