@@ -3,7 +3,7 @@
 
 # A CI service builds nothing twice, so the data for that would only cost time.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
-# The folder with the released programs. docs/contributing.md says how to build them.
+# The folder with the released programs. docs/internals/contributing.md says how to build them.
 export RELAIS_RELEASED=${RELAIS_RELEASED:-$PWD/../shared/released}
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/relais-ci
@@ -70,6 +70,7 @@ install_real_parts() {
     install catatonit catatonit
     install busybox busybox-static
     install_python aiosmtpd
+    install_from_conda mdbook mdbook
     install_other_python python-old 3.10 pytest django django-tasks pydantic 'sentry-sdk<3' opentelemetry-sdk \
         'celery==5.4.*'
     install_other_python python-new 3.13 pytest 'django>=6' django-stubs mypy pydantic 'psycopg[binary]' \

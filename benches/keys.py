@@ -30,7 +30,8 @@ def run_and_weigh(cluster: LocalCluster, jobs: int) -> tuple[float, float]:
     for done in range(0, jobs, BATCH):
         time.sleep(max(0, began + done / JOBS_PER_SECOND - time.monotonic()))
         batch = [{"kind": "noop", "payload": {}, "idempotency_key": str(uuid.uuid4())} for _ in range(BATCH)]
-        cluster.ask("POST", "jobs:batch", batch)
+        # A busy machine can cause an election. The keys make it safe to send the batch again.
+        until("an answer to the batch", partial(cluster.ask, "POST", "jobs:batch", batch))
 
     def has_no_jobs() -> bool:
         return not cluster.ask("GET", "jobs?limit=1")["jobs"]

@@ -1,6 +1,6 @@
 // One turn of node_tasks.py: runs small tasks through one contender, checks their results, and prints the tasks a second.
 //
-// Usage: node node_tasks.mjs whole|brief|bullmq PORT
+// Usage: node node_tasks.mjs whole|brief|bullmq|graphile PORT
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -18,6 +18,9 @@ const contender = process.argv[2];
 const address = { host: "127.0.0.1", port: Number(process.argv[3]) };
 const agent = new Agent({ keepAlive: true });
 const prefer = contender === "brief" ? "return=minimal, lease=brief" : "return=minimal";
+
+// Unlike `import`, this looks in NODE_PATH.
+const requirePeer = createRequire(import.meta.url);
 
 function double({ number }) {
   return 2 * number;
@@ -43,20 +46,19 @@ async function ask(method, path, body) {
   return answer;
 }
 
-/** Returns a submit whose calls in the same turn of the event loop share a request. */
-function gatheredSubmit(queue) {
-  const jobs = [];
+/** Returns a submit whose calls in the same turn of the event loop share one call of `store`. */
+function gatheredSubmit(store) {
+  const payloads = [];
   let stored;
 
   async function send() {
     await new Promise(setImmediate);
-    const { results } = await ask("POST", "jobs:batch", jobs.splice(0));
-    assert(results.every((result) => result.status === 201));
+    await store(payloads.splice(0));
   }
 
   return (payload) => {
-    if (jobs.length === 0) stored = send();
-    jobs.push({ kind: "external", queue, payload, idempotency_key: randomUUID() });
+    if (payloads.length === 0) stored = send();
+    payloads.push(payload);
     return stored;
   };
 }
@@ -75,6 +77,12 @@ async function runRelais(queue) {
   let completed = 0;
   let ended;
 
+  async function store(payloads) {
+    const jobs = payloads.map((payload) => ({ kind: "external", queue, payload, idempotency_key: randomUUID() }));
+    const { results } = await ask("POST", "jobs:batch", jobs);
+    assert(results.every((result) => result.status === 201));
+  }
+
   async function worker() {
     let reports = [];
     while (completed < TASKS) {
@@ -88,13 +96,12 @@ async function runRelais(queue) {
   }
 
   const began = performance.now();
-  await Promise.all([...Array.from({ length: WORKERS }, worker), submitAll(gatheredSubmit(queue))]);
+  await Promise.all([...Array.from({ length: WORKERS }, worker), submitAll(gatheredSubmit(store))]);
   return { ms: ended - began, results: await storedResults(queue) };
 }
 
 async function runBullmq(name) {
-  // Unlike `import`, this looks in NODE_PATH.
-  const { Queue, Worker } = createRequire(import.meta.url)("bullmq");
+  const { Queue, Worker } = requirePeer("bullmq");
   const queue = new Queue(name, { connection: address });
   const options = { connection: address, concurrency: WORKERS * TASKS_PER_WORKER };
   const worker = new Worker(name, async (job) => double(job.data), options);
@@ -117,7 +124,38 @@ async function runBullmq(name) {
   return { ms, results: jobs.map((job) => job.returnvalue) };
 }
 
-const run = contender === "bullmq" ? runBullmq : runRelais;
+async function runGraphile(identifier) {
+  const graphile = requirePeer("graphile-worker");
+  const logger = new graphile.Logger(() => () => {});
+  const results = [];
+
+  let markAllRun;
+  const allRun = new Promise((resolve) => (markAllRun = resolve));
+  function task(payload) {
+    results.push(double(payload));
+    if (results.length === TASKS) markAllRun();
+  }
+
+  // These settings turn its batching on.
+  const concurrentJobs = WORKERS * TASKS_PER_WORKER;
+  const worker = { concurrentJobs, localQueue: { size: concurrentJobs + 1 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
+  const runner = await graphile.run({ logger, preset: { worker }, taskList: { [identifier]: task } });
+  const utils = await graphile.makeWorkerUtils({ logger });
+  const store = (payloads) => utils.addJobs(payloads.map((payload) => ({ identifier, payload })));
+  const anyJob = (client) => client.query("select 1 from graphile_worker.jobs limit 1");
+
+  const began = performance.now();
+  await Promise.all([allRun, submitAll(gatheredSubmit(store))]);
+  let left = await utils.withPgClient(anyJob);
+  while (left.rowCount > 0) left = await utils.withPgClient(anyJob);
+  const ms = performance.now() - began;
+
+  await runner.stop();
+  await utils.release();
+  return { ms, results };
+}
+
+const run = { bullmq: runBullmq, graphile: runGraphile }[contender] ?? runRelais;
 await run("warm-up");
 const { ms, results } = await run("measured");
 agent.destroy();

@@ -1,23 +1,25 @@
 #!/usr/bin/env python3
-"""Times small tasks from Node.js in Relais, over plain HTTP, and in BullMQ.
+"""Times small tasks from Node.js in Relais, over plain HTTP, in BullMQ and in Graphile Worker.
 
 Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] NODE_PATH=FOLDER/node_modules benches/node_tasks.py [ROUNDS]
 
 With RELEASES, the program RELEASES/0.7.0/relais is measured, too.
 
-It needs `npm install bullmq ioredis` in FOLDER, and `redis-server` on the PATH. Relais has three nodes, and BullMQ has one
-Redis with `appendfsync always`. One process has 32 callers and works on up to 100 tasks at once. Both store each result.
+It needs `npm install bullmq ioredis graphile-worker` in FOLDER, and `redis-server`, `postgres` and `psql` on the PATH. Relais has
+three nodes, BullMQ one Redis with `appendfsync always`, and Graphile Worker one PostgreSQL that syncs. One process has 32 callers
+and works on up to 100 tasks at once. Graphile Worker does less than the others: it stores no result, and deletes a finished job.
 """
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from servers import free_ports, program, server, start_relais
+from servers import free_ports, program, server, start_postgres, start_relais
 from turns import Turn, relais_programs, requested_rounds, take_turns
 
 CLIENT = Path(__file__).resolve().with_suffix(".mjs")
@@ -39,10 +41,16 @@ def bullmq(stack: ExitStack) -> dict[str, float]:
     return run_client("bullmq", port)
 
 
+def graphile(stack: ExitStack) -> dict[str, float]:
+    start_postgres(stack, [])
+    return run_client("graphile", int(os.environ["PGPORT"]))
+
+
 if __name__ == "__main__":
     rounds = requested_rounds(__doc__)
     programs = relais_programs()
-    contenders: dict[str, Turn] = {name: partial(relais, binary, "whole") for name, binary in programs.items()}
-    contenders["relais, brief leases"] = partial(relais, programs["relais"], "brief")
+    contenders: dict[str, Turn] = {name: partial(relais, binary, "brief") for name, binary in programs.items()}
+    contenders["relais, whole leases"] = partial(relais, programs["relais"], "whole")
     contenders["bullmq"] = bullmq
+    contenders["graphile"] = graphile
     take_turns(contenders, rounds)

@@ -1,4 +1,4 @@
-# A cluster of three nodes. docs/kubernetes.md has the steps.
+# A cluster of three nodes. docs/operations/kubernetes.md has the steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: relais

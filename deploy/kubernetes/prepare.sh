@@ -84,11 +84,11 @@ until has_identity && [ ! -e "$FOUNDING" ]; do
         rm "$FOUNDING"
     elif [ "$status" = 200 ]; then
         fetch_join_token && exit
-        wait_because "the cluster exists, but has given no join token; see docs/kubernetes.md if this lasts"
+        wait_because "the cluster exists, but has given no join token; see docs/operations/kubernetes.md if this lasts"
     elif [ "$status" != 404 ]; then
         wait_because "Kubernetes has answered $status for the Secret $SECRET; check the Role and the network policies"
     elif another_node_answers; then
-        wait_because "a cluster runs, but the Secret $SECRET is missing; docs/kubernetes.md says how to store it again"
+        wait_because "a cluster runs, but the Secret $SECRET is missing; docs/operations/kubernetes.md says how to store it again"
     elif [[ $RELAIS_NAME != *-0 ]]; then
         wait_because "the first pod has not founded the cluster yet"
     else

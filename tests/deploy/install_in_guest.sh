@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the release file of the form $1 as docs/install.md says, runs a workflow, and removes it again.
+# Installs the release file of the form $1 as docs/start/install.md says, runs a workflow, and removes it again.
 set -euo pipefail
 files=${GUEST_PACKAGES:?only the guest may run this}/release
 cd "$(mktemp --directory)"

@@ -72,7 +72,7 @@ def test_the_tutorial_passes_from_the_wheel(shell):
     assert shell(START_CLUSTER + "relais submit --follow -- echo hello") == "hello\n"
     print(f"from the wheel to the first job: {time.monotonic() - began:.1f} s")
 
-    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/tutorial.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/start/quickstart.md").read_text(), re.DOTALL)
     printed = shell("mkdir tutorial; cd tutorial" + START_CLUSTER + "".join(blocks))
     for promised in ("we have sold 7", "sales has failed", "sales has recovered"):
         assert promised in printed
@@ -81,7 +81,8 @@ def test_the_tutorial_passes_from_the_wheel(shell):
 def test_pytest_finds_the_fixture_and_the_program(shell, tmp_path):
     install_wheels(shell)
     subprocess.run([tmp_path / "venv/bin/pip", "install", "--quiet", "pytest"], check=True)
-    for name, code in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", (PROJECT / "docs/python.md").read_text(), re.DOTALL):
+    manual = "".join((PROJECT / "docs" / folder / "python.md").read_text() for folder in ("guides", "reference"))
+    for name, code in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", manual, re.DOTALL):
         (tmp_path / name).write_text(code)
 
     assert "1 passed" in shell("PATH=/usr/bin:/bin venv/bin/pytest test_on_a_node.py")

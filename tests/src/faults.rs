@@ -1,4 +1,4 @@
-//! Fault injection on clusters of real processes: the faults of `docs/guarantees.md#faults`, judged by the shared
+//! Fault injection on clusters of real processes: the faults of `docs/internals/guarantees.md#faults`, judged by the shared
 //! checkers.
 //!
 //! ```text
@@ -55,7 +55,7 @@ pub use random_kills::long as random_kills;
 /// A fault, with its variants.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
-    /// Its number in `docs/guarantees.md#faults`, such as `F7`.
+    /// Its number in `docs/internals/guarantees.md#faults`, such as `F7`.
     pub id: &'static str,
     /// The title.
     pub title: &'static str,

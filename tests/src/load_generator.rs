@@ -54,6 +54,8 @@ pub struct LoadGenerator {
 
 struct Shared {
     nodes: Vec<SocketAddr>,
+    /// The value of the header `Authorization`, if the cluster has tokens.
+    authorization: Option<String>,
     stop: AtomicBool,
     /// True if the load was dropped without reading its result.
     abandoned: AtomicBool,
@@ -69,6 +71,7 @@ impl LoadGenerator {
         let nodes = cluster.nodes.iter().map(|node| node.http).collect();
         let shared = Arc::new(Shared {
             nodes,
+            authorization: cluster.nodes[0].token.as_ref().map(|token| format!("Bearer {token}")),
             stop: AtomicBool::new(false),
             abandoned: AtomicBool::new(false),
             avoided: AtomicU64::new(0),
@@ -184,11 +187,14 @@ impl Client {
     /// Sends a job until it is acknowledged.
     fn submit(&mut self, key: String, body: &[u8]) -> SentJob {
         let mut sent = SentJob { key, at: Instant::now(), acked: None, tries: 0, troubles: Vec::new() };
-        let headers = [
+        let shared = self.shared.clone();
+        let mut headers = vec![
             ("Content-Type", "application/json"),
             ("Idempotency-Key", sent.key.as_str()),
             ("Prefer", "return=minimal"),
         ];
+        headers.extend(shared.authorization.as_deref().map(|value| ("Authorization", value)));
+
         while sent.at.elapsed() < JOB_TIMEOUT && !self.shared.abandoned.load(Ordering::Acquire) {
             sent.tries += 1;
             let node = self.pick();

@@ -1,4 +1,4 @@
-//! Tells a test which of the three test commands runs it. `docs/contributing.md` says which test goes where.
+//! Tells a test which of the three test commands runs it. `docs/internals/contributing.md` says which test goes where.
 //!
 //! | attribute | `cargo test` | `.ci/run` | `.ci/long` |
 //! |---|---|---|---|

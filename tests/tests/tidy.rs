@@ -176,9 +176,9 @@ fn the_ledger_has_few_folders_and_the_architecture_names_each() {
     let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     assert!(names.len() <= ENTRIES_MAX, "{FOLDER} has more than {ENTRIES_MAX} entries: {names:?}");
 
-    let architecture = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    let architecture = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     names.retain(|name| !architecture.contains(&format!("| [{name}](../{FOLDER}/{name}")));
-    assert_none("entries of the ledger's folder without a row in docs/architecture.md", &names);
+    assert_none("entries of the ledger's folder without a row in docs/internals/architecture.md", &names);
 }
 
 /// Modules import each other in one direction; only a parent and its children may import each other. So one can read

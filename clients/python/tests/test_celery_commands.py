@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import subprocess
 import sys
 from datetime import datetime, timedelta, timezone
@@ -176,3 +177,14 @@ def test_a_worker_names_the_settings_without_effect_and_obeys_the_others(cluster
 def test_a_worker_that_could_not_work_says_why(cluster, arguments, settings, advice):
     code, said = command(cluster, "worker", *arguments, settings=settings)
     assert code == 1 and advice in said and "Traceback" not in said, said
+
+
+def test_the_example_of_the_guide_runs(cluster, worker, tmp_path):
+    guide = (HERE.parents[2] / "docs/guides/from-celery.md").read_text()
+    [application] = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    [call] = re.findall(r"python -c '(.*)'", guide)
+    (tmp_path / "shop.py").write_text(application)
+
+    worker("--celery", "shop:app", cwd=tmp_path)
+    patient_call = call.replace("timeout=30", f"timeout={WAIT}")
+    assert subprocess.check_output([sys.executable, "-c", patient_call], cwd=tmp_path, env=cluster.env, text=True) == "5\n"

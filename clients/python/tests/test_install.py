@@ -23,7 +23,8 @@ def test_the_example_of_the_manual_runs(cluster, worker, tmp_path, source):
         run(sys.executable, "-m", "pip", "wheel", "--quiet", HERE.parent)
         [package] = tmp_path.glob("*.whl")
     run(sys.executable, "-m", "pip", "--python", "venv/bin/python", "install", "--quiet", package)
-    for name, code in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL):
+    manual = "".join((ROOT / "docs" / folder / "python.md").read_text() for folder in ("guides", "reference"))
+    for name, code in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", manual, re.DOTALL):
         (tmp_path / name).write_text(code)
     command = ["venv/bin/relais-jobs", "worker", "mail:app"]
     cluster.workers.append(subprocess.Popen(command, cwd=tmp_path, env=env))

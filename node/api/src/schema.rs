@@ -282,7 +282,7 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "keep_in" => (
             json!({"type": "string"}),
-            "The folder for kept files beyond 16 MiB, as `CONNECTION` or `CONNECTION:PATH`, or `none`.",
+            "The folder for artifacts beyond 16 MiB, as `CONNECTION` or `CONNECTION:PATH`, or `none`.",
         ),
         "paused" => (json!({"type": "boolean"}), "No job starts, no schedule fires, and nothing is sent."),
         _ => (duration(), "The additional waiting time for each point of priority below 100: 1ms to 1d."),

@@ -22,7 +22,7 @@ const TARGETS: [&str; 5] = ["workflow", "schedule", "service", "queue", "node"];
 /// List, dismiss and silence alerts
 #[derive(clap::Args)]
 #[command(after_help = "\
-An alert stays until its work is mended or somebody dismisses it. Single jobs have alerts only if
+An alert stays until its work is fixed or somebody dismisses it. Single jobs have alerts only if
 they have a channel; see `relais channels`.
 
 Examples:
@@ -57,7 +57,7 @@ enum Command {
         #[arg(value_parser = alert_id)]
         id: String,
     },
-    /// Close alerts whose work nobody is going to mend
+    /// Close alerts whose work nobody is going to fix
     #[command(after_help = "Example:\n  relais alerts dismiss --workflow orders --note 'loaded by hand'")]
     #[command(group(ArgGroup::new("which").args(TARGETS).arg("ids").required(true)))]
     Dismiss {

@@ -32,7 +32,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the exit code, as in `docs/jobs.md#exit-codes`.
+    /// Returns the exit code, as in `docs/reference/command-line.md#exit-codes`.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,

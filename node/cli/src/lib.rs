@@ -3,7 +3,7 @@
 //! ```text
 //! relais start ──► settings ──► `run_node`          (this process becomes a node)
 //! relais dev ──► several `relais start` processes   (a cluster on this machine)
-//! other commands ──► client ──HTTP──► any node      (see docs/api.md)
+//! other commands ──► client ──HTTP──► any node      (see docs/reference/api.md)
 //! ```
 //!
 //! Each command has a module with its options and its code. `relais_client` sends requests to the API, [`output`] prints the
@@ -166,7 +166,7 @@ fn tree() -> clap::Command {
     verbs::with_aliases(Cli::command())
 }
 
-/// Runs the command in the process's arguments and returns its exit code, as in `docs/jobs.md#exit-codes`.
+/// Runs the command in the process's arguments and returns its exit code, as in `docs/reference/command-line.md#exit-codes`.
 /// For `relais start`, it checks the settings and calls `run_node`.
 ///
 /// The node and the API are given as functions, so that a change to them does not compile this package again.

@@ -3,6 +3,7 @@
 use super::*;
 
 mod grammar;
+mod reference;
 
 /// Collects a command and all its subcommands, each with its full name.
 fn collect_commands(command: &clap::Command, path: &str, commands: &mut Vec<(String, clap::Command)>) {

@@ -60,6 +60,7 @@ pub(crate) fn translate(tree: &Command, mut words: Vec<OsString>) -> Result<Vec<
     }
 
     let mut words = replace_alias(words)?;
+    add_missing_list(tree, &mut words);
     if !context.is_empty() {
         words.splice(2..2, context);
     }
@@ -97,6 +98,19 @@ fn meant_plural(tree: &Command, words: &[OsString]) -> Option<&'static str> {
     // A workflow can have the name of a verb.
     let fits_shortcut = tree.clone().try_get_matches_from(words).is_ok();
     (!fits_shortcut).then_some(plural)
+}
+
+/// A noun without a verb lists, so `alerts --queue etl` means `alerts list --queue etl`.
+fn add_missing_list(tree: &Command, words: &mut Vec<OsString>) {
+    let word = |at: usize| words.get(at).and_then(|word| word.to_str()).unwrap_or_default();
+    let list = tree.find_subcommand(word(1)).and_then(|noun| Some((noun, noun.find_subcommand("list")?)));
+    let Some(((noun, list), option)) = list.zip(word(2).strip_prefix("--")) else { return };
+
+    let name = option.split('=').next();
+    let takes_it = |command: &Command| command.get_arguments().any(|known| known.get_long() == name);
+    if takes_it(list) && !takes_it(noun) {
+        words.insert(2, "list".into());
+    }
 }
 
 /// Takes `--context NAME` away that is typed before the command. All options of a command follow it.
@@ -157,6 +171,9 @@ mod tests {
             ("run show last", "runs show last"),
             ("run list --state failed", "runs list --state failed"),
             ("run history -p day=1 --wait", "run history -p day=1 --wait"),
+            ("alerts --workflow orders", "alerts list --workflow orders"),
+            ("alerts --addr a:1 show 5f0c", "alerts --addr a:1 show 5f0c"),
+            ("runs --workflow=orders", "runs --workflow=orders"),
             ("submit -- ps", "submit -- ps"),
             ("", ""),
             ("--context prod ps -o json", "jobs --context prod -o json"),

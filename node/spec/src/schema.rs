@@ -142,9 +142,10 @@ schemas! {
         "description": "A parameter. Without a default, each run must give its value.",
         "properties": {
             "type": one_of("`string` by default.", &["string", "integer", "number", "boolean", "date", "list"]),
-            "description": {"type": "string"},
-            "choices": {"type": "array", "items": {"type": ["string", "number", "boolean"]}},
-            "default": {"anyOf": [
+            "description": {"type": "string", "description": "What it is for."},
+            "choices": {"description": "The allowed values. In a list, they hold for each item.",
+                "type": "array", "items": {"type": ["string", "number", "boolean"]}},
+            "default": {"description": "The value of a run that gives none.", "anyOf": [
                 {"type": ["string", "number", "boolean"]},
                 {"type": "array", "items": {"type": ["string", "number", "boolean", "object"]}}]}}});
     TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [

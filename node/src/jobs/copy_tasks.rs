@@ -95,7 +95,7 @@ pub(crate) async fn input(
     let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
     if let Payload::Copy(copy) = &payload {
         if (copy.reads_kept_files() || copy.delivers()) && job.role().step().is_none() {
-            return Err(refused("only a step of a workflow has kept files; name a connection or an absolute path"));
+            return Err(refused("only a step of a workflow has artifacts; name a connection or an absolute path"));
         }
         if side == Side::Near
             && copy.is_incremental()

@@ -135,7 +135,7 @@ impl KeptSecrets {
     ) -> Result<T, InputError> {
         let node = self.node.clone();
         let done = tokio::task::spawn_blocking(move || work(&node)).await;
-        done.map_err(|_| InputError::Unavailable("the kept files could not be searched for secrets".to_owned()))
+        done.map_err(|_| InputError::Unavailable("the artifacts could not be searched for secrets".to_owned()))
     }
 }
 

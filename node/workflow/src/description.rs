@@ -25,12 +25,12 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("description", text(), "What it is for."),
         Field::new("vars", plain("object"), "The values of `vars.NAME`. `relais apply` adds those of relais.yaml."),
         Field::new("params", by_name(like::<schema::ParamSpec>()), "The values that each run can choose."),
-        Field::new("on", starts(), "What starts it without a person."),
+        Field::new("on", starts(), "The triggers, which start it without a person."),
         documents::overlap(),
         job::alert(),
         Field::new("timeout", duration(), "A run is stopped after this time."),
         Field::new("result", json(), "The value that a run returns to other workflows."),
-        Field::new("keep_in", either(vec![text(), store]), "The store for large kept files."),
+        Field::new("keep_in", either(vec![text(), store]), "The store for large artifacts."),
         Field::new("defaults", defaults, "Fields for all steps that can have them."),
         Field::new("steps", by_name(step()), "The steps, by name.").required(),
     ])
@@ -52,7 +52,11 @@ fn condition() -> Type {
 }
 
 fn shell() -> Field {
-    Field::new("shell", choice(&SHELLS), "The program for `run`. Only `bash` notices a failure before a pipe.")
+    Field::new(
+        "shell",
+        choice(&SHELLS),
+        "The program for `run`; `sh` by default. Only `bash` notices a failure before a pipe.",
+    )
 }
 
 /// Returns the fields that say what a step does. Kinds with the same name share one.
@@ -78,9 +82,9 @@ fn step() -> Type {
         Field::new("if", condition(), "An expression. If it is false, the step is skipped."),
         Field::new("for_each", items, "A list. The step has a job for each `item`."),
         Field::new("parallel", integer(1..=MEMBERS_MAX), "How many items run at a time."),
-        Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail."),
+        Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail; none by default."),
         Field::new("allow_failure", flag(), "The run can succeed although this step fails."),
-        Field::new("keep", texts(), "The files and folders that later steps find in their folders."),
+        Field::new("keep", texts(), "The artifacts: files, folders and patterns that later steps get."),
         Field::new("allowed_names", texts(), "The tables and columns that its expressions may name, like `sales.*`."),
         shell(),
         Field::new(
@@ -124,7 +128,7 @@ fn starts() -> Type {
 fn watched_folder() -> Type {
     let deadlines = vec![
         Field::new("by", like::<schema::Cron>(), "A new file must have come by each of these times."),
-        Field::new("within", duration(), "A new file must come within this time after the last one."),
+        Field::new("within", duration(), "A new file must come within this time after the last one, or before `by`."),
     ];
     let expect = record([deadlines, documents::calendar()].concat());
 
@@ -132,8 +136,8 @@ fn watched_folder() -> Type {
         Field::new("connection", text(), "The connection of the store.").required(),
         Field::new("path", text(), "The folder in it."),
         Field::new("recursive", flag(), "Whether the folders in it count, too; by default they do."),
-        Field::new("every", duration(), "The pause between two scans."),
-        Field::new("quiet", duration(), "A file must stay unchanged so long."),
+        Field::new("every", duration(), "The pause between two scans; 1m by default."),
+        Field::new("quiet", duration(), "A file must stay unchanged so long: 30s by default, 10m at most."),
         Field::new("expect", expect, "Alerts if no new file has come."),
         Field::new("param", text(), "The parameter that gets the path of the file; `file` by default."),
         params(),

@@ -445,7 +445,7 @@ impl<S: Source> Decision<'_, S> {
         let room = if is_group { ARRAY_PAYLOAD_BYTES_MAX.saturating_sub(spec.payload.len()) } else { LIST_BYTES_MAX };
         if list_bytes(&files) > room {
             return Err(format!(
-                "the list of its files has more than {} KiB; put the kept files into an archive",
+                "the list of its files has more than {} KiB; put the artifacts into an archive",
                 room >> 10
             ));
         }

@@ -33,7 +33,7 @@ pub fn own_kind() -> PathBuf {
 /// When it is not there, with what to do.
 #[must_use]
 pub fn released(version: &str) -> PathBuf {
-    let advice = "docs/contributing.md says how to build the released programs";
+    let advice = "docs/internals/contributing.md says how to build the released programs";
     let folder = std::env::var_os("RELAIS_RELEASED").unwrap_or_else(|| panic!("RELAIS_RELEASED is not set; {advice}"));
     let commit = RELEASES.iter().find(|(known, _)| *known == version).expect("a released version").1;
     let names = [format!("{version}/relais"), format!("relais-{commit}")];

@@ -1,23 +1,25 @@
-//! The manual holds what it says: the commands of each page run on a cluster, every link leads somewhere, and the
-//! README links to every page.
+//! The manual holds what it says: the commands of each page run on a cluster, and print what the page shows.
 //!
 //! A fenced block `sh` is run by `bash -eu` in a folder of its page, with `relais` on the PATH and a node's address in
-//! `RELAIS_ADDR`. A block that no test can run says why in its fence: `sh no-run: it needs a second machine`.
-//! Besides the base programs of Linux, the blocks use [`PROGRAMS`].
+//! `RELAIS_ADDR`. A block that no test can run says why in its fence: `sh no-run: it needs a second machine`. A fence
+//! `text output` has lines that the block before it must print. Besides the base programs of Linux, the blocks use [`PROGRAMS`].
 
-use pulldown_cmark::{CodeBlockKind, Event, Options as Extensions, Parser, Tag, TagEnd};
+mod links;
+mod output;
+mod page;
+
+use page::{Block, Page};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit, free_address, program};
 use relais_tests::tier;
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The page that runs on `relais dev`, because it kills a node.
-const TUTORIAL: &str = "docs/tutorial.md";
+const QUICKSTART: &str = "docs/start/quickstart.md";
 /// Seconds that one block may take.
 const BLOCK_LIMIT: &str = "180";
 /// The programs that the README names for the commands of the manual.
@@ -26,7 +28,7 @@ const PROGRAMS: [&str; 4] = ["curl", "openssl", "python3", "uptime"];
 /// One test for each page.
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {
-        const PAGES: &[&str] = &[$($path,)* TUTORIAL];
+        const PAGES: &[&str] = &[$($path,)* QUICKSTART];
 
         $(#[test]
         fn $test() {
@@ -37,158 +39,132 @@ macro_rules! pages {
 
 pages! {
     readme: "README.md",
-    alerts: "docs/alerts.md",
-    api: "docs/api.md",
-    architecture: "docs/architecture.md",
-    arrays_and_dependencies: "docs/arrays-and-dependencies.md",
-    autoscaling: "docs/autoscaling.md",
-    benchmarks: "docs/benchmarks.md",
-    celery: "docs/celery.md",
-    channels: "docs/channels.md",
-    checkpoints: "docs/checkpoints.md",
-    comparison: "docs/comparison.md",
-    configuration: "docs/configuration.md",
-    contributing: "docs/contributing.md",
-    copy: "docs/copy.md",
-    cursors: "docs/cursors.md",
-    sql_server: "docs/sql-server.md",
-    tables: "docs/tables.md",
-    deployment: "docs/deployment.md",
-    guarantees: "docs/guarantees.md",
-    handlers: "docs/handlers.md",
-    history: "docs/history.md",
-    jobs: "docs/jobs.md",
-    monitoring: "docs/monitoring.md",
-    networks: "docs/networks.md",
-    python: "docs/python.md",
-    python_workers: "docs/python-workers.md",
-    python_monitoring: "docs/python-monitoring.md",
-    django: "docs/django.md",
-    from_celery: "docs/from-celery.md",
-    queues: "docs/queues.md",
-    recipes: "docs/recipes.md",
-    recovery: "docs/recovery.md",
-    runs: "docs/runs.md",
-    schedules: "docs/schedules.md",
-    services: "docs/services.md",
-    containers: "docs/containers.md",
-    secrets: "docs/secrets.md",
-    security: "docs/security.md",
-    sign_on: "docs/sign-on.md",
-    teams: "docs/teams.md",
-    isolation: "docs/isolation.md",
-    webhooks_and_events: "docs/webhooks-and-events.md",
-    workers: "docs/workers.md",
-    workflows: "docs/workflows.md",
-    expressions: "docs/expressions.md",
-    projects: "docs/projects.md",
-    project_files: "docs/project-files.md",
-    trials: "docs/trials.md",
-    pipelines: "docs/pipelines.md",
-    sql: "docs/sql.md",
-    kept_files: "docs/kept-files.md",
-    install: "docs/install.md",
-    kubernetes: "docs/kubernetes.md",
-    on_call: "docs/on-call.md",
-    glossary: "docs/glossary.md",
-    web_page: "docs/web-page.md",
-    command_line: "docs/command-line.md",
-}
-
-/// The parts of a page that a test can check.
-#[derive(Default)]
-struct Page {
-    /// The blocks to run.
-    commands: Vec<String>,
-    /// The fences of shell blocks that are not run and do not say why.
-    unexplained: Vec<String>,
-    links: Vec<String>,
-    anchors: BTreeSet<String>,
-}
-
-impl Page {
-    fn read(path: &str) -> Self {
-        let text = fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
-        let mut page = Self::default();
-        let (mut fence, mut heading) = (None, None);
-        for event in Parser::new_ext(&text, Extensions::ENABLE_TABLES) {
-            match event {
-                Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) => fence = Some((info, String::new())),
-                Event::End(TagEnd::CodeBlock) => {
-                    if let Some((info, code)) = fence.take() {
-                        page.take_block(&info, code);
-                    }
-                }
-                Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
-                Event::End(TagEnd::Heading(_)) => page.anchors.extend(heading.take().map(|text| anchor(&text))),
-                Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-                    page.links.push(dest_url.to_string());
-                }
-                Event::Text(text) | Event::Code(text) => {
-                    let code = fence.as_mut().map(|(_, code)| code);
-                    if let Some(open) = code.or(heading.as_mut()) {
-                        open.push_str(&text);
-                    }
-                }
-                _ => {}
-            }
-        }
-        page
-    }
-
-    fn take_block(&mut self, info: &str, code: String) {
-        match info.split_once(' ').unwrap_or((info, "")) {
-            ("sh", "") => self.commands.push(code),
-            ("sh", mark) if mark.strip_prefix("no-run: ").is_none_or(|why| why.trim().is_empty()) => {
-                self.unexplained.push(info.to_owned());
-            }
-            _ => {}
-        }
-    }
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// The anchor that GitHub gives a heading.
-fn anchor(heading: &str) -> String {
-    let kept = heading.to_lowercase().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>();
-    kept.trim().replace(' ', "-")
+    overview: "docs/README.md",
+    start_install: "docs/start/install.md",
+    start_concepts: "docs/start/concepts.md",
+    start_web_page: "docs/start/web-page.md",
+    start_comparison: "docs/start/comparison.md",
+    guides_workflows: "docs/guides/workflows.md",
+    guides_triggers: "docs/guides/triggers.md",
+    guides_sub_workflows: "docs/guides/sub-workflows.md",
+    guides_debugging: "docs/guides/debugging.md",
+    guides_failed_runs: "docs/guides/failed-runs.md",
+    guides_environments_and_ci: "docs/guides/environments-and-ci.md",
+    guides_cron: "docs/guides/cron.md",
+    guides_alerts: "docs/guides/alerts.md",
+    guides_copy_files: "docs/guides/copy-files.md",
+    guides_loads: "docs/guides/loads.md",
+    guides_exports: "docs/guides/exports.md",
+    guides_scripts: "docs/guides/scripts.md",
+    guides_dbt: "docs/guides/dbt.md",
+    guides_python: "docs/guides/python.md",
+    guides_services: "docs/guides/services.md",
+    guides_remote_workers: "docs/guides/remote-workers.md",
+    guides_from_cron: "docs/guides/from-cron.md",
+    guides_from_celery: "docs/guides/from-celery.md",
+    guides_from_airflow: "docs/guides/from-airflow.md",
+    guides_from_data_factory: "docs/guides/from-data-factory.md",
+    operations_checklist: "docs/operations/checklist.md",
+    operations_on_call: "docs/operations/on-call.md",
+    operations_nodes: "docs/operations/nodes.md",
+    operations_two_nodes: "docs/operations/two-nodes.md",
+    operations_networks: "docs/operations/networks.md",
+    operations_proxies: "docs/operations/proxies.md",
+    operations_autoscaling: "docs/operations/autoscaling.md",
+    operations_kubernetes: "docs/operations/kubernetes.md",
+    operations_access: "docs/operations/access.md",
+    operations_single_sign_on: "docs/operations/single-sign-on.md",
+    operations_teams: "docs/operations/teams.md",
+    operations_isolation: "docs/operations/isolation.md",
+    operations_certificates: "docs/operations/certificates.md",
+    operations_monitoring: "docs/operations/monitoring.md",
+    operations_backups: "docs/operations/backups.md",
+    operations_recovery: "docs/operations/recovery.md",
+    operations_upgrades: "docs/operations/upgrades.md",
+    reference_yaml: "docs/reference/yaml.md",
+    reference_commands: "docs/reference/commands.md",
+    reference_settings: "docs/reference/settings.md",
+    reference_limits: "docs/reference/limits.md",
+    reference_expressions: "docs/reference/expressions.md",
+    reference_api: "docs/reference/api.md",
+    reference_command_line: "docs/reference/command-line.md",
+    reference_glossary: "docs/reference/glossary.md",
+    reference_workflows: "docs/reference/workflows.md",
+    reference_triggers: "docs/reference/triggers.md",
+    reference_backfills: "docs/reference/backfills.md",
+    reference_sub_workflows: "docs/reference/sub-workflows.md",
+    reference_artifacts: "docs/reference/artifacts.md",
+    reference_runs: "docs/reference/runs.md",
+    reference_trials: "docs/reference/trials.md",
+    reference_projects: "docs/reference/projects.md",
+    reference_project_files: "docs/reference/project-files.md",
+    reference_jobs: "docs/reference/jobs.md",
+    reference_processes: "docs/reference/processes.md",
+    reference_output: "docs/reference/output.md",
+    reference_queues: "docs/reference/queues.md",
+    reference_schedules: "docs/reference/schedules.md",
+    reference_services: "docs/reference/services.md",
+    reference_containers: "docs/reference/containers.md",
+    reference_arrays_and_dependencies: "docs/reference/arrays-and-dependencies.md",
+    reference_checkpoints: "docs/reference/checkpoints.md",
+    reference_history: "docs/reference/history.md",
+    reference_secrets: "docs/reference/secrets.md",
+    reference_alerts: "docs/reference/alerts.md",
+    reference_channels: "docs/reference/channels.md",
+    reference_webhooks_and_events: "docs/reference/webhooks-and-events.md",
+    reference_connections: "docs/reference/connections.md",
+    reference_copies: "docs/reference/copies.md",
+    reference_tables: "docs/reference/tables.md",
+    reference_cursors: "docs/reference/cursors.md",
+    reference_sql: "docs/reference/sql.md",
+    reference_sql_server: "docs/reference/sql-server.md",
+    reference_python: "docs/reference/python.md",
+    reference_python_workers: "docs/reference/python-workers.md",
+    reference_django: "docs/reference/django.md",
+    reference_python_monitoring: "docs/reference/python-monitoring.md",
+    reference_celery: "docs/reference/celery.md",
+    reference_celery_equivalents: "docs/reference/celery-equivalents.md",
+    reference_workers: "docs/reference/workers.md",
+    reference_handlers: "docs/reference/handlers.md",
+    internals_architecture: "docs/internals/architecture.md",
+    internals_guarantees: "docs/internals/guarantees.md",
+    internals_tested: "docs/internals/tested.md",
+    internals_benchmarks: "docs/internals/benchmarks.md",
+    internals_contributing: "docs/internals/contributing.md",
 }
 
 /// Runs the blocks of a page one after the other, on a cluster of its own.
 fn run_commands(path: &str) {
     let page = Page::read(path);
     assert!(page.unexplained.is_empty(), "{path}: write `sh no-run: WHY`, not {:?}", page.unexplained);
-    if page.commands.is_empty() {
+    if page.blocks.is_empty() {
         return;
     }
-    for program in PROGRAMS.iter().filter(|program| page.commands.iter().any(|code| code.contains(**program))) {
+    let mentions = |word: &str| page.blocks.iter().any(|block| block.code.contains(word));
+    for program in PROGRAMS.into_iter().filter(|program| mentions(program)) {
         let found = Command::new("sh").args(["-c", "command -v \"$0\"", program]).output().expect("a shell");
         assert!(found.status.success(), "{path} uses `{program}`: install it");
     }
     // A drill fails after a long gap between two submits. Only the long run has the machine for that check.
-    let has_drill = page.commands.iter().any(|code| code.contains("relais drill"));
+    let has_drill = mentions("relais drill");
     let _permit = if has_drill { tier::alone_if_long() } else { TestPermit::shared() };
     let drill = tier::size("relais drill --max-gap 2m ", "relais drill ");
-    let is_about_nodes =
-        |code: &String| ["relais drill", "n2", "voters", "--placement"].iter().any(|word| code.contains(word));
-    let nodes = if page.commands.iter().any(is_about_nodes) { 3 } else { tier::size(1, 3) };
+    let is_about_nodes = ["relais drill", "n2", "voters", "--placement"].into_iter().any(mentions);
+    let nodes = if is_about_nodes { 3 } else { tier::size(1, 3) };
     let cluster = Cluster::start(nodes, Options { slots: 8, ..Options::default() });
-    let blocks = page.commands.iter().map(|code| code.replace("relais drill ", drill));
+    let blocks = page.blocks.iter().map(|block| block.replacing("relais drill ", drill));
     run_blocks(path, blocks, cluster.folder(), &cluster.nodes[0].http.to_string());
 }
 
 /// Runs blocks in a new folder below `place`, and returns what they have printed.
-fn run_blocks(path: &str, blocks: impl Iterator<Item = String>, place: &Path, addresses: &str) -> String {
+fn run_blocks(path: &str, blocks: impl Iterator<Item = Block>, place: &Path, addresses: &str) -> String {
     let (programs, folder, mut printed) = (place.join("bin"), place.join("page"), String::new());
     for made in [&programs, &folder] {
         fs::create_dir(made).expect("a folder for the page");
     }
     std::os::unix::fs::symlink(program::program(), programs.join("relais")).expect("`relais` in a folder of the PATH");
     let path_variable = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
-    for code in blocks {
+    for Block { code, shown } in blocks {
         let mut bash = Command::new("timeout");
         bash.args([BLOCK_LIMIT, "bash", "-eu", "-c", &code]).current_dir(&folder).env_remove("RELAIS_TOKEN");
         bash.env("PATH", &path_variable).env("RELAIS_ADDR", addresses);
@@ -196,6 +172,9 @@ fn run_blocks(path: &str, blocks: impl Iterator<Item = String>, place: &Path, ad
         let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         println!("{code}{}{}", said[0], said[1]);
         assert!(output.status.success(), "{path}: {} of this block:\n{code}{}{}", output.status, said[0], said[1]);
+        if let Some(line) = output::missing_line(&shown, &said.join("\n")) {
+            panic!("{path} shows `{line}`, but the block has not printed that:\n{code}{}{}", said[0], said[1]);
+        }
         printed.push_str(&said[0]);
     }
     printed
@@ -247,104 +226,20 @@ fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
         relais apply ../relais-data/demo
         relais retry "$(relais runs --workflow payments -o quiet | tail -n 1)" --latest --keep-succeeded --follow
     "#;
-    let printed = run_blocks("the demo", [story.to_owned()].into_iter(), place.path(), &addresses);
+    let story = Block { code: story.to_owned(), ..Block::default() };
+    let printed = run_blocks("the demo", [story].into_iter(), place.path(), &addresses);
     assert!(printed.contains("booked 518 EUR"), "{printed}");
 }
 
 #[test]
-fn tutorial() {
-    let (_permit, page, place) = (TestPermit::shared(), Page::read(TUTORIAL), tempfile::tempdir().expect("a folder"));
+fn start_quickstart() {
+    let (_permit, page, place) = (TestPermit::shared(), Page::read(QUICKSTART), tempfile::tempdir().expect("a folder"));
     assert!(page.unexplained.is_empty(), "{:?}", page.unexplained);
     let (_dev, addresses, free_port) = Dev::start(place.path(), &[], "Ctrl-C stops all nodes");
 
-    let blocks = page.commands.iter().map(|code| code.replace("8099", &free_port.to_string()));
-    let printed = run_blocks(TUTORIAL, blocks, place.path(), &addresses);
+    let blocks = page.blocks.iter().map(|block| block.replacing("8099", &free_port.to_string()));
+    let printed = run_blocks(QUICKSTART, blocks, place.path(), &addresses);
     for promised in ["exit code 3", "we have sold 7", "sales has failed", "sales has recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }
-}
-
-/// Why a link of the file `from` leads nowhere, if it does; both are paths below the root.
-fn dead(from: &str, link: &str) -> Option<String> {
-    if link.contains("://") {
-        return None;
-    }
-    let (file, heading) = link.split_once('#').map_or((link, None), |(file, heading)| (file, Some(heading)));
-    let target = if file.is_empty() { PathBuf::from(from) } else { below_root(from, file) };
-    let target = target.to_string_lossy();
-    if !root().join(&*target).exists() {
-        return Some(format!("{from}: there is no {target}"));
-    }
-    let heading = heading?;
-    let known = target.ends_with(".md") && Page::read(&target).anchors.contains(heading);
-    (!known).then(|| format!("{from}: {target} has no heading #{heading}"))
-}
-
-/// `link`, relative to the file `from`, as a path below the root.
-fn below_root(from: &str, link: &str) -> PathBuf {
-    let mut path = Path::new(from).parent().map(Path::to_owned).unwrap_or_default();
-    for part in Path::new(link).components() {
-        match part {
-            Component::ParentDir => {
-                path.pop();
-            }
-            part => path.push(part),
-        }
-    }
-    path
-}
-
-#[test]
-fn every_link_leads_somewhere() {
-    let dead: Vec<String> = PAGES
-        .iter()
-        .flat_map(|path| Page::read(path).links.into_iter().filter_map(move |link| dead(path, &link)))
-        .collect();
-    assert!(dead.is_empty(), "{}", dead.join("\n"));
-}
-
-#[test]
-fn the_readme_links_to_every_page_and_each_has_its_test() {
-    let files = fs::read_dir(root().join("docs")).expect("a folder of pages").flatten();
-    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    let pages: BTreeSet<String> =
-        names.filter(|name| name.ends_with(".md")).map(|name| format!("docs/{name}")).collect();
-    let tested: BTreeSet<String> = PAGES.iter().skip(1).map(|path| (*path).to_owned()).collect();
-    assert_eq!(pages, tested, "the pages in docs/, and those in `pages!` of this test");
-    let linked: BTreeSet<String> = Page::read("README.md").links.into_iter().collect();
-    let missing: Vec<_> = pages.difference(&linked).collect();
-    assert!(missing.is_empty(), "the README does not link to {missing:?}");
-}
-
-/// Comments in the sources cite pages by their path, like `docs/api.md#errors`.
-#[test]
-fn pages_that_sources_cite_are_there() {
-    let mut cited = 0;
-    let mut dead_ones = Vec::new();
-    let mut folders: Vec<PathBuf> =
-        ["protocol", "dispatcher", "worker", "node", "tests", "benches"].map(|name| root().join(name)).into();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder of sources").flatten() {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if path.is_dir() && !["target", "node_modules"].contains(&name.as_str()) {
-                folders.push(path);
-            } else if name.ends_with(".rs") {
-                let text = fs::read_to_string(&path).expect("a source file");
-                for citation in text.lines().filter(|line| line.trim_start().starts_with("//")).flat_map(citations) {
-                    cited += 1;
-                    dead_ones.extend(dead("", citation).map(|why| format!("{}{why}", path.display())));
-                }
-            }
-        }
-    }
-    assert!(dead_ones.is_empty(), "{}", dead_ones.join("\n"));
-    assert!(cited > 0, "no source cites a page: are they looked for in the right way?");
-}
-
-/// The pages that a line of a comment names.
-fn citations(line: &str) -> impl Iterator<Item = &str> {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || "-_./#".contains(c);
-    line.split(move |c: char| !is_part(c))
-        .map(|word| word.trim_end_matches('.'))
-        .filter(|word| word.starts_with("docs/") && word.contains(".md"))
 }

@@ -1,4 +1,4 @@
-//! F29 of `docs/guarantees.md#faults`: markup in names, labels, metadata, output and errors; requests that a foreign
+//! F29 of `docs/internals/guarantees.md#faults`: markup in names, labels, metadata, output and errors; requests that a foreign
 //! page can make a browser send; `../`, links and NUL in paths.
 //!
 //! Answers are never markup, foreign requests are refused and change nothing, and no path leaves its folder. `page.rs`

@@ -118,6 +118,19 @@ fn the_built_page_matches_its_source() {
 }
 
 #[test]
+#[ignore = "needs Chromium, Node.js and mdBook"]
+fn the_site_of_the_manual_has_no_dead_link_and_its_search_finds_the_pages() {
+    prepare();
+    let _turn = TestPermit::shared();
+    let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
+    let site = tempfile::tempdir().expect("a folder");
+
+    let arguments = ["tests/manual.mjs", &chromium.to_string_lossy(), &site.path().to_string_lossy()];
+    let output = run("node", &arguments).expect("node runs");
+    assert!(output.status.success(), "{}", said(&output));
+}
+
+#[test]
 #[ignore = "needs Chromium and Node.js"]
 fn every_view_opens_without_errors() {
     browse("walk");

@@ -1,4 +1,4 @@
-//! F30 of `docs/guarantees.md#faults`: secrets stay secret, even with full logging. They are the variables of jobs, the
+//! F30 of `docs/internals/guarantees.md#faults`: secrets stay secret, even with full logging. They are the variables of jobs, the
 //! headers of calls, the signing secrets of webhooks, API tokens, the join token and keys.
 //!
 //! They must not appear in logs, answers, the page, journal exports, metrics, settings, the output of `doctor`, or the

@@ -1,4 +1,4 @@
-//! F19 and F20 of `docs/guarantees.md#faults` over HTTP: random bytes, oversized requests, slow clients and idle
+//! F19 and F20 of `docs/internals/guarantees.md#faults` over HTTP: random bytes, oversized requests, slow clients and idle
 //! connections. The node refuses or disconnects them. It neither panics nor grows, and it serves a well-behaved client
 //! all the while.
 
@@ -22,7 +22,7 @@ const SLOW: usize = 1_000;
 const IDLE: usize = 10_000;
 /// The number of clients that never read.
 const DEAF: usize = 50;
-/// The time limit for disconnecting slow clients. The real limits (`docs/api.md#limits-for-clients`) are 5 to 15 s, but
+/// The time limit for disconnecting slow clients. The real limits (`docs/reference/limits.md`) are 5 to 15 s, but
 /// this machine is busy.
 const THROWN_OUT_LIMIT: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,4 @@
-//! F21 to F23 of `docs/guarantees.md#faults`: attempts that do harm. A job that kills its node each time fails in the
+//! F21 to F23 of `docs/internals/guarantees.md#faults`: attempts that do harm. A job that kills its node each time fails in the
 //! end, and the others run; output without a newline is capped; nothing of an attempt remains after its end.
 
 use relais_tests::cluster::jobs::Job;

@@ -1,4 +1,4 @@
-//! F27 of `docs/guarantees.md#faults`: cancels that race the job's end, that arrive while there is no dispatcher, whose
+//! F27 of `docs/internals/guarantees.md#faults`: cancels that race the job's end, that arrive while there is no dispatcher, whose
 //! job is on a lost node, or whose processes ignore signals. Each job has one terminal state that matches the answer,
 //! and the request is remembered.
 

@@ -1,4 +1,4 @@
-//! F25 of `docs/guarantees.md#faults`: repeated idempotency keys with the same body, with another body, across a
+//! F25 of `docs/internals/guarantees.md#faults`: repeated idempotency keys with the same body, with another body, across a
 //! failover, and from a hundred clients at once while the dispatcher dies. There is one job, and another body is
 //! refused. Also the conflicts of unique keys. (`queues.rs` tests a hundred submits with one body.)
 

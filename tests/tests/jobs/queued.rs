@@ -1,4 +1,4 @@
-//! F24 of `docs/guarantees.md#faults`: many queued jobs. Submits are as fast as with none, leases are renewed while a
+//! F24 of `docs/internals/guarantees.md#faults`: many queued jobs. Submits are as fast as with none, leases are renewed while a
 //! node gets a snapshot, and a cluster whose nodes were all killed is soon back with every job.
 //!
 //! The test uses 2,000 jobs, 20,000 in the long run, or `RELAIS_QUEUED`. Only the long run checks times: those of the

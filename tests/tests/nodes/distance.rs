@@ -1,7 +1,7 @@
 //! Nodes that are far apart, with no setting for it: real jobs go on through the deaths of dispatchers, and a slow,
 //! lossy network alone causes no election.
 //!
-//! `RELAIS_KILLS` sets the number of kills. The gaps that the tests print are those of `docs/networks.md`.
+//! `RELAIS_KILLS` sets the number of kills. The tests print the gaps.
 
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};

@@ -14,7 +14,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The limit for the gap under this load. F1 of `docs/guarantees.md#faults` has the real one.
+/// The limit for the gap under this load. F1 of `docs/internals/guarantees.md#faults` has the real one.
 const GAP_MAX: Duration = Duration::from_secs(5);
 /// The time after which the leases of a node have expired.
 const LEASE_OVER: Duration = Duration::from_millis(4_500);

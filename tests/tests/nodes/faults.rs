@@ -1,5 +1,5 @@
 //! The faults of `relais_tests::faults`: one test for the first variant of each, and one for its other variants. The
-//! table is in `docs/guarantees.md#faults`.
+//! table is in `docs/internals/guarantees.md#faults`.
 
 use relais_tests::faults::{FAULTS, first_variant, other_variants};
 

@@ -93,7 +93,7 @@ fn the_package_is_installed_started_upgraded_and_removed() {
 
 /// Follows the tutorial as a user without root.
 fn the_tutorial_works(machine: &Machine) {
-    let blocks = include_str!("../../../docs/tutorial.md").split("```sh\n").skip(1);
+    let blocks = include_str!("../../../docs/start/quickstart.md").split("```sh\n").skip(1);
     let commands: String = blocks.filter_map(|block| block.split("```").next()).collect();
     let printed = machine.run(&format!(
         "useradd --create-home learner && cd ~learner && cat > tutorial.sh <<'END'

@@ -78,7 +78,7 @@ impl Call {
         self.input.checkpoint.as_deref()
     }
 
-    /// Saves a checkpoint for the next attempt. The call is cheap and does not wait: see `docs/checkpoints.md`.
+    /// Saves a checkpoint for the next attempt. The call is cheap and does not wait: see `docs/reference/checkpoints.md`.
     ///
     /// # Errors
     /// The text is longer than 4 KiB.

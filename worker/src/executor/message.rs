@@ -58,7 +58,7 @@ impl MessagePayload {
         let to = to.ok_or_else(|| wrong("to", format!("must name 1 to {CHANNELS_MAX} channels, like [finance]")))?;
         let attach = names(&payload["attach"]).filter(|patterns| patterns.len() <= PATTERNS_MAX);
         let attach =
-            attach.ok_or_else(|| wrong("attach", format!("must be a list of up to {PATTERNS_MAX} kept files")))?;
+            attach.ok_or_else(|| wrong("attach", format!("must be a list of up to {PATTERNS_MAX} artifacts")))?;
 
         let text = payload["text"].as_str().filter(|text| !text.trim().is_empty());
         let text = text.ok_or_else(|| wrong("text", "must be the text of the message, and can't be empty"))?;

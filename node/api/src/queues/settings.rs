@@ -78,16 +78,20 @@ impl CeilingView {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = QueueSpec)]
 pub(crate) struct RawQueue {
+    /// The queue's part of the slots while several queues have waiting jobs.
     #[schema(minimum = 1, maximum = 1000, default = 1)]
     #[serde(default, deserialize_with = "number")]
     weight: Option<i64>,
+    /// How many of its jobs may run at once.
     #[schema(minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     concurrency: Option<i64>,
+    /// How many of its jobs may start within a time.
     #[schema(value_type = Option<RawRate>)]
     rate: Option<Object<RawRate>>,
     #[schema(value_type = Option<RawShareLimits>)]
     per_share: Option<Object<RawShareLimits>>,
+    /// How long its ended jobs are kept; by default as the cluster's settings say.
     #[schema(value_type = Option<RawRetention>)]
     retention: Option<Object<RawRetention>>,
     #[schema(value_type = Option<RawAlert>)]
@@ -106,9 +110,11 @@ pub(crate) struct RawQueue {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = RateSpec)]
 struct RawRate {
+    /// The number of starts.
     #[schema(required = true, nullable = false, minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     count: Option<i64>,
+    /// The time in which they may happen.
     #[schema(required = true, value_type = Duration)]
     #[serde(default, deserialize_with = "text")]
     per: Option<String>,
@@ -118,8 +124,10 @@ struct RawRate {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = RetentionSpec)]
 struct RawRetention {
+    /// An ended job is deleted after this time.
     #[schema(value_type = Option<Duration>)]
     age: Option<String>,
+    /// The most ended jobs that are kept.
     #[schema(minimum = 0)]
     #[serde(default, deserialize_with = "number")]
     count: Option<i64>,
@@ -130,9 +138,11 @@ struct RawRetention {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ShareLimitsSpec)]
 struct RawShareLimits {
+    /// How many jobs of one share may run at once.
     #[schema(minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     concurrency: Option<i64>,
+    /// How many jobs of one share may start within a time.
     #[schema(value_type = Option<RawRate>)]
     rate: Option<Object<RawRate>>,
 }

@@ -94,8 +94,7 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     let path = request.query.one("path")?;
-    let path =
-        path.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; name the kept file"))?;
+    let path = path.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; name the artifact"))?;
 
     let run = job.workflow_run_id().and_then(|id| api.backend.ledger().job(id));
     let file = job.kept_files().iter().find(|file| file.path == path && !file.is_folder());

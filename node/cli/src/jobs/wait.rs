@@ -152,7 +152,7 @@ pub(crate) fn print_error(job: &types::Job) {
     tell!("relais: {}", one_line(&text));
 }
 
-/// Returns the exit code for an ended job, as in `docs/jobs.md#exit-codes`.
+/// Returns the exit code for an ended job, as in `docs/reference/command-line.md#exit-codes`.
 pub(crate) fn exit_code(job: &types::Job) -> u8 {
     let error = job.error.as_ref().map_or("", |error| error.r#type.as_str());
     match (job.state.as_str(), error) {

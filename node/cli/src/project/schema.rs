@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use serde_json::{Map, Value, json};
 
-const DESCRIPTION: &str = include_str!("../../../api/openapi.exact.json");
+pub(crate) const DESCRIPTION: &str = include_str!("../../../api/openapi.exact.json");
 const PREFIX: &str = "#/components/schemas/";
 /// The key of each kind of document, and the schema of its other fields.
 const KINDS: [(&str, &str); 6] = [
@@ -59,12 +59,13 @@ pub(super) fn schema() -> Value {
     root
 }
 
-fn project_file() -> Value {
+pub(crate) fn project_file() -> Value {
     json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
         "project": {"type": "string", "description": "In relais.yaml: the name of the project."},
         "vars": {"type": "object", "description": "The values of `vars.NAME` in all documents."},
         "environments": {"type": "object", "description": "Other values, which `--env NAME` chooses.",
-            "additionalProperties": {"type": ["object", "null"], "properties": {"vars": {"type": "object"},
+            "additionalProperties": {"type": ["object", "null"], "properties": {
+                "vars": {"type": "object", "description": "The variables that differ in this environment."},
                 "cluster": {"type": "string", "description": "The name of the only cluster that takes these values."}}}},
         "gitignore": {"type": "boolean", "description": "Whether `files` leaves out what .gitignore lists."},
         "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and folders without documents."},

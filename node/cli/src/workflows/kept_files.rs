@@ -85,7 +85,7 @@ fn origin(file: &KeptFile) -> String {
 
 fn list(printer: Printer, files: &[KeptFile]) -> Result<(), Failure> {
     if files.is_empty() {
-        printer.note("no kept files; a step names them in `keep`");
+        printer.note("no artifacts; a step names them in `keep`");
         return Ok(());
     }
 

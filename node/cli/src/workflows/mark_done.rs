@@ -31,7 +31,7 @@ pub(super) struct MarkDone {
     /// The result of a step, for later steps that read it. Can be repeated
     #[arg(long = "result", value_name = "STEP=JSON", value_parser = step_result)]
     results: Vec<(String, Box<RawValue>)>,
-    /// Go on although later steps would miss results or kept files
+    /// Go on although later steps would miss results or artifacts
     #[arg(long)]
     without_outputs: bool,
     /// Only print which steps would run

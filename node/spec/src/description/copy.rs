@@ -24,7 +24,7 @@ pub(super) fn payload() -> Type {
         Field::new("delete", delete(), "The guards of `sync`."),
         Field::new("limits", limits(), "What the copy may use."),
         Field::new("shards", integer(1..=256), "The files are spread over so many jobs."),
-        Field::new("dry_run", flag(), "The job only reports what it would do."),
+        Field::new("dry_run", flag(), "The job changes nothing, and reports what it would do."),
     ])
     .named("CopyPayload", "The payload of the kind `copy`, which copies files or rows.")
 }
@@ -98,8 +98,16 @@ fn target() -> Type {
         Field::new("replace", flag(), "Deletes the rows that the table has."),
         Field::new("upsert", one_or_more(), "The columns by which a row finds the row that it updates."),
         Field::new("columns", columns, "The columns that have another name in the table. `null` leaves one out."),
-        Field::new("bad_rows", text(), "The folder for the rows that can't be copied."),
-        Field::new("max_bad_rows", count(), "More bad rows fail the job."),
+        Field::new(
+            "bad_rows",
+            text(),
+            "The folder for the rows that can't be copied. Without it, such a row fails the job.",
+        ),
+        Field::new(
+            "max_bad_rows",
+            count(),
+            "More bad rows fail the job. By default it fails only if all rows are bad.",
+        ),
         Field::new("allow_inexact", flag(), "A column may become text in a file, and a value may be rounded."),
     ];
     record([of_source_and_target(), own].concat())
@@ -109,7 +117,7 @@ fn format(types: &[&str], further: Vec<Field>) -> Field {
     let types = choice(types);
     let settings = vec![
         Field::new("type", types.clone(), "The type of the files."),
-        Field::new("delimiter", text(), "The character between the fields of CSV, or `tab`."),
+        Field::new("delimiter", text(), "The character between the fields of CSV, or `tab`; `,` by default."),
         Field::new("header", flag().with("default", true), "Whether the first line of CSV names the columns."),
         Field::new("null", verbatim(), "The field of CSV that means NULL; by default an empty one."),
     ];
@@ -120,11 +128,19 @@ fn format(types: &[&str], further: Vec<Field>) -> Field {
 
 fn for_reading() -> Vec<Field> {
     vec![
-        Field::new("encoding", text(), "The encoding of a text file that has no byte order mark."),
-        Field::new("decimal", choice(&[".", ","]), "The decimal mark in CSV."),
-        Field::new("date", text(), "How dates are written, like `%d.%m.%Y`."),
+        Field::new(
+            "encoding",
+            text(),
+            "The encoding of a text file without a byte order mark, like `windows-1252`; UTF-8 by default.",
+        ),
+        Field::new("decimal", choice(&[".", ","]), "The decimal mark in CSV; `.` by default."),
+        Field::new("date", text(), "How dates are written, like `%d.%m.%Y`; ISO 8601 by default."),
         Field::new("skip_lines", integer(0..=10_000), "The number of lines above the header."),
-        Field::new("keep_empty_rows", flag(), "Whether a row without any value is loaded."),
+        Field::new(
+            "keep_empty_rows",
+            flag(),
+            "Loads a row without any value. By default it is left out, with a warning.",
+        ),
         Field::new("sheet", text(), "The name of the sheet of a workbook; by default the only one with values."),
     ]
 }
@@ -140,13 +156,17 @@ fn skip() -> Type {
     let reasons = list(choice(&["missing", "forbidden", "changed", "bad_name"]));
     record(vec![
         Field::new("when", reasons, "The problems for which a file is skipped."),
-        Field::new("max", count(), "The most files that may be skipped."),
+        Field::new("max", count(), "The most files that each shard may skip. By default there is no limit."),
     ])
 }
 
 fn delete() -> Type {
     record(vec![
-        Field::new("max", either(vec![count(), plain("string")]), "The most files to delete, like `100` or `5%`."),
+        Field::new(
+            "max",
+            either(vec![count(), plain("string")]),
+            "The most files to delete, like `100`; `50%` by default.",
+        ),
         Field::new("keep_in", text(), "The folder below the target that receives the deleted files."),
         Field::new("allow_empty_source", flag(), "Whether a source without files may empty the target."),
     ])
@@ -154,8 +174,8 @@ fn delete() -> Type {
 
 fn limits() -> Type {
     let own = vec![
-        Field::new("files", integer(1..=64).with("default", 16), "So many files are copied at a time."),
-        Field::new("memory", like::<schema::Size>(), "The memory of each shard."),
+        Field::new("files", integer(1..=64).with("default", 16), "So many files are copied at a time by each shard."),
+        Field::new("memory", like::<schema::Size>(), "The memory of each shard; 192MiB by default."),
     ];
     record([own, bandwidth()].concat())
 }

@@ -32,14 +32,22 @@ fn times() -> Vec<Field> {
 /// The field `overlap`.
 #[must_use]
 pub fn overlap() -> Field {
-    Field::new("overlap", like::<schema::Overlap>(), "What happens to a new run while the last one has not ended.")
+    Field::new(
+        "overlap",
+        like::<schema::Overlap>(),
+        "What a new run does while another one has not ended; `allow` by default.",
+    )
 }
 
 /// Returns the fields that say when a schedule or a workflow runs.
 #[must_use]
 pub fn timing() -> Vec<Field> {
     let own = vec![
-        Field::new("missed", like::<schema::Missed>(), "What happens to the times at which the cluster was down."),
+        Field::new(
+            "missed",
+            like::<schema::Missed>(),
+            "Which times run after the cluster was down; `skip` by default.",
+        ),
         overlap(),
         Field::new("start_deadline", duration(), "A run that has not started so long after its time expires."),
         Field::new("random_delay", duration(), "Each run waits for a random part of this time."),
@@ -72,7 +80,11 @@ pub fn service() -> Type {
     fields.retain(|field| field.is_for_services);
 
     fields.extend([
-        Field::new("count", like::<schema::InstanceCount>(), "The number of instances."),
+        Field::new(
+            "count",
+            like::<schema::InstanceCount>(),
+            "The number of instances: 1 by default, or `every` for one on each suitable node.",
+        ),
         Field::new("port", integer(1..=65_535), "Its port. No two instances with the same port run on one node."),
         Field::new("health", health(), "The check that tells whether an instance works."),
         Field::new(
@@ -93,7 +105,11 @@ fn health() -> Type {
 
     record(vec![
         Field::new("http", path, "A path on the port of the service. A status below 400 is a success."),
-        Field::new("tcp", like::<schema::TcpCheck>(), "A port that must take a connection."),
+        Field::new(
+            "tcp",
+            like::<schema::TcpCheck>(),
+            "A port that must take a connection, or `true` for that of the service.",
+        ),
         Field::new(
             "command",
             command,
@@ -120,7 +136,7 @@ fn credential(name: &'static str, about: &'static str) -> Field {
 
 fn of_connections_and_channels() -> Vec<Field> {
     vec![
-        Field::new("type", plain("string"), "Its type, which decides on the other fields.").required(),
+        Field::new("type", plain("string"), "The type, which decides on the other fields.").required(),
         Field::new("queues", texts(), "Only jobs in these queues may use it."),
         Field::new("host", text(), "The name or the address of the server."),
         Field::new("port", integer(1..=65_535), "The port of the server."),

@@ -67,7 +67,7 @@ fn of_identity() -> Vec<Field> {
     vec![
         Field::new("name", text().with("maxLength", NAME_CHARS_MAX), "A name for lists, searches and alerts.")
             .also_without_worker(),
-        Field::new("queue", name(), "The queue, which decides on limits and on the rights of tokens and secrets.")
+        Field::new("queue", name(), "The queue, `default` by default. It decides on limits, tokens and secrets.")
             .also_without_worker()
             .also_for_services(),
         Field::new("labels", labels(), "Labels for filters.")
@@ -77,7 +77,7 @@ fn of_identity() -> Vec<Field> {
         Field::new(
             "metadata",
             json_object().shown_as::<schema::Anything>(),
-            "Your own data, which stays with the job.",
+            "Your own JSON object, which stays with the job.",
         )
         .also_without_worker(),
         Field::new("idempotency_key", key(), "A repeated request with this key returns the first job.")
@@ -103,7 +103,11 @@ fn of_start() -> Vec<Field> {
             .also_for_services()
             .also_merged_by(Change::Clone)
             .also_merged_by(Change::Step),
-        Field::new("placement", like::<schema::Placement>(), "Which of the suitable nodes gets the job."),
+        Field::new(
+            "placement",
+            like::<schema::Placement>(),
+            "Which of the suitable nodes gets the job; `spread` by default.",
+        ),
     ]
 }
 
@@ -127,15 +131,19 @@ fn of_attempts() -> Vec<Field> {
             .only_if(JobKind::runs_program)
             .also_for_services()
             .also_merged_by(Change::Step),
-        Field::new("timeout", duration(), "An attempt is stopped after this time."),
+        Field::new("timeout", duration(), "An attempt is stopped after this time. By default there is no limit."),
         Field::new("grace", duration(), "The time between SIGTERM and SIGKILL: 5s by default, 1h at most.")
             .only_if(JobKind::takes_grace)
             .also_for_services(),
         Field::new("retry", retry(), "What follows a failed or lost attempt.")
             .also_merged_by(Change::Clone)
             .also_merged_by(Change::Step),
-        Field::new("on_disconnect", like::<schema::OnDisconnect>(), "Whether it goes on while its node is cut off.")
-            .also_for_services(),
+        Field::new(
+            "on_disconnect",
+            like::<schema::OnDisconnect>(),
+            "Whether it goes on while its node is cut off; `stop` by default.",
+        )
+        .also_for_services(),
     ]
 }
 
@@ -164,14 +172,18 @@ fn retry() -> Type {
         Field::new(
             "max_attempts",
             integer(1..=most).with("default", 1),
-            "The job fails after so many failed attempts.",
+            "The job fails after so many attempts that have failed or timed out.",
         ),
         Field::new("initial_interval", duration(), "The pause before the second attempt; 1s by default."),
         Field::new("backoff_coefficient", factor, "Each pause is so many times as long as the one before."),
         Field::new("maximum_interval", duration(), "The longest pause; 10m by default."),
-        Field::new("jitter", like::<schema::Jitter>(), "Whether each pause is shortened at random."),
+        Field::new("jitter", like::<schema::Jitter>(), "With `full`, the default, each pause is shortened at random."),
         Field::new("non_retryable", errors, "The errors after which the job fails at once."),
-        Field::new("on_lost", like::<schema::OnLost>(), "Whether the job runs again if its node is lost."),
+        Field::new(
+            "on_lost",
+            like::<schema::OnLost>(),
+            "Whether the job runs again if its node is lost; `retry` by default.",
+        ),
         Field::new("max_lost", integer(0..=most).with("default", 3), "So many lost attempts are repeated."),
     ])
     .named("RetrySpec", "When to retry a failed or lost attempt.")
@@ -181,11 +193,15 @@ fn of_turns() -> Vec<Field> {
     let unique = record(vec![
         Field::new("key", key(), "The key.").required(),
         Field::new("for", duration(), "The job holds the key so long; by default until it ends."),
-        Field::new("on_conflict", like::<schema::OnConflict>(), "What happens if another job holds the key."),
+        Field::new(
+            "on_conflict",
+            like::<schema::OnConflict>(),
+            "What happens if another job holds the key; `return` by default.",
+        ),
         Field::new(
             "scope",
             like::<schema::UniqueScope>(),
-            "Whether the key holds for all queues, or for the job's own.",
+            "Whether the key holds for all queues, the default, or for the job's own.",
         ),
     ])
     .named("UniqueSpec", "A key that only one job may have at a time.");
@@ -217,7 +233,7 @@ fn of_relatives() -> Vec<Field> {
     let parent = record(vec![
         Field::new("id", text().shown_as::<schema::Id>(), "The id of the job."),
         Field::new("ref", text_of_length(1..=100), "The `ref` of a job in the same batch."),
-        Field::new("on", like::<schema::Condition>(), "How that job must end."),
+        Field::new("on", like::<schema::Condition>(), "How that job must end; `succeeded` by default."),
     ])
     .named("DependencySpec", "A job that must have ended first, by its `id` or by its `ref` in the same batch.");
 
@@ -275,10 +291,10 @@ fn of_end() -> Vec<Field> {
 pub fn alert() -> Field {
     let channels = list(verbatim().shown_as::<schema::DefinitionName>()).with("maxItems", 16);
     let rule = record(vec![
-        Field::new("to", channels, "The channels. With an empty list, nobody hears."),
+        Field::new("to", channels, "The channels. An empty list turns the messages off."),
         Field::new("late", duration(), "So long after its time, the work must have succeeded; at least 1s."),
     ])
     .named("AlertSpec", "A rule for alerts. What it leaves out comes from the queue, or else from the cluster.");
 
-    Field::new("alert", rule, "Who hears of trouble, and when work is late.")
+    Field::new("alert", rule, "The channels to alert, and when work is late.")
 }

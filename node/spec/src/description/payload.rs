@@ -104,6 +104,6 @@ fn message() -> Type {
         Field::new("to", one_or_more(), "The channels.").required(),
         Field::new("text", text(), "Plain text.").required(),
         Field::new("subject", text(), "The headline."),
-        Field::new("attach", one_or_more(), "Kept files, folders or patterns. Only mail carries them."),
+        Field::new("attach", one_or_more(), "Artifacts, by their paths or patterns. Only mail carries them."),
     ])
 }

@@ -211,7 +211,7 @@ impl TrialPlan {
 
         if !missing.is_empty() {
             let lacks_files = step.takes_kept_files() && missing.iter().any(|other| other.keeps_files());
-            let what = if lacks_files { "the work and the kept files" } else { "the work" };
+            let what = if lacks_files { "the work and the artifacts" } else { "the work" };
             self.warnings.push(format!("`{name}` runs without {what} of {}", listed(&missing)));
         }
         Ok(())

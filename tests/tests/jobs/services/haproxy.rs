@@ -19,8 +19,9 @@ pub(super) struct Instance {
 }
 
 fn backend_of_manual() -> &'static str {
-    let mut blocks =
-        include_str!("../../../../docs/services.md").split("```").filter_map(|part| part.strip_prefix("text\n"));
+    let mut blocks = include_str!("../../../../docs/reference/services.md")
+        .split("```")
+        .filter_map(|part| part.strip_prefix("text\n"));
     blocks.find(|block| block.starts_with("backend web")).expect("the manual sets up HAProxy")
 }
 

@@ -3,9 +3,12 @@
 use super::{Crossing, Plan, Wave};
 use crate::nodes::backup::{back_up, restored};
 use relais_tests::cluster::Node;
+use relais_tests::cluster::program::{LAST_RELEASE, released};
+use relais_tests::load_generator::{self, LoadGenerator, LoadReport, Outage};
 use relais_tests::network_proxy::Rule;
 use serde_json::{Value, json};
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 const THREE_NODES: Plan =
@@ -174,9 +177,32 @@ fn an_upgrade_from_the_last_release() {
     crossing.end_early_wave("with nodes of both versions", 0);
 
     crossing.upgrade(2);
-    crossing.cluster.until("the end of the upgrade", |cluster| {
-        cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", "{}").filter(|answer| answer.status < 300)
+    crossing.finish_upgrade();
+    crossing.finish();
+}
+
+/// The last release ends the early wave, which both versions have held.
+#[test]
+#[ignore = "long: one more disturbance of all work; needs root, PostgreSQL and the released programs"]
+fn an_upgrade_under_load_that_is_rolled_back_and_repeated() {
+    let mut crossing = Crossing::begin(Plan { begins_with_last_release: true, ..THREE_NODES });
+    let spec = json!({"kind": "noop", "payload": {}, "queue": "load"});
+    let plan = load_generator::Plan { clients: 4, per_second: 25.0, prefix: "load", spec };
+    let load = LoadGenerator::start(&crossing.cluster, &[plan]);
+
+    let mut outages = crossing.replace_all(None);
+    outages.extend(crossing.replace_all(Some(&released(LAST_RELEASE))));
+    crossing.end_early_wave("after the rollback", 0);
+    outages.extend(crossing.replace_all(None));
+    crossing.finish_upgrade();
+
+    let sent = load.finish();
+    let report = crossing.cluster.until("the end of the load's jobs", |cluster| {
+        let report = LoadReport::of(&sent, &cluster.nodes[0].jobs(), &outages);
+        report.open.is_empty().then_some(report)
     });
+    println!("{report}");
+    report.assert_flawless();
     crossing.finish();
 }
 
@@ -223,10 +249,29 @@ impl Crossing {
     }
 
     fn upgrade(&mut self, node: usize) {
+        self.replace(node, None);
+    }
+
+    /// Restarts one node after the other with a program, or with that of this version.
+    fn replace_all(&mut self, program: Option<&Path>) -> Vec<Outage> {
+        (0..self.cluster.nodes.len()).map(|node| self.replace(node, program)).collect()
+    }
+
+    fn replace(&mut self, node: usize, program: Option<&Path>) -> Outage {
+        let from = self.cluster.now();
         let node = &mut self.cluster.nodes[node];
+        let name = node.name.clone();
+
         node.stop(STOP_LIMIT);
-        node.program = None;
+        node.program = program.map(Path::to_owned);
         node.start();
         self.cluster.await_whole();
+        Outage { node: name, from, until: self.cluster.now() }
+    }
+
+    fn finish_upgrade(&self) {
+        self.cluster.until("the end of the upgrade", |cluster| {
+            cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", "{}").filter(|answer| answer.status < 300)
+        });
     }
 }

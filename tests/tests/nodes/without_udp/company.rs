@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 pub(super) const WORKER: usize = 3;
 const EDGE: usize = 4;
-const MANUAL: &str = include_str!("../../../../docs/networks.md");
+const MANUAL: &str = include_str!("../../../../docs/operations/networks.md");
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The user `relais` with the password `p@ss`.

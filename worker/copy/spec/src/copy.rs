@@ -340,7 +340,7 @@ impl CopySpec {
         } else if self.mode == Mode::Move {
             ("/mode", "the files of a run are deleted with it, so they can't be moved; use the mode copy")
         } else if self.reads_kept_files() && self.filter.since.or(self.filter.until).is_some() {
-            ("/from/modified", "kept files have no times; remove this")
+            ("/from/modified", "artifacts have no times; remove this")
         } else if self.delivers() && self.is_incremental() && self.layout == Layout::Merge {
             ("/layout", "a repeated step would replace the merged file; remove `layout`, or merge into a connection")
         } else {

@@ -53,7 +53,7 @@ pub(super) async fn keep(
         transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop).await?;
     }
     let stored = store.keep(task.job, task.fence, kept.all).await;
-    stored.map_err(|why| AttemptStatus::node_fault(format!("its kept files were not stored: {why}")))
+    stored.map_err(|why| AttemptStatus::node_fault(format!("its artifacts were not stored: {why}")))
 }
 
 /// Stores the files of a failed command, so that a person can read them. The attempt keeps its own error in any case.
@@ -77,7 +77,7 @@ pub(super) async fn keep_after_failure(
     if !kept.is_empty()
         && let Err(why) = store.keep(task.job, task.fence, kept).await
     {
-        refusals.push(format!("its kept files were not stored: {why}"));
+        refusals.push(format!("its artifacts were not stored: {why}"));
     }
     for why in refusals {
         write_message(&task.output, &why).await;

@@ -1,4 +1,4 @@
-//! The rules of docs/workflows.md as a small model. It shares no code with the product.
+//! The rules of docs/reference/workflows.md as a small model. It shares no code with the product.
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Step {

@@ -17,7 +17,11 @@ impl Kind for Child {
             Field::new("params", either(vec![json_object(), plain("string")]), "The values of its parameters."),
             Field::new("timeout", duration(), "The run is stopped after this time."),
         ]);
-        Field::new("workflow", either(vec![text(), call]), "Starts a run of a stored workflow, and waits for it.")
+        Field::new(
+            "workflow",
+            either(vec![text(), call]),
+            "Starts a stored workflow as a sub-workflow, and waits for it.",
+        )
     }
 
     fn work(&self) -> Work {

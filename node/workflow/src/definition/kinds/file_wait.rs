@@ -35,9 +35,13 @@ impl Kind for FileWait {
         ]);
         let awaited = record(vec![
             Field::new("file", file, "The file to wait for.").required(),
-            Field::new("every", duration(), "The pause between two looks."),
+            Field::new("every", duration(), "The pause between two polls; by default it grows from 1s to 1m."),
             Field::new("timeout", duration(), "The step fails after this time; 24h by default."),
-            Field::new("quiet", duration(), "The file must stay unchanged so long."),
+            Field::new(
+                "quiet",
+                duration(),
+                "The file must stay unchanged so long; by default 30s, or a shorter `every`.",
+            ),
         ]);
         Field::new("wait", awaited, "Waits for a file.")
     }

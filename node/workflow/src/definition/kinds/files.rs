@@ -18,7 +18,7 @@ impl Kind for Files {
             Field::new("connection", text(), "The connection of the store.").required(),
             Field::new("path", text(), "A path, or a pattern.").required(),
             Field::new("modified", record(window.into()), "Only files that were modified in this window count."),
-            Field::new("quiet", duration(), "A file must stay unchanged so long."),
+            Field::new("quiet", duration(), "New files are watched so long; 30s by default."),
         ]);
         let purpose = match self.0 {
             FileAction::List => "Lists files.",

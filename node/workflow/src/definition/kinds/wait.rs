@@ -19,9 +19,13 @@ impl Kind for Wait {
             Field::new("time", plain("string"), "The time or the date of that run; by default `run.time`."),
             Field::new("shift", plain("string"), "Moves that time, like `-1d`."),
             Field::new("params", either(vec![json_object(), plain("string")]), "The parameters of that run, or `any`."),
-            Field::new("timeout", duration(), "The step fails after this time."),
+            Field::new("timeout", duration(), "The step fails after this time; 24h by default."),
         ]);
-        Field::new("wait", either(vec![plain("string"), plain("number"), awaited]), "Waits without a slot.")
+        Field::new(
+            "wait",
+            either(vec![plain("string"), plain("number"), awaited]),
+            "Waits for a file, another workflow or a time, like a sensor. It takes no slot.",
+        )
     }
 
     fn work(&self) -> Work {

@@ -39,7 +39,7 @@ export function KeptFiles({ run, name }: { run: WorkflowRun; name: string }) {
   const open = files.find((file) => keyOf(file) === chosen.value);
   return (
     <div class="stack">
-      <ul class="kept-files" aria-label="Kept files">
+      <ul class="kept-files" aria-label="Artifacts">
         {shown.map((file) => (
           <li key={keyOf(file)}>
             <button

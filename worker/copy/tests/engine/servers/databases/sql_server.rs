@@ -43,7 +43,8 @@ pub(crate) fn mssql_if_named() -> Option<Database> {
 }
 
 pub(crate) fn mssql() -> Database {
-    let text = std::env::var(VARIABLE).expect("RELAIS_TEST_MSSQL must name a server; see docs/contributing.md");
+    let text =
+        std::env::var(VARIABLE).expect("RELAIS_TEST_MSSQL must name a server; see docs/internals/contributing.md");
     let server: Value = serde_json::from_str(&text).expect("RELAIS_TEST_MSSQL must be JSON");
 
     // The random name of a folder keeps apart the runs that share a server.
