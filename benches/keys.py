@@ -23,6 +23,8 @@ MEASURED_JOBS = 400_000
 BATCH = 1_000
 # At a steady pace, retention keeps up, and the waiting jobs are equally many whenever the cluster is weighed.
 JOBS_PER_SECOND = 5_000
+# The allocator gives the memory of deleted jobs back only gradually.
+SETTLING_SECONDS = 25
 
 
 def run_and_weigh(cluster: LocalCluster, jobs: int) -> tuple[float, float]:
@@ -37,6 +39,7 @@ def run_and_weigh(cluster: LocalCluster, jobs: int) -> tuple[float, float]:
         return not cluster.ask("GET", "jobs?limit=1")["jobs"]
 
     until("the deletion of all jobs", has_no_jobs)
+    time.sleep(SETTLING_SECONDS)
     disk = sum(size_of(Path(name, "journal/current/checkpoints")) for name in NAMES)
     return disk / len(NAMES), sum(cluster.memory(name) for name in NAMES) / len(NAMES)
 

@@ -30,6 +30,7 @@ use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::role::JobRole;
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::workflow::{Answer, RunChange, RunRecord};
 use relais_spec::json;
 use relais_workflow::state::{Progress, StepState};
@@ -78,6 +79,12 @@ pub(crate) async fn find(api: &Api, request: &Request) -> Result<Job, Problem> {
 /// Returns the version of its workflow that a run, or the job of a stored workflow, has.
 pub(crate) fn definition(api: &Api, spec: &relais_protocol::spec::JobSpec) -> Result<Arc<Workflow>, Problem> {
     api.versions.of(&|| api.backend.ledger(), spec).map_err(conflict)
+}
+
+pub(crate) fn stored_workflow(api: &Api, name: &str) -> Option<Schedule> {
+    let ledger = api.backend.ledger();
+    let (row, _) = ledger.schedule(&ScheduleName::parse(name).ok()?)?;
+    (row.schedule.kind() == DefinitionKind::Workflow).then(|| row.schedule.clone())
 }
 
 /// `GET /v1/runs`.

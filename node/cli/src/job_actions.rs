@@ -76,6 +76,9 @@ pub(crate) struct Retry {
     /// Show the output until the job or run has ended, and exit as `relais wait` does
     #[arg(short, long, requires = "ids", conflicts_with = "dry_run")]
     follow: bool,
+    /// The same, without the output
+    #[arg(long, requires = "ids", conflicts_with_all = ["dry_run", "follow"])]
+    wait: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -157,7 +160,8 @@ impl Delete {
 impl Retry {
     pub(crate) async fn run(mut self) -> Result<u8, Failure> {
         self.bulk.failure = self.failure.take();
-        if self.follow || self.ids.iter().any(|id| matches!(id, JobRef::Step(..))) {
+        let waits = self.follow || self.wait;
+        if waits || self.ids.iter().any(|id| matches!(id, JobRef::Step(..))) {
             self.resolve_single().await?;
         }
 
@@ -186,13 +190,13 @@ impl Retry {
             format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
         })
         .await?;
-        if self.follow && code == 0 { self.follow_to_end().await } else { Ok(code) }
+        if waits && code == 0 { self.await_end().await } else { Ok(code) }
     }
 
     /// Replaces the only reference by an id. A step stands for its run, which goes on from that step.
     async fn resolve_single(&mut self) -> Result<(), Failure> {
         let [reference] = &self.ids[..] else {
-            return Err(Failure::Usage("with --follow or RUN/STEP, give only one job or run".to_owned()));
+            return Err(Failure::Usage("with --wait, --follow or RUN/STEP, give only one job or run".to_owned()));
         };
         let client = self.options.client()?;
 
@@ -211,21 +215,25 @@ impl Retry {
         Ok(())
     }
 
-    async fn follow_to_end(self) -> Result<u8, Failure> {
+    async fn await_end(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let id = self.ids[0].resolve(&client).await?;
         if group::is_group_id(&id) {
-            return group::wait(&client, printer, &id, true).await;
+            return group::wait(&client, printer, &id, self.follow).await;
         }
 
         let job: types::Job = client.send(&Request::get(format!("/v1/jobs/{id}"))).await?.json()?;
         if job.run.as_ref() == Some(&job.id) {
-            return steps::until_ended(&client, printer, &job.id, true).await;
+            return steps::until_ended(&client, printer, &job.id, self.follow).await;
         }
 
-        let mut follower = LogFollower::new(&job.id, &Selection::default(), printer);
-        let Some(followed) = unless_interrupted(follower.run(&client)).await else { return Ok(wait::interrupted(&id)) };
-        followed?;
+        if self.follow {
+            let mut follower = LogFollower::new(&job.id, &Selection::default(), printer);
+            let Some(followed) = unless_interrupted(follower.run(&client)).await else {
+                return Ok(wait::interrupted(&id));
+            };
+            followed?;
+        }
         let (_, job) = wait::until_ended(&client, &job.id).await?;
         wait::print_error(&job);
         Ok(wait::exit_code(&job))

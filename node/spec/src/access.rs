@@ -18,7 +18,7 @@ use relais_protocol::secret::references;
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_worker::executor::message::MessagePayload;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
 #[must_use]
@@ -203,6 +203,7 @@ impl Access<'_> {
             allowed.map_err(|why| SpecError::field(Cause::Invalid, "/payload/from/format", why))?;
         }
 
+        self.check_databases_are_seen_together(&copy)?;
         let far = self.far_end(spec, &copy);
         let mut check = |end: &End, pointer| match end.connection() {
             // The job's own node does not need its labels.
@@ -213,6 +214,29 @@ impl Access<'_> {
         };
         let (from, to) = (check(&copy.from, "/payload/from/connection")?, check(&copy.to, "/payload/to/connection")?);
         copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)
+    }
+
+    /// Rows between two databases pass through one node. If each has nodes of its own, the copy would wait for ever.
+    fn check_databases_are_seen_together(&self, copy: &CopySpec) -> Result<(), SpecError> {
+        let is_between_databases = !copy.may_be_far(&copy.from) && !copy.may_be_far(&copy.to);
+        let names = copy.from.connection().zip(copy.to.connection());
+        let Some((source, target)) = names.filter(|_| is_between_databases) else { return Ok(()) };
+
+        let nodes_that_see = |name: &str| {
+            let labels = planned_labels(self.ledger, self.planned, name);
+            let nodes = self.ledger.nodes().filter(|row| !row.facts.witness && row.has_labels(&labels));
+            nodes.map(|row| row.id).collect::<BTreeSet<_>>()
+        };
+        let (at_source, at_target) = (nodes_that_see(source), nodes_that_see(target));
+        if at_source.is_empty() || at_target.is_empty() || !at_source.is_disjoint(&at_target) {
+            return Ok(());
+        }
+
+        let why = format!(
+            "no node sees both `{source}` and `{target}`; in a workflow, export the rows with `to: {{path: rows.parquet}}`, and load \
+             them in the next step with `from: {{path: rows.parquet}}`"
+        );
+        Err(SpecError::field(Cause::Invalid, "/payload/to/connection", why))
     }
 
     /// Returns the connection that a second node has to serve, if no node that may run the job sees both ends. The job

@@ -25,6 +25,8 @@ pub struct Wish<'a> {
     pub from: Option<usize>,
     /// Whether a step that has run stays, even if the new version changes it.
     pub keeps_succeeded: bool,
+    /// Whether the staged data is used even if another run may have replaced it.
+    pub keeps_staged_data: bool,
     /// The positions of the steps that are [marked as done](crate::marks).
     pub marked: &'a [usize],
     /// The claims of the runs that the same request continues before this one.
@@ -247,7 +249,8 @@ pub fn next(
         let has_void_success = past.is_some_and(|past| past.has_void_success) && reason != Reason::Marked;
         let repeats_success =
             progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
-        if repeats_success && wish.keeps_succeeded && is_only_for_version(old, new, &pasts, at, &reason, wish) {
+        let must_keep = repeats_success && wish.keeps_succeeded && !restart.repeats(new, at);
+        if must_keep && is_only_for_version(old, new, &pasts, at, &reason, wish) {
             return Err(PlanError::CannotKeep(step.name.clone()));
         }
 

@@ -6,5 +6,5 @@ pub mod preview;
 mod commits;
 mod loans;
 
-pub use commits::repeated_commit;
+pub use commits::{check_appends, repeated_commit};
 pub use loans::{Earlier, TrialPlan, check_lenders, plan};

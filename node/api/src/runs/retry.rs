@@ -15,7 +15,7 @@ use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
+use relais_protocol::schedule::Schedule;
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::RunChange;
@@ -127,7 +127,7 @@ impl NextRound {
     }
 
     fn visible_workflow(&self, api: &Api, request: &Request) -> Option<Schedule> {
-        stored_workflow(api, &self.run).filter(|stored| request.caller.may_use_job(&stored.job))
+        workflow_of(api, &self.run).filter(|stored| request.caller.may_use_job(&stored.job))
     }
 }
 
@@ -136,22 +136,19 @@ fn version_of(spec: &JobSpec) -> Option<String> {
 }
 
 /// Returns the stored workflow that has the name of a run's workflow. A trial has nothing to do with that one.
-fn stored_workflow(api: &Api, run: &Job) -> Option<Schedule> {
+fn workflow_of(api: &Api, run: &Job) -> Option<Schedule> {
     if run.is_trial() {
         return None;
     }
 
-    let name = ScheduleName::parse(&run.role().workflow_run()?.version.workflow).ok()?;
-    let ledger = api.backend.ledger();
-    let (row, _) = ledger.schedule(&name)?;
-    (row.schedule.kind() == DefinitionKind::Workflow).then(|| row.schedule.clone())
+    super::stored_workflow(api, &run.role().workflow_run()?.version.workflow)
 }
 
 /// Returns the newest version of a run's workflow, with the parameters of the run that still exist.
 fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
     let not_stored =
         || Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first");
-    let mut stored = stored_workflow(api, run).ok_or_else(not_stored)?.job;
+    let mut stored = workflow_of(api, run).ok_or_else(not_stored)?.job;
     queue_access::check_run(&request.caller, &stored)?;
 
     let values = params::carried_over(&definition(api, &stored)?.params, &params::stored(&run.spec));
@@ -225,7 +222,7 @@ pub(super) fn plan(
             if let Some(twice) = twice.map_err(conflict)? {
                 if wish.from.is_none() && wish.marked.is_empty() {
                     return Err(conflict(format!(
-                        "{twice}; go on without it with `relais runs mark-done`, or repeat it with `--from STEP`"
+                        "{twice}; go on without it with `relais runs mark-done RUN STEP --note WHY`, or repeat it with `--from STEP`"
                     )));
                 }
                 plan.warnings.push(twice);

@@ -14,7 +14,7 @@ use relais_protocol::state::{JobState, StateName};
 use relais_spec::json::Json;
 use relais_workflow::state::{Progress, StepState, groups_of, results_of};
 use relais_workflow::{Step, StepKind, Versions, Workflow, cursors, describe_wait, params, turns};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -313,7 +313,8 @@ impl RunStep {
                 .or(awaited.map(|what| format!("it waits for {what}")))
                 .or_else(|| describe_retry(job?, step))
                 .or_else(|| describe_turn(&source(), workflow, run, step))
-                .or_else(|| cursors::why_not_moved(&source(), workflow, run, step, job?)),
+                .or_else(|| cursors::why_not_moved(&source(), workflow, run, step, job?))
+                .or_else(|| describe_copy(job?, step)),
             approval: job
                 .filter(|job| matches!(job.role(), JobRole::Approval(_)))
                 .map(|job| Approval::of(&source(), job)),
@@ -325,6 +326,25 @@ impl RunStep {
 fn describe_turn(ledger: &Ledger, workflow: &Workflow, run: &Job, step: &Step) -> Option<String> {
     let other = if step.needs.is_empty() { turns::run_before(ledger, workflow, run)? } else { return None };
     Some(format!("it waits for the end of run {other}, which uses the same cursor or target"))
+}
+
+/// Says what a successful copy has left out or warns of, which only its result would show.
+fn describe_copy(job: &Job, step: &Step) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Remarks {
+        bad_rows: Option<u64>,
+        bad_rows_file: Option<String>,
+        warning: Option<String>,
+    }
+
+    let result = job.result.as_ref().filter(|_| step.kind == StepKind::Copy && job.state == JobState::Succeeded)?;
+    let Remarks { bad_rows, bad_rows_file, warning } = serde_json::from_str(result).ok()?;
+
+    let left_out = bad_rows.zip(bad_rows_file).map(|(count, file)| match count {
+        1 => format!("1 bad row was set aside in {file}"),
+        _ => format!("{count} bad rows were set aside in {file}"),
+    });
+    left_out.into_iter().chain(warning).reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Returns the last error and the next time of a step that waits for another attempt.

@@ -112,3 +112,34 @@ async fn sql_server_and_workbooks_wait_for_the_upgrade_of_all_nodes() {
         }
     }
 }
+
+#[actix_web::test]
+async fn a_copy_between_databases_that_no_node_sees_together_is_refused_with_the_way_out() {
+    let server = TestServer::current(4);
+    server.node.add_nodes_of(&[env!("CARGO_PKG_VERSION")]);
+    for (node, site) in [("n1", "office"), ("n2", "plant")] {
+        server.send_json("PATCH", &format!("/v1/nodes/{node}"), &json!({"labels": {"site": site}})).await;
+    }
+
+    for site in ["plant", "office", "later"] {
+        let connection = json!({"type": "sqlite", "path": "/srv/shop.db", "nodes": {"site": site}});
+        server.send_json("PUT", &format!("/v1/connections/{site}"), &connection).await;
+    }
+    let copy = |from: &str, to: &str| json!({"kind": "copy", "payload": {"from": {"connection": from, "table": "a"}, "to": {"connection": to, "table": "b"}}});
+
+    let refused = server.send_json("POST", "/v1/jobs", &copy("plant", "office")).await;
+    assert!(refused.status == 400 && refused.text.contains("rows.parquet"), "{}", refused.text);
+    for site in ["plant", "later"] {
+        assert_eq!(server.send_json("POST", "/v1/jobs", &copy(site, site)).await.status, 201);
+    }
+}
+
+#[actix_web::test]
+async fn a_port_in_the_host_of_a_connection_is_refused() {
+    let server = TestServer::current(4);
+    let at = |host: &str| json!({"type": "postgres", "host": host, "database": "erp", "user": "etl"});
+
+    let refused = server.send_json("PUT", "/v1/connections/erp", &at("db.example.org:5433")).await;
+    assert!(refused.status == 400 && refused.text.contains("the number as `port`"), "{}", refused.text);
+    assert!(server.send_json("PUT", "/v1/connections/erp", &at("::1")).await.status < 300);
+}

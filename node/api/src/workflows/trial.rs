@@ -85,6 +85,10 @@ fn conflict(detail: impl Into<String>) -> Problem {
     Problem::new(ProblemKind::Conflict, detail)
 }
 
+fn stored_definition(api: &Api, name: &str) -> Result<Option<Arc<Workflow>>, Problem> {
+    runs::stored_workflow(api, name).map(|stored| runs::definition(api, &stored.job)).transpose()
+}
+
 impl TryBody {
     fn environment(&self) -> Option<&str> {
         self.environment.as_deref().filter(|name| *name != DEFAULT_ENVIRONMENT)
@@ -207,6 +211,7 @@ impl TryBody {
         if !new.steps.iter().any(|step| plan.runs(step)) {
             return Err(conflict("that run has no step left to do; to try one of them again, name it with --step"));
         }
+        trials::check_appends(new, stored_definition(api, &new.name)?.as_deref(), &mut plan).map_err(conflict)?;
         plan.trial.environment = self.environment().map(str::to_owned);
 
         let mut spec = workflows[0].schedule.job.clone();

@@ -6,10 +6,6 @@ use crate::template::paths_in;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 
-/// With one of these words, an `INSERT` probably deals with rows that are there already.
-const OF_UPSERTS: [&str; 11] =
-    ["conflict", "replace", "merge", "duplicate", "ignore", "exists", "not", "except", "left", "delete", "update"];
-
 pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     check_name(step, errors);
     if step.replaces() && erases_staged_rows(workflow, step) {
@@ -129,8 +125,7 @@ impl Incremental<'_> {
     fn doubled_by_merge(&self, at: usize) -> Option<String> {
         let mut merges =
             self.later().filter(|other| other.before[at] && other.merges_target_of(&self.workflow.steps[at]));
-        let appends = |other: &Step| other.has_any_word(&["insert"]) && !other.has_any_word(&OF_UPSERTS);
-        let name = &merges.find(|other| appends(other) && self.may_repeat(other))?.name;
+        let name = &merges.find(|other| other.only_inserts() && self.may_repeat(other))?.name;
         Some(format!(
             "{}, and `{name}` would insert them twice; let it update or pass over the rows that its table has",
             self.cause_of_repeat()

@@ -12,6 +12,10 @@ use relais_spec::json::Json;
 const EMPTYING: [&[&str]; 4] =
     [&["delete", "from"], &["drop", "table"], &["table", "if", "exists"], &["replace", "table"]];
 
+/// With one of these words, an `INSERT` probably deals with rows that are there already.
+const OF_UPSERTS: [&str; 11] =
+    ["conflict", "replace", "merge", "duplicate", "ignore", "exists", "not", "except", "left", "delete", "update"];
+
 /// Returns the words of a text in small letters. Of a name with a schema, only the last part stays.
 fn words_of(text: &str) -> Vec<String> {
     let plain = with_expressions_as_letters(text).replace("\\n", " ").replace("\\t", " ").replace("\\r", " ");
@@ -71,6 +75,23 @@ impl Step {
 
     pub(crate) fn has_any_word(&self, wanted: &[&str]) -> bool {
         words_of(self.work().text()).iter().any(|word| wanted.contains(&word.as_str()))
+    }
+
+    /// Returns whether its SQL inserts rows without regard to those that are there already.
+    pub(crate) fn only_inserts(&self) -> bool {
+        self.has_any_word(&["insert"]) && !self.has_any_word(&OF_UPSERTS)
+    }
+
+    /// Returns the first table to which it adds rows without regard to those that are there already.
+    pub(crate) fn appended_table(&self) -> Option<String> {
+        if let Some(copy) = self.copy() {
+            let appends = !self.is_incremental() && !self.replaces() && copy.get("to").given("upsert").is_none();
+            return self.table_of("to").filter(|_| appends);
+        }
+
+        let words = words_of(self.work().text());
+        let table = words.windows(2).find(|pair| pair[0] == "into").map(|pair| pair[1].clone());
+        table.filter(|_| self.only_inserts())
     }
 
     /// Returns whether it is a load that deletes the rows of its table first.
@@ -155,6 +176,16 @@ impl Workflow {
             is_load || copies.contains(at) && !step.delivers()
         };
         (0..self.steps.len()).filter(stages).collect()
+    }
+
+    /// Returns each step that writes staged rows to another table, after the step that has staged them.
+    pub(crate) fn merges(&self) -> Vec<(&Step, &Step)> {
+        let merges_of = |at: usize| {
+            let staging = &self.steps[at];
+            let merges = self.steps.iter().filter(move |step| step.before[at] && step.merges_target_of(staging));
+            merges.map(move |merge| (staging, merge))
+        };
+        self.staging_steps().into_iter().flat_map(merges_of).collect()
     }
 
     /// Returns the parameters and the parts of the item by which a copy chooses its data, also through earlier steps.

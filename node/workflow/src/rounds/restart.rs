@@ -27,7 +27,7 @@ impl Restart {
         Self {
             cause: Some(cause),
             steps: new.order.iter().copied().filter(prepares).collect(),
-            is_overruled: has_succeeded || wish.from.is_some() || wish.keeps_succeeded || !wish.marked.is_empty(),
+            is_overruled: has_succeeded || wish.from.is_some() || wish.keeps_staged_data || !wish.marked.is_empty(),
         }
     }
 
@@ -41,6 +41,11 @@ impl Restart {
         if self.voids(at) && !self.is_overruled { self.cause.clone() } else { None }
     }
 
+    /// Returns whether that step runs again for this cause, or comes after such a step.
+    pub(super) fn repeats(&self, new: &Workflow, at: usize) -> bool {
+        !self.is_overruled && self.steps.iter().any(|other| *other == at || new.steps[at].before[*other])
+    }
+
     pub(super) fn finish(self, plan: &mut Plan, run: &Job, new: &Workflow, is_repeated: &[bool]) {
         plan.claims = turns::claims(new, run);
         let Some(cause) = self.cause else { return };
@@ -48,7 +53,7 @@ impl Restart {
 
         if let Some(kept) = self.steps.iter().find(|at| !is_repeated[**at]) {
             plan.warnings.push(format!(
-                "{cause}, so the steps may get missing, old or foreign data; to read the data anew, continue from `{}`",
+                "{cause}, so the steps may get missing, old or foreign data; to read the data anew, retry the run with `--from {}`",
                 new.steps[*kept].name
             ));
         }

@@ -120,7 +120,7 @@ impl TrialPlan {
     }
 
     fn borrow_successes(&mut self, source: &impl Source, new: &Workflow, earlier: Earlier<'_>) -> Result<(), String> {
-        let wish = Wish { keeps_succeeded: true, ..Wish::default() };
+        let wish = Wish { keeps_succeeded: true, keeps_staged_data: true, ..Wish::default() };
         let next = match rounds::next(source, earlier.run, earlier.workflow, new, wish) {
             Ok(next) => next,
             Err(PlanError::NothingToDo) => Plan::default(),

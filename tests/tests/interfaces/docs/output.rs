@@ -15,7 +15,10 @@ fn varies(word: &str) -> bool {
     let bare = word.trim_matches(|c: char| "():,;`".contains(c));
     let has_digit = bare.contains(|c: char| c.is_ascii_digit());
     let is_number_or_date = bare.len() <= "2026-11-02".len() && bare.chars().all(|c| c.is_ascii_digit() || c == '-');
-    has_digit && !is_number_or_date && !bare.contains(['/', ','])
+    let is_path_or_list = bare.contains(['/', ',']);
+    let has_id = bare.as_bytes().windows(8).any(|part| part.iter().all(u8::is_ascii_hexdigit));
+
+    has_id || has_digit && !is_number_or_date && !is_path_or_list
 }
 
 #[test]

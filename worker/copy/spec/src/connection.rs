@@ -339,7 +339,7 @@ fn sftp(root: &Field) -> Parsed<Service> {
     only(root, &["host", "port", "user", "path", "host_key", "private_key", "password", "in_place", "timeout"])?;
     let folder = |text: &str| if text.starts_with('/') { path::absolute(text) } else { path::relative(text) };
     let sftp = Sftp {
-        host: root.required("host", |f| f.word("._-:"))?,
+        host: root.required("host", Field::host)?,
         port: root.optional("port", |f| f.number(1..=65_535))?.unwrap_or(22),
         user: root.required("user", |f| f.word("._-@+\\"))?,
         path: root.optional("path", |f| f.parsed(folder))?.unwrap_or_default(),

@@ -105,6 +105,15 @@ impl<'a> Field<'a> {
         Ok(text)
     }
 
+    /// Reads the name or the address of a server. An IPv6 address has several colons.
+    pub(crate) fn host(&self) -> Parsed<String> {
+        let host = self.word("._-:")?;
+        if host.matches(':').count() == 1 {
+            return Err(self.invalid("give only the machine here, and the number as `port`"));
+        }
+        Ok(host)
+    }
+
     /// Reads the name of something in a database.
     pub(crate) fn identifier(&self) -> Parsed<String> {
         let text = self.text()?;

@@ -13,14 +13,19 @@ fn open_steps(server: &TestServer) -> Vec<String> {
     running(server).iter().map(|job| job.spec.name.clone()).collect()
 }
 
-/// The first run has finished these steps when the second one begins to empty the table.
-async fn crossed_after(steps: &[&str]) -> (TestServer, [String; 2]) {
+async fn with_database() -> TestServer {
     let server = TestServer::current(4);
     let mut row = server.node.ledger().node(NodeId(1)).unwrap().clone();
-    row.facts.kinds = vec!["exec".to_owned(), "copy".to_owned()];
+    row.facts.kinds = vec!["exec".to_owned(), "copy".to_owned(), "sql".to_owned()];
     server.node.apply(vec![Record::NodeUp { node: row.id, incarnation: row.incarnation, facts: row.facts.into() }]);
 
     send(&server, "PUT", "connections/db", json!({"type": "sqlite", "path": "/srv/shop.db"})).await;
+    server
+}
+
+/// The first run has finished these steps when the second one begins to empty the table.
+async fn crossed_after(steps: &[&str]) -> (TestServer, [String; 2]) {
+    let server = with_database().await;
     let copy = json!({
         "from": {"connection": "db", "table": "source", "since": {"column": "id"}},
         "to": {"connection": "db", "table": "stage"},
@@ -89,4 +94,60 @@ async fn an_interrupted_merge_is_no_success_and_is_not_repeated_unasked() {
     let first = get(&server, &first).await;
     assert_eq!(first["state"], "failed");
     assert_says(&first["error"], "check its target");
+}
+
+fn load_with(merge: &str) -> Value {
+    let copy = json!({
+        "from": {"connection": "db", "table": "source", "since": {"column": "id"}},
+        "to": {"connection": "db", "table": "stage", "replace": true},
+        "cursor": {"name": "orders", "commit": "run"},
+    });
+    json!({"workflow": "main", "steps": {
+        "pull": {"copy": copy},
+        "merge": {"needs": ["pull"], "sql": {"connection": "db", "query": merge}},
+    }})
+}
+
+/// Also returns the path of a run whose merge has failed.
+async fn failed_merge(merge: &str) -> (TestServer, String) {
+    let server = with_database().await;
+    put(&server, "main", load_with(&format!("{merge} -- broken"))).await;
+    let run = start(&server, "main", "03-01T22:00").await;
+    work(&server, Some("broken"));
+    (server, run)
+}
+
+#[actix_web::test]
+async fn a_trial_may_not_append_the_rows_that_the_next_run_appends_again() {
+    let append_to = |table: &str| format!("insert into {table} select * from stage");
+    let (server, run) = failed_merge(&append_to("orders")).await;
+
+    for options in [json!({}), json!({"continues": id_of(&run), "step": "merge"})] {
+        let mut trial = options;
+        trial["definition"] = load_with(&append_to("orders"));
+        let refused = server.send_json("POST", "/v1/runs", &trial).await;
+        assert!(refused.status == 409 && refused.text.contains("would add them again"), "{}", refused.text);
+
+        trial["definition"] = load_with(&append_to("scratch"));
+        assert_says(&send(&server, "POST", "runs:preview", trial).await["warnings"], "if real runs use");
+    }
+
+    let only_the_copy = json!({"definition": load_with(&append_to("orders")), "step": "pull"});
+    assert_eq!(send(&server, "POST", "runs:preview", only_the_copy).await["warnings"], json!([]));
+}
+
+#[actix_web::test]
+async fn after_the_trial_of_an_upsert_the_fixed_run_reads_its_data_anew() {
+    let upsert = "insert into orders select * from stage where true on conflict do nothing";
+    let (server, run) = failed_merge(upsert).await;
+    send(&server, "POST", "runs", json!({"definition": load_with(upsert), "continues": id_of(&run), "step": "merge"}))
+        .await;
+    assert_eq!(work(&server, None), ["main.merge"]);
+
+    put(&server, "main", load_with(upsert)).await;
+    let wish = json!({"latest": true, "keep_succeeded": true});
+    assert_eq!(send(&server, "POST", &format!("{run}:preview-retry"), wish.clone()).await["warnings"], json!([]));
+    send(&server, "POST", &format!("{run}:retry"), wish).await;
+    assert_eq!(work(&server, None), ["main.pull", "main.merge"]);
+    assert_eq!(get(&server, &run).await["state"], "succeeded");
 }

@@ -161,7 +161,7 @@ fn server(root: &Field, port: u32, own_field: &str) -> Parsed<DatabaseServer> {
         }
     };
     Ok(DatabaseServer {
-        host: root.required("host", |f| f.word("._-:"))?,
+        host: root.required("host", Field::host)?,
         port: root.optional("port", |f| f.number(1..=65_535))?.unwrap_or(port) as u16,
         instance: root.optional("instance", |f| f.word("_$#-"))?,
         database: root.required("database", Field::identifier)?,
