@@ -39,7 +39,7 @@ fn a_continued_run_keeps_its_rows_unless_another_run_has_had_the_table() {
     assert_eq!(pipeline.ids("stage"), "3");
     pipeline.ended(&pipeline.start("south"));
     let warning = pipeline.said(&format!("retry {run} --yes --from merge"));
-    assert!(warning.contains("continue from `clear`"), "{warning}");
+    assert!(warning.contains("`--from clear`"), "{warning}");
     assert!(pipeline.ended(&run)["steps"]["pull"]["reason"].to_string().contains("has not moved"));
     pipeline.night();
     assert_eq!(pipeline.ids("orders"), "1 2 3");
