@@ -177,7 +177,7 @@ fn the_ledger_has_few_folders_and_the_architecture_names_each() {
     assert!(names.len() <= ENTRIES_MAX, "{FOLDER} has more than {ENTRIES_MAX} entries: {names:?}");
 
     let architecture = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
-    names.retain(|name| !architecture.contains(&format!("| [{name}](../{FOLDER}/{name}")));
+    names.retain(|name| !architecture.contains(&format!("| [{name}](../../{FOLDER}/{name}")));
     assert_none("entries of the ledger's folder without a row in docs/internals/architecture.md", &names);
 }
 

@@ -25,6 +25,7 @@ const TARGET_BYTES_MAX: usize = 64 << 10;
 /// The limits of a job without its files, and of its payload.
 const INNER_LIMITS: [usize; 2] = [2 << 20, 1 << 20];
 const BATCH: &str = "/v1/jobs:batch";
+const USUAL_BODY_LIMIT: usize = 64 << 10;
 
 /// Returns the size limit of a route's body.
 fn body_limit(path: &str) -> usize {
@@ -37,7 +38,7 @@ fn body_limit(path: &str) -> usize {
         "/v1/leases:batch" => 8 << 20,
         "/v1/secrets/{name}" => 512 << 10,
         _ if path.starts_with("/v1/leases/") => 2 << 20,
-        _ => 64 << 10,
+        _ => USUAL_BODY_LIMIT,
     }
 }
 
@@ -122,7 +123,8 @@ impl SmallNode {
             body
         };
         let bodies: Vec<Value> = fields.iter().map(in_field).chain([PLACE.into()]).collect();
-        let limit = body_limit(path);
+        // A PATCH of a secret has no value, so it needs no more room than other requests.
+        let limit = if (method, path) == ("PATCH", "/v1/secrets/{name}") { USUAL_BODY_LIMIT } else { body_limit(path) };
         for value in sizes_under(limit).into_iter().flat_map(large_values) {
             for body in &bodies {
                 let body = with_value(body, &value);
