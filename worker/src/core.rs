@@ -15,7 +15,7 @@ mod report;
 
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
-use leases::{lease_expired_result, lost_result};
+use leases::lease_expired_result;
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
@@ -338,11 +338,8 @@ impl Worker {
         match order {
             Order::Start(start) => {
                 let key = (start.job, start.fence);
-                if self.unsettled.contains_key(&key) {
+                if self.unsettled.contains_key(&key) || self.settled.contains(&key) {
                     return;
-                }
-                if self.settled.contains(&key) {
-                    return self.report_forgotten_end(key);
                 }
                 let claims = claims_of(&start);
                 let is_rival =
@@ -387,14 +384,6 @@ impl Worker {
                 }
             }
         }
-    }
-
-    /// Answers an order for an attempt that has ended here. Usually that order is a late copy, and the ledger refuses this report.
-    /// But a dispatcher can settle an end before a merge has brought it the attempt, which would then run for ever.
-    fn report_forgotten_end(&mut self, key: (JobId, Fence)) {
-        let why = "it has ended on its node, but the dispatcher has not stored how";
-        self.unreported.insert(key);
-        self.unsettled.insert(key, lost_result(self.me, key, why));
     }
 
     fn on_ended(&mut self, now: Mono, finish: Finish) {
