@@ -6,6 +6,7 @@
 
 mod formats;
 mod losses;
+mod lost_majority;
 mod missing_files;
 mod missing_workers;
 mod notice;

@@ -3,9 +3,9 @@
 //!
 //! For the trouble that no node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
 
+use super::lost_majority::LostMajority;
 use super::missing_files::MissingFiles;
 use super::missing_workers::MissingWorkers;
-use super::outages::OUTAGE_MS_MIN;
 use super::unfit_nodes::UnfitNodes;
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
@@ -30,8 +30,7 @@ struct Watch {
     node: Arc<Node>,
     client: Arc<DispatcherClient>,
     http: Arc<HttpClient>,
-    /// When this voter last knew a dispatcher, if it knows none now.
-    alone_since: Option<Mono>,
+    majority: LostMajority,
     overdue_since: Option<Mono>,
     /// The last heartbeat, and where it went.
     heartbeat: Option<(Mono, String)>,
@@ -48,7 +47,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
         node,
         client,
         http,
-        alone_since: None,
+        majority: LostMajority::default(),
         overdue_since: None,
         heartbeat: None,
         workers: MissingWorkers::default(),
@@ -74,25 +73,18 @@ impl Watch {
     async fn check_majority(&mut self) {
         let (view, now) = (self.node.election.view(), self.node.clock.mono());
         if view.dispatcher.is_none() && view.is_voter {
-            self.alone_since.get_or_insert(now);
-            return;
+            return self.majority.note_no_dispatcher(now);
         }
-        let Some(ms) = self.alone_since.take().map(|since| now.since(since)).filter(|ms| *ms >= OUTAGE_MS_MIN) else {
-            return;
-        };
-        if self.node.ledger.read().settings().alert_to.is_empty()
-            || self.client.clone().wait_until_fresh().await.is_err()
-        {
-            return;
+        self.majority.note_dispatcher(view.dispatcher_term, now, self.node.clock.unix());
+
+        let Some(ms) = self.majority.due(self.node.ledger.read().failovers()) else { return };
+        if self.node.ledger.read().settings().alert_to.is_empty() {
+            return self.majority.forget();
         }
-        // If only this node was cut off, the others have had their dispatcher since the outage began.
-        let Some(last) = self.node.ledger.read().failovers().next_back().cloned() else { return };
-        // The outage may have begun before this process.
-        let record = Record::MajorityWasLost(ms.max(last.unavailable_ms));
-        if self.node.clock.unix().since(last.elected_at) < ms / 2
-            && let Err(error) = self.client.clone().propose(vec![record]).await
-        {
-            tracing::warn!(%error, "could not report that the cluster had lost its majority");
+
+        match self.client.clone().propose(vec![Record::MajorityWasLost(ms)]).await {
+            Ok(_) => self.majority.forget(),
+            Err(error) => tracing::warn!(%error, "could not yet report that the cluster had lost its majority"),
         }
     }
 
