@@ -15,7 +15,7 @@ mod report;
 
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
-use leases::lease_expired_result;
+use leases::{lease_expired_result, lost_result};
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
@@ -338,8 +338,11 @@ impl Worker {
         match order {
             Order::Start(start) => {
                 let key = (start.job, start.fence);
-                if self.unsettled.contains_key(&key) || self.settled.contains(&key) {
+                if self.unsettled.contains_key(&key) {
                     return;
+                }
+                if self.settled.contains(&key) {
+                    return self.report_forgotten_end(key);
                 }
                 let claims = claims_of(&start);
                 let is_rival =
@@ -384,6 +387,21 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Answers an order for an attempt that has ended here. A dispatcher can settle an end before a merge has brought it the attempt,
+    /// which would then run for ever.
+    fn report_forgotten_end(&mut self, (job, fence): (JobId, Fence)) {
+        // A merge only brings attempts of other epochs.
+        let is_late_copy = fence.epoch() == self.dispatcher_term.epoch;
+        // The report would also make up for this bug, so it is disabled with it.
+        if is_late_copy || is_planted("report-answered-early") {
+            return;
+        }
+
+        let why = "it has ended on its node, but the dispatcher has not stored how";
+        self.unreported.insert((job, fence));
+        self.unsettled.insert((job, fence), lost_result(self.me, (job, fence), why));
     }
 
     fn on_ended(&mut self, now: Mono, finish: Finish) {

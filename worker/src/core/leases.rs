@@ -105,8 +105,11 @@ impl Worker {
 }
 
 /// Returns the result of an attempt that was killed because the lease expired.
-pub(super) fn lease_expired_result(node: NodeId, (job, fence): (JobId, Fence)) -> Finish {
-    let message = "the lease of its node expired, so the node killed the attempt".to_owned();
+pub(super) fn lease_expired_result(node: NodeId, attempt: (JobId, Fence)) -> Finish {
+    lost_result(node, attempt, "the lease of its node expired, so the node killed the attempt")
+}
+
+pub(super) fn lost_result(node: NodeId, (job, fence): (JobId, Fence), why: &str) -> Finish {
     Finish {
         job,
         fence,
@@ -114,7 +117,7 @@ pub(super) fn lease_expired_result(node: NodeId, (job, fence): (JobId, Fence)) -
         outcome: AttemptOutcome::Lost,
         exit_code: None,
         signal: None,
-        error: Some(JobError { kind: ErrorKind::Lost, message }),
+        error: Some(JobError { kind: ErrorKind::Lost, message: why.to_owned() }),
         result: None,
         progress: None,
         output_tail: Vec::new(),

@@ -118,7 +118,24 @@ fn results_are_reported_until_they_are_settled() {
     worker.handle(Mono(110), taken(3, 5, vec![(JobId(1), Fence::new(Epoch(5), 1))]));
     assert_eq!(worker.unsettled().len(), 0);
     worker.handle(Mono(120), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
-    assert_eq!(worker.running(), 0, "a late copy of the order is ignored");
+    assert_eq!((worker.running(), worker.unsettled().len()), (0, 0), "a late copy of the order is ignored");
+}
+
+#[test]
+fn an_attempt_that_a_merge_brings_after_its_end_was_settled_is_reported_as_lost() {
+    let mut worker = leased();
+    let attempt = (JobId(1), Fence::new(Epoch(5), 1));
+    worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
+    worker.handle(Mono(30), finish(1, 5));
+    worker.handle(Mono(40), taken(2, 5, vec![attempt]));
+
+    let mut effects = worker.handle(Mono(50), orders(6, vec![start(1, 5, OnDisconnect::Stop)]));
+    effects.extend(worker.handle(Mono(600), Input::Tick));
+    let is_lost = |finish: &Finish| (finish.job, finish.fence) == attempt && finish.outcome == AttemptOutcome::Lost;
+    let reports_it =
+        |effect: &Effect| matches!(effect, Effect::Report(_, _, report) if report.finished.iter().any(is_lost));
+    assert!(effects.iter().any(reports_it), "{effects:?}");
+    assert_eq!(worker.running(), 0);
 }
 
 #[test]

@@ -53,6 +53,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("lease-without-majority", "dispatcher's core", Profile::Leases, 2),
     ("grown-lease-ignored", "ledger", Profile::Leases, 2),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
+    // A worker makes up for this bug when it is ordered to start the attempt again, so that rule is disabled with it.
     ("report-answered-early", "dispatcher's core", Profile::Any, 2),
     ("stamp-of-the-wall-clock", "dispatcher's core", Profile::Any, 77),
     // The ledger.
