@@ -219,8 +219,10 @@ impl Access<'_> {
     /// Rows between two databases pass through one node. If each has nodes of its own, the copy would wait for ever.
     fn check_databases_are_seen_together(&self, copy: &CopySpec) -> Result<(), SpecError> {
         let is_between_databases = !copy.may_be_far(&copy.from) && !copy.may_be_far(&copy.to);
-        let names = copy.from.connection().zip(copy.to.connection());
-        let Some((source, target)) = names.filter(|_| is_between_databases) else { return Ok(()) };
+        if !is_between_databases {
+            return Ok(());
+        }
+        let (Some(source), Some(target)) = (copy.from.connection(), copy.to.connection()) else { return Ok(()) };
 
         let nodes_that_see = |name: &str| {
             let labels = planned_labels(self.ledger, self.planned, name);

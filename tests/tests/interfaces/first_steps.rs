@@ -68,6 +68,16 @@ fn the_id_of_an_array_is_shown_explained_and_retried() {
 }
 
 #[test]
+fn a_retry_that_waits_exits_with_the_end_of_the_job() {
+    let cluster = Cluster::start(1, Options::default());
+    let id = said(&cluster, &["submit", "--", "sh", "-c", "[ $RELAIS_ATTEMPT = 3 ] || exit 7"]);
+    assert_eq!(run(&cluster, "", &["wait", &id]).0, 7);
+
+    assert_eq!(run(&cluster, "", &["retry", "--wait", &id]).0, 7, "the second attempt fails, too");
+    assert_eq!(run(&cluster, "", &["retry", "--wait", &id]).0, 0);
+}
+
+#[test]
 fn a_limited_token_finds_only_its_jobs_and_is_revoked_by_name() {
     let cluster = Cluster::start(1, Options::default());
     let [own, foreign] =

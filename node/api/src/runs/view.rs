@@ -337,14 +337,20 @@ fn describe_copy(job: &Job, step: &Step) -> Option<String> {
         warning: Option<String>,
     }
 
-    let result = job.result.as_ref().filter(|_| step.kind == StepKind::Copy && job.state == JobState::Succeeded)?;
-    let Remarks { bad_rows, bad_rows_file, warning } = serde_json::from_str(result).ok()?;
+    if step.kind != StepKind::Copy || job.state != JobState::Succeeded {
+        return None;
+    }
+    let Remarks { bad_rows, bad_rows_file, warning } = serde_json::from_str(job.result.as_ref()?).ok()?;
 
-    let left_out = bad_rows.zip(bad_rows_file).map(|(count, file)| match count {
-        1 => format!("1 bad row was set aside in {file}"),
-        _ => format!("{count} bad rows were set aside in {file}"),
-    });
-    left_out.into_iter().chain(warning).reduce(|first, second| format!("{first}; {second}"))
+    let mut sentences = Vec::new();
+    match (bad_rows, bad_rows_file) {
+        (Some(1), Some(file)) => sentences.push(format!("1 bad row was set aside in {file}")),
+        (Some(count), Some(file)) => sentences.push(format!("{count} bad rows were set aside in {file}")),
+        _ => {}
+    }
+    sentences.extend(warning);
+
+    (!sentences.is_empty()).then(|| sentences.join("; "))
 }
 
 /// Returns the last error and the next time of a step that waits for another attempt.

@@ -85,13 +85,16 @@ impl Step {
     /// Returns the first table to which it adds rows without regard to those that are there already.
     pub(crate) fn appended_table(&self) -> Option<String> {
         if let Some(copy) = self.copy() {
-            let appends = !self.is_incremental() && !self.replaces() && copy.get("to").given("upsert").is_none();
-            return self.table_of("to").filter(|_| appends);
+            let upserts = copy.get("to").given("upsert").is_some();
+            let appends = !self.is_incremental() && !self.replaces() && !upserts;
+            return if appends { self.table_of("to") } else { None };
+        }
+        if !self.only_inserts() {
+            return None;
         }
 
-        let words = words_of(self.work().text());
-        let table = words.windows(2).find(|pair| pair[0] == "into").map(|pair| pair[1].clone());
-        table.filter(|_| self.only_inserts())
+        let mut from_into = words_of(self.work().text()).into_iter().skip_while(|word| word != "into");
+        from_into.nth(1)
     }
 
     /// Returns whether it is a load that deletes the rows of its table first.

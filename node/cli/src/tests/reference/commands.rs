@@ -95,7 +95,9 @@ pub(super) fn meaning(option: &Arg) -> String {
     if !choices.is_empty() {
         text += &format!(" [one of: `{}`]", choices.join("`, `"));
     }
-    if let Some(default) = option.get_default_values().first().filter(|_| !option.is_hide_default_value_set()) {
+
+    let shows_default = !option.is_hide_default_value_set();
+    if shows_default && let Some(default) = option.get_default_values().first() {
         text += &format!(" [default: {}]", default.display());
     }
     text
