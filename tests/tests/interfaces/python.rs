@@ -65,7 +65,9 @@ fn django_enqueues_a_task_and_reads_its_result() {
 #[test]
 #[ignore = "needs Python with pytest and Celery"]
 fn a_celery_application_runs_unchanged() {
-    [OLD, NEW].into_iter().for_each(|python| pytest(python, &["test_celery.py", "test_celery_commands.py"]));
+    for python in [OLD, NEW] {
+        pytest(python, &["test_celery.py", "test_celery_commands.py", "test_celery_records.py"]);
+    }
 }
 
 #[test]

@@ -16,12 +16,14 @@ from kombu.exceptions import EncodeError
 
 from ..app import Relais
 from ..errors import RelaisError, RequestRefused
-from ..values import DEPTH_MAX, Json, check, encode
+from ..values import DEPTH_MAX, Json, check, duration, encode
 
 RECORD_TASK = "celery.record"
 # In base64, a part still fits into a payload.
 PART_BYTES = 700 << 10
 PARTS_MAX = 100
+# A worker completes a record at once, so only a dead one keeps it for so many seconds.
+END_WAIT = 10
 
 
 def store(client: Relais, queue: str, fields: Json) -> str:
@@ -34,6 +36,8 @@ def delete(client: Relais, id: str) -> None:
     """Deletes a record or an ended job."""
     try:
         client.job(id).cancel()
+        # A cancel does not end a record that a worker holds, and only an ended job can be deleted.
+        client.transport.send("GET", f"jobs/{id}?wait={duration(END_WAIT)}", wait=END_WAIT)
         client.transport.send("DELETE", f"jobs/{id}")
     except RequestRefused as refused:
         if refused.status != 404:
