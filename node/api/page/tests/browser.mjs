@@ -9,6 +9,7 @@ import assert from "node:assert/strict";
 import { createHash, X509Certificate } from "node:crypto";
 import { createInterface } from "node:readline";
 import { mkdirSync, readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 import { walk } from "./walk.mjs";
 import { alerts } from "./alerts.mjs";
@@ -25,6 +26,9 @@ import { settings } from "./settings.mjs";
 import { signOn } from "./sign_on.mjs";
 import { tour } from "./tour.mjs";
 import { workflows } from "./workflows.mjs";
+
+/** Some calls to the browser have no timeout. Without this limit, one of them could hold up all tests for ever. */
+const PART_LIMIT_MINUTES = 30;
 
 const given = JSON.parse(process.argv[2] ?? "{}");
 mkdirSync(given.out, { recursive: true });
@@ -84,6 +88,11 @@ async function watched(options = {}) {
   return { context, seen };
 }
 
+async function failAtLimit() {
+  await sleep(PART_LIMIT_MINUTES * 60_000);
+  throw new Error(`it has not ended within ${PART_LIMIT_MINUTES} minutes`);
+}
+
 const parts = {
   walk,
   live,
@@ -107,7 +116,8 @@ let failed = false;
 for (const name of wanted) {
   const began = Date.now();
   try {
-    await parts[name]({ ...given, browser, watched, act, say: (text) => console.log(`# ${text}`) });
+    const running = parts[name]({ ...given, browser, watched, act, say: (text) => console.log(`# ${text}`) });
+    await Promise.race([running, failAtLimit()]);
     console.log(`# ${name}: passed in ${Date.now() - began} ms`);
   } catch (error) {
     failed = true;

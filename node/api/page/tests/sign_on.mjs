@@ -81,6 +81,9 @@ async function open(world, address, otherOrigins = []) {
   return page;
 }
 
+/** Closes a page with its context. `page.close()` can hang if the page navigates just then: crbug.com/536385539. */
+const close = (page) => page.context().close();
+
 async function enterName(page, name) {
   await page.locator("input[name=name]").fill(name);
   await button(page, "Enter").click();
@@ -153,8 +156,7 @@ async function rights(world) {
   await page.screenshot({ path: `${world.out}/sign-in.png` });
   await assert.rejects(ask(world.node, "/v1/me", { token }), /401/);
   await button(newTab, "Sign in with your account").waitFor();
-  await newTab.close();
-  await page.close();
+  await close(page);
 }
 
 async function approvals(world) {
@@ -174,8 +176,8 @@ async function approvals(world) {
     const { entries } = await world.send("GET", "/v1/audit");
     return entries.some((entry) => entry.action === "approveStep" && entry.token === "di@example.com");
   });
-  await starter.close();
-  await other.close();
+  await close(starter);
+  await close(other);
 }
 
 async function refusals(world) {
@@ -183,7 +185,7 @@ async function refusals(world) {
   await shows(stranger, "dialog", "not begun in this tab");
   await signIn(world, stranger, "cy");
   await shows(stranger, "dialog", "no rule gives cy@example.com access");
-  await stranger.close();
+  await close(stranger);
 
   // As behind a load balancer, another node gets the code. The provider has a new key by then.
   world.provider.replaceKey();
@@ -204,7 +206,7 @@ async function refusals(world) {
 
   await world.asAdmin(["token", "revoke", "bo@example.com"]);
   await shows(page, "dialog", "sign in again");
-  await page.close();
+  await close(page);
 }
 
 async function terminal(world) {
@@ -215,7 +217,7 @@ async function terminal(world) {
   await button(page, "Confirm").click();
   await enterName(page, "ada");
   await login;
-  await page.close();
+  await close(page);
 
   assert.match((await relais(world, ["whoami"])).stdout, /ada@example.com[^]*submit:etl/);
   const submitted = await relais(world, ["submit", "--queue", "etl", "-o", "json", "--", "true"]);
@@ -241,7 +243,7 @@ async function terminalWithBrowser(world) {
   await enterName(page, "di");
   await login;
   await shows(page, "body", "You can close this tab");
-  await page.close();
+  await close(page);
   assert.match((await relais(world, ["whoami"])).stdout, /di@example.com[^]*admin:etl/);
 
   await relais(world, ["token", "create", "--role", "submit", "--name", "etl-ci"]);
@@ -260,7 +262,7 @@ async function teamAdmin(world) {
   await page.goto(`${world.node.url}settings?tab=tokens`);
   await button(page, "Revoke etl-ci").waitFor();
   assert.equal(await page.locator("main tbody tr").count(), 1);
-  await page.close();
+  await close(page);
 }
 
 async function administration(world) {
@@ -279,13 +281,13 @@ async function administration(world) {
   await button(page, "Revoke it").click();
   await shows(page, "body", "is revoked");
   assert.doesNotMatch((await world.asAdmin(["sign-on", "logins"])).stdout, /di@/);
-  await page.close();
+  await close(page);
 }
 
 async function outages(world) {
   const page = await openAs(world, "ada", "/");
   const login = await tokenOf(page);
-  await page.close();
+  await close(page);
 
   world.provider.stop();
   await assert.rejects(relais(world, ["login"]), /the provider does not answer/);
