@@ -12,6 +12,7 @@
 //! continue. It has everything that was synced, and any part of the rest that the kernel had written back by then. The
 //! last write can be there while the first one is not. [`Disk::write_some_back`] makes the kernel write back more.
 
+use crate::cluster::wait::until;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -20,6 +21,7 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 const FILLER: &str = "filler";
@@ -27,6 +29,8 @@ const FILLER: &str = "filler";
 const XFS_MIB: u64 = 320;
 /// Mount options for an ext4 that commits by itself only every ten minutes.
 const EXT4_OPTIONS: &str = "loop,commit=600,errors=remount-ro";
+/// The time limit for the last process to close its files on an unmounted disk.
+const DETACH_LIMIT: Duration = Duration::from_secs(60);
 /// A shell script that unmounts everything when the test's process ends, however that happens.
 const UNMOUNT_SCRIPT: &str = r#"read -r _; umount -l "$0/data" "$0/outer"; rm -rf --one-file-system "$0""#;
 
@@ -191,9 +195,25 @@ impl Disk {
         while filler.write_all(&piece).is_ok() {}
     }
 
+    /// Unmounts the disk everywhere, and waits until the kernel has let go of its file system. Until then, mounting the
+    /// image would bring back the same file system, with its errors and its cache.
+    fn detach(&self) {
+        unmount(&self.path());
+
+        // Other tests make mount namespaces, and each gets a copy of this mount. Removing the mount point ends the copies.
+        fs::remove_dir(self.path()).expect("an empty mount point");
+        fs::create_dir(self.path()).expect("a folder");
+
+        until("an image without a loop device", DETACH_LIMIT, || {
+            let devices =
+                Command::new("losetup").arg("--associated").arg(self.image()).output().expect("losetup is installed");
+            devices.stdout.is_empty().then_some(())
+        });
+    }
+
     /// Repairs a broken disk. It keeps the data that reached it.
     pub fn mend(&self) {
-        unmount(&self.path());
+        self.detach();
         if self.kind == Kind::Failing {
             let _ = fs::remove_file(self.outer().join(FILLER));
         }
@@ -238,7 +258,7 @@ impl Disk {
 
     /// Restores the power: mounts the disk in its state at the cut. No process may use it meanwhile.
     pub fn restore_power(&self) {
-        unmount(&self.path());
+        self.detach();
         fs::rename(self.at_cut(), self.image()).expect("a disk whose power was cut");
         self.mount();
     }
@@ -259,9 +279,8 @@ impl Drop for Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::wait::until;
+    use std::io::Read;
     use std::os::unix::fs::FileExt;
-    use std::time::Duration;
 
     #[test]
     #[ignore = "long: power cuts; needs root and xfsprogs"]
@@ -319,5 +338,24 @@ mod tests {
         disk.mend();
         write(&disk, "mended").unwrap();
         assert_eq!(fs::read(disk.path().join("before")).unwrap(), [9; 1 << 20]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_disk_is_repaired_while_another_namespace_has_a_copy_of_its_mount() {
+        let disk = Disk::new(Kind::Small, 24);
+
+        // It ends when its input is closed.
+        let mut holder = Command::new("unshare");
+        holder.args(["--mount", "sh", "-c", "echo; read -r _"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut holder = holder.spawn().unwrap();
+        holder.stdout.take().unwrap().read_exact(&mut [0]).expect("the namespace is there");
+
+        disk.turn_read_only();
+        disk.mend();
+        let written = fs::write(disk.path().join("mended"), b"written");
+
+        holder.wait().unwrap();
+        written.unwrap();
     }
 }

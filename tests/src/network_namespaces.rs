@@ -88,8 +88,7 @@ impl Namespaces {
         Ipv4Addr::new(10, 64 + (self.subnet >> 8 & 0x3f) as u8, (self.subnet & 0xff) as u8, last)
     }
 
-    /// Returns the words that start a command in a namespace. Unlike `ip netns exec`, they copy no mounts. A copy would keep
-    /// another test from unmounting its [disk](crate::loop_disk).
+    /// Returns the words that start a command in a namespace.
     #[must_use]
     pub fn enter(&self, number: usize) -> [String; 2] {
         ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.space(number))]

@@ -4,7 +4,7 @@
 //! [`Namespaces`], without delay. Nodes reach each other through `wan`, whose packets `wide_network/router.py` carries.
 //! It needs root, `ip`, `nft`, Python and `/dev/net/tun`.
 
-use crate::cluster::{Node, NodeLocation, TestPermit};
+use crate::cluster::{Node, NodeLocation};
 use crate::network_namespaces::Namespaces;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -76,13 +76,8 @@ impl WideNetwork {
     }
 
     /// Like [`WideNetwork::places`], but the nodes can resolve the [names](WideNetwork::host_name) of the machines.
-    ///
-    /// # Panics
-    /// Unless the test has the whole machine. Each node has a copy of all mounts, also of the disks of other tests.
     #[must_use]
     pub fn places_with_names(&self) -> Vec<NodeLocation> {
-        assert!(TestPermit::shared().is_exclusive(), "a test with host names needs `TestPermit::exclusive`");
-
         let mut places = self.places();
         for place in &mut places {
             place.under.extend(["unshare", "--mount", "sh", "-c", WITH_OWN_HOSTS].map(str::to_owned));

@@ -7,6 +7,7 @@ use serde_json::json;
 use std::time::Duration;
 
 fn start() -> (WideNetwork, Cluster) {
+    // With the whole machine, the nodes run with the shipped timers.
     let _permit = TestPermit::exclusive();
     let network = WideNetwork::lay(3, Duration::from_millis(2), 0.0);
     let cluster = Cluster::start(3, Options { places: network.places_with_names(), ..Options::default() });
