@@ -151,7 +151,7 @@ async fn a_cursor_without_a_name_is_listed_until_it_gets_one() {
 #[actix_web::test]
 async fn no_cursor_is_changed_while_an_old_node_would_ignore_that() {
     let server = TestServer::with_slots(1);
-    server.node.add_nodes_of(&["0.7.0"]);
+    server.node.add_outdated_nodes();
     run_nightly(&server, copy_of_files()).await;
 
     let path = format!("/v1/cursors/{}", names(&server, "", "").await[0]);

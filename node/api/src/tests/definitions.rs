@@ -97,7 +97,7 @@ async fn sql_server_and_workbooks_wait_for_the_upgrade_of_all_nodes() {
     let from = json!({"connection": "share", "path": "plan.xlsx", "format": "xlsx"});
     let load = json!({"kind": "copy", "payload": {"from": from, "to": {"connection": "db", "table": "plan"}}});
 
-    for (others, is_allowed) in [(&[][..], true), (&["0.7.0"], false)] {
+    for (others, is_allowed) in [(&[][..], true), (&["0.7.0", "0.8.0"], false)] {
         let server = TestServer::current(0);
         server.node.add_nodes_of(others);
         server.send_json("PUT", "/v1/secrets/key", &json!({"value": "hush-hush"})).await;

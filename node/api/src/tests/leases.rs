@@ -345,14 +345,8 @@ async fn a_brief_lease_has_only_the_fields_that_are_set() {
 
 #[actix_web::test]
 async fn each_report_has_its_own_result_whether_or_not_they_share_a_record() {
-    let current = env!("CARGO_PKG_VERSION");
-    for (version, bytes) in [(current, 1), (current, 60_000), ("0.6.0", 1)] {
-        let server = TestServer::with_slots(0);
-        server.node.set_version(version);
-        if version != current {
-            // The old node counts only beside one that lets it in.
-            server.node.add_nodes_of(&["0.7.0"]);
-        }
+    for bytes in [1, 60_000] {
+        let server = TestServer::current(0);
         let text = "x".repeat(bytes);
         for number in 0..20 {
             server.job(&json!({"kind": "external", "payload": [number, text]}).to_string()).await;

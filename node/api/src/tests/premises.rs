@@ -92,7 +92,7 @@ async fn a_request_that_changes_its_own_premise_can_be_proposed_twice() {
 #[actix_web::test]
 async fn no_guard_is_sent_while_a_node_cannot_read_it() {
     let server = TestServer::with_slots(0);
-    server.node.add_nodes_of(&["0.7.0"]);
+    server.node.add_outdated_nodes();
     server.node.before_commit.lock().push(Record::put_state(SIGN_ON, "{}".to_owned()));
     assert_eq!(server.post("/v1/jobs", NOOP).await.status, 201);
 }

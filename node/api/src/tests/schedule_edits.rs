@@ -111,32 +111,24 @@ async fn a_failing_schedule_shows_in_lists_and_metrics() {
 async fn fields_wait_until_all_nodes_know_them() {
     let server = TestServer::with_slots(0);
     let noop = json!({"kind": "noop", "payload": {}});
-    let with_share = json!({"every": "1h", "job": {"kind": "noop", "payload": {}, "share": "a"}});
-    server.node.add_nodes_of(&["0.7.0"]);
-    assert_eq!(server.send_json("PUT", PATH, &with_share).await.status, 201);
+    let moved = json!({"cron": "@daily", "skip_dates": ["12-25"], "move_skipped": "before", "job": noop});
+    assert_eq!(server.send_json("PUT", PATH, &moved).await.status, 201);
 
-    // The node of version 0.7.0 lets this one in.
-    server.node.add_nodes_of(&["0.6.0"]);
-    let problem = server.send_json("PUT", PATH, &with_share).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/job/share");
-    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.7.0"), "{problem}");
+    server.node.add_outdated_nodes();
+    let problem = server.send_json("PUT", PATH, &moved).await.problem(409);
+    assert_eq!(problem["errors"][0]["pointer"], "/move_skipped");
+    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.8.0"), "{problem}");
     assert_eq!(server.send_json("PUT", PATH, &json!({"cron": "@daily", "job": noop})).await.status, 200);
 }
 
 #[actix_web::test]
 async fn a_holiday_is_a_warning_until_its_run_is_moved() {
     let server = TestServer::with_slots(0);
-    let allow = |rules: &str| {
-        server.node.apply(vec![Record::Setting { key: "upgrade_rules".into(), value: rules.into() }]);
-    };
-    allow("7");
     let wages = json!({"cron": "0 18 LW * *", "skip_dates": ["2026-11-30"], "job": {"kind": "noop", "payload": {}}});
     let lost = server.send_json("PUT", PATH, &wages).await.json();
     assert!(lost["warnings"].to_string().contains("November 2026 loses"), "{lost}");
 
     let change = json!({"move_skipped": "before"});
-    server.send_json("PATCH", PATH, &change).await.problem(409);
-    allow("8");
     server.send_json("PATCH", PATH, &change).await;
     let moved = server.send_json("PATCH", PATH, &json!({"missed": "once"})).await.json();
     assert_eq!(moved["move_skipped"], "before", "{moved}");

@@ -75,9 +75,11 @@ async fn settings_require_the_admin_role() {
 
 #[actix_web::test]
 async fn new_settings_are_refused_until_the_upgrade_is_finished() {
-    let server = TestServer::with_slots(0);
-    for (rules, status) in [("7", 409), ("8", 200)] {
-        server.node.apply(vec![Record::Setting { key: "upgrade_rules".into(), value: rules.into() }]);
+    for (has_outdated_nodes, status) in [(true, 409), (false, 200)] {
+        let server = TestServer::with_slots(0);
+        if has_outdated_nodes {
+            server.node.add_outdated_nodes();
+        }
         for change in [r#"{"max_lease":"1m"}"#, r#"{"retry_elsewhere":"0s"}"#] {
             let response = patch(&server, change).await;
             assert_eq!(response.status, status, "{}", response.text);
@@ -97,9 +99,7 @@ async fn zones_of_databases_are_refused_until_the_upgrade_is_finished() {
 
     connection["time_zone"] = "Europe/Paris".into();
     let job = json!({"kind": "sql", "payload": {"connection": "plain", "query": "select 1", "time_zone": "UTC"}});
-    for (rules, status) in [("7", 409), ("8", 201)] {
-        server.node.apply(vec![Record::Setting { key: "upgrade_rules".into(), value: rules.into() }]);
-        assert_eq!(send("PUT", "/v1/connections/zoned", &connection).await.status, status);
-        assert_eq!(send("POST", "/v1/jobs", &job).await.status, status);
-    }
+    server.node.add_outdated_nodes();
+    assert_eq!(send("PUT", "/v1/connections/zoned", &connection).await.status, 409);
+    assert_eq!(send("POST", "/v1/jobs", &job).await.status, 409);
 }

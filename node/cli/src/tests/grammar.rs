@@ -60,11 +60,13 @@ fn no_command_has_a_second_name_for_a_common_verb() {
     }
 }
 
-/// Each line of the file has a command of 0.7.0, a colon, and the flags in its help.
+/// Each line contains a command, a colon, and the flags in its help. A later release lists only what it added.
+const RELEASED_COMMANDS: [&str; 2] = [include_str!("0.7.0.txt"), include_str!("0.8.0.txt")];
+
 #[test]
-fn each_command_and_flag_of_0_7_0_is_understood() {
+fn each_released_command_and_flag_is_understood() {
     let mut program = tree();
-    for line in include_str!("0.7.0.txt").lines() {
+    for line in RELEASED_COMMANDS.into_iter().flat_map(str::lines) {
         let (command, flags) = line.split_once(':').unwrap();
         let help = parse(&mut program, &format!("{command} --help")).unwrap_err();
         assert_eq!(help.kind(), ErrorKind::DisplayHelp, "relais {command}: {help}");

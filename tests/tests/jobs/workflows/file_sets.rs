@@ -72,12 +72,3 @@ fn a_worker_only_node_fetches_a_set() {
     relais(&cluster, 0, &["apply", &project]);
     assert_says(&cluster, 0, &["run", "w", "--follow"], "got 310 model-0 kept");
 }
-
-#[test]
-#[ignore = "needs the released programs"]
-fn during_an_upgrade_the_files_travel_in_the_documents() {
-    let cluster = Cluster::in_upgrade(Options::default());
-    relais(&cluster, 0, &["apply", &project(&cluster, 20, 0)]);
-    assert_says(&cluster, 0, &["run", "w", "--follow"], "got 30 model-0 kept");
-    assert_says(&cluster, 2, &["apply", &project(&cluster, 1_001, 0)], "finish the upgrade");
-}

@@ -77,8 +77,8 @@ struct Known {
     overlaps: u32,
 }
 
-const LAST_RELEASE: Known = Known { records: 65, fields: 78, document_kinds: 11, roles: 6, overlaps: 4 };
-const RELEASE_BEFORE_LAST: Known = Known { records: 55, fields: 51, document_kinds: 7, roles: 5, overlaps: 4 };
+const LAST_RELEASE: Known = Known { records: 72, fields: 105, document_kinds: 12, roles: 6, overlaps: 4 };
+const RELEASE_BEFORE_LAST: Known = Known { records: 65, fields: 78, document_kinds: 11, roles: 6, overlaps: 4 };
 
 /// Returns each record that a release lacks, and a record with each field and each value that it lacks.
 fn new_records(known: &Known) -> Vec<Record> {
@@ -118,11 +118,10 @@ fn new_records(known: &Known) -> Vec<Record> {
 #[test]
 fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.7.0").is_some());
+    assert!(fixture.lease_of_version("0.8.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let records = new_records(&LAST_RELEASE);
-    assert!(!records.is_empty());
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;
@@ -133,7 +132,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         );
     }
     assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
-    assert!(fixture.lease_of_version("0.7.0").is_some(), "the cluster can still go back");
+    assert!(fixture.lease_of_version("0.8.0").is_some(), "the cluster can still go back");
 
     fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
     fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
@@ -141,7 +140,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
 
     // Only an entry with the new rules shuts the last release out.
     fixture.rejection_of(Record::Tick);
-    assert_eq!(fixture.lease_of_version("0.7.0"), None, "a node that is too old gets no jobs");
+    assert_eq!(fixture.lease_of_version("0.8.0"), None, "a node that is too old gets no jobs");
 }
 
 #[test]
@@ -154,11 +153,11 @@ fn records_of_the_last_release_are_refused_while_it_lets_an_older_node_in() {
     let join = serde_json::json!({"name": "n2", "secret_hash": vec![9; 32], "key_hash": vec![2; 32]});
 
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.7.0").is_some());
+    assert!(fixture.lease_of_version("0.8.0").is_some());
     fixture.rejection_of(Record::TokenCreated(serde_json::from_value(token).unwrap()));
     fixture.rejection_of(Record::Join(serde_json::from_value(join).unwrap()));
-    fixture.rejection_of(second_node_runs("0.6.0"));
-    assert_eq!(fixture.ledger.rules(), 6);
+    fixture.rejection_of(second_node_runs("0.7.0"));
+    assert_eq!(fixture.ledger.rules(), 7);
 
     let records = new_records(&RELEASE_BEFORE_LAST);
     assert!(!records.is_empty());

@@ -64,11 +64,11 @@ async fn the_role_run_in_one_queue_and_submit_in_another_cancel_no_job_of_the_fi
 }
 
 #[actix_web::test]
-async fn a_share_waits_until_all_nodes_know_it() {
+async fn a_new_field_is_rejected_until_all_nodes_know_it() {
     let server = TestServer::with_slots(0);
-    server.node.add_nodes_of(&["0.6.0", "0.7.0"]);
+    server.node.add_outdated_nodes();
 
-    let job = json!({"kind": "noop", "payload": {}, "share": "a"});
+    let job = json!({"kind": "noop", "payload": {}, "unique": {"key": "a", "scope": "queue"}});
     let problem = ask(&server, "", "POST jobs", job).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/share");
+    assert_eq!(problem["errors"][0]["pointer"], "/unique/scope");
 }

@@ -25,12 +25,11 @@ pub(super) fn file_set(work: &Work) -> Outcome<HalfDone> {
     let script = work.note("next");
     let list = format!("{} 644 {} bin/next.sh\n", hash(script.as_bytes()), script.len());
     let mut next = exec("sh bin/next.sh");
-    next["files"] = match work.ask_as(&work.token, "POST", "files", &json!({"texts": [script, list]}))?.status {
-        204 => json!([{"path": ".", "size": list.len(), "sha256": hash(list.as_bytes())}]),
-        // The last release has no sets.
-        404 => json!([{"path": "bin/next.sh", "content": script}]),
-        status => return Err(format!("the upload has the status {status}")),
-    };
+    let status = work.ask_as(&work.token, "POST", "files", &json!({"texts": [script, list]}))?.status;
+    if status != 204 {
+        return Err(format!("the upload has the status {status}"));
+    }
+    next["files"] = json!([{"path": ".", "size": list.len(), "sha256": hash(list.as_bytes())}]);
 
     let first = work.submit(exec(&work.hold_and_note("done")))?;
     let next = work.submit(depending_on(&first, next))?;

@@ -6,7 +6,6 @@ use crate::nodes::crossing::expect::Expect::{
 use crate::nodes::crossing::expect::Times::{Once, OncePerHistory};
 use crate::nodes::crossing::expect::{HalfDone, succeeded};
 use crate::nodes::crossing::work::{Outcome, Work, keep_trying, text_of};
-use relais_tests::cluster::program::LAST_RELEASE;
 use serde_json::{Value, json};
 
 /// The first step has left a result and a file. One item is held, and the other has not started.
@@ -46,16 +45,13 @@ pub(super) fn staging(work: &Work) -> Outcome<HalfDone> {
     let stage = work.name.to_lowercase().replace('-', "_");
     let sql = |query: &str| json!({"connection": "database", "query": query});
     let from = json!({"connection": "database", "query": "select 1 as id", "since": {"column": "id"}});
-    let mut steps = json!({
+    let cursor = json!({"name": work.name, "commit": "run"});
+    let steps = json!({
         "clear": {"sql": sql(&format!("create table if not exists {stage} (id int); delete from {stage}"))},
-        "pull": {"needs": ["clear"], "copy": {"from": from, "to": {"connection": "database", "table": stage}}},
+        "pull": {"needs": ["clear"], "copy": {"from": from, "to": {"connection": "database", "table": stage}, "cursor": cursor}},
         "held": {"needs": ["pull"], "run": work.hold_and_note("passed")},
         "merge": {"needs": ["held"], "sql": sql(&format!("insert into effects select '{}', 'row' from {stage}", work.name))},
     });
-    // Before an upgrade, a cursor can't have a name.
-    if !work.get("nodes")?["nodes"].to_string().contains(&format!("\"{LAST_RELEASE}\"")) {
-        steps["pull"]["copy"]["cursor"] = json!({"name": work.name, "commit": "run"});
-    }
     let workflow = work.store("main", json!({"overlap": "queue", "steps": steps}))?;
     let first = work.start(&workflow)?;
     work.await_all(&[ScriptHeld])?;
@@ -161,15 +157,11 @@ pub(super) fn trial(work: &Work) -> Outcome<HalfDone> {
     steps["held"] = json!({"needs": ["first"], "run": work.hold_and_note("passed")});
     steps["last"] = json!({"needs": ["held"], "run": format!("grep -q kept kept; {}", work.note("last"))});
 
-    // Before an upgrade, a trial can neither borrow steps nor bring children.
-    let mut body = json!({});
-    if !work.get("nodes")?["nodes"].to_string().contains(&format!("\"{LAST_RELEASE}\"")) {
-        let real = work.start(&name)?;
-        work.await_all(&[succeeded(&real)])?;
-        steps["call"] = json!({"needs": ["last"], "workflow": "tried-child"});
-        body = json!({"continues": real, "children": [define("tried-child", &json!({"work": {"run": ":"}}))]});
-    }
-    body["definition"] = define(&name, &steps);
+    let real = work.start(&name)?;
+    work.await_all(&[succeeded(&real)])?;
+    steps["call"] = json!({"needs": ["last"], "workflow": "tried-child"});
+    let child = define("tried-child", &json!({"work": {"run": ":"}}));
+    let body = json!({"definition": define(&name, &steps), "continues": real, "children": [child]});
     let run = text_of(&work.post("runs", &body)?, "id")?;
     work.await_all(&[ScriptHeld])?;
 
