@@ -23,6 +23,7 @@ mod services;
 mod start;
 mod stop;
 mod worker;
+mod worker_settings;
 
 use crate::base::exit::Ending;
 use crate::base::logging::{print_error, print_line};

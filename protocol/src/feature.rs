@@ -149,6 +149,9 @@ pub enum Feature {
     HashedKeys,
     /// A waiting job can be started at once, or get another priority.
     JobChanges,
+    /// A node that goes offline keeps its attempts until the dispatcher reassigns them one by one. After a failover, a node gets
+    /// jobs only once it has reported to the new dispatcher.
+    PausedAttempts,
 }
 
 impl Feature {
@@ -223,6 +226,7 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
+            Self::PausedAttempts => 9,
         }
     }
 

@@ -78,8 +78,8 @@ impl AuditId {
 impl Fence {
     /// Returns the token of attempt `number` that starts in `epoch`. `number` counts all attempts of the job, from 1.
     #[must_use]
-    pub fn new(epoch: Epoch, number: u16) -> Self {
-        Self(epoch.0 * 65_536 + u64::from(number))
+    pub const fn new(epoch: Epoch, number: u16) -> Self {
+        Self(epoch.0 * 65_536 + number as u64)
     }
 
     /// Returns the attempt number.

@@ -46,6 +46,7 @@ pub mod network;
 pub mod node;
 pub mod old_form;
 pub mod pace;
+pub mod patience;
 pub mod queue;
 mod queue_name;
 pub mod record;

@@ -111,7 +111,7 @@ pub enum NodeState {
     Online,
     /// Unreachable. It keeps its running jobs and gets no new ones.
     Suspect,
-    /// Its leases have expired.
+    /// Dead, or unreachable for longer than the setting `reassign_after`.
     Offline,
     /// It has shut down.
     Left,
@@ -211,6 +211,12 @@ impl NodeRow {
     #[must_use]
     pub fn is_ephemeral(&self) -> bool {
         self.fields.ephemeral().is_some()
+    }
+
+    /// Returns whether the node has yet to report to the current dispatcher.
+    #[must_use]
+    pub fn is_unheard(&self) -> bool {
+        self.fields.unheard().is_some()
     }
 
     /// Returns whether the node gets new jobs.

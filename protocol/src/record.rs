@@ -304,9 +304,9 @@ pub enum Record {
     },
     /// Like a `LeaseEnd` for each of them.
     LeaseEnds(Vec<LeaseEnd>),
-    /// Makes the leases of attempts on nodes longer.
+    /// Makes the leases of attempts on nodes longer. Only 0.8.0 proposes it.
     LeasesGrown(Vec<GrownLease>),
-    /// Declares attempts lost whose grown leases have expired.
+    /// Declares attempts on a silent node lost.
     LeasesExpired(Vec<(JobId, Fence)>),
     /// Refuses so many records after it in the same entry, unless its premises are true.
     Guard(Box<Guard>, u32),
@@ -320,7 +320,7 @@ pub enum Record {
     PrioritySet(JobId, u8),
 }
 
-/// The lease of an attempt that has run for long. The attempt may go on while either this lease or that of its node lasts.
+/// The longer lease that 0.8.0 gives a long-running attempt. A worker of that version keeps running the attempt until it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrownLease {
     /// The job.

@@ -10,6 +10,7 @@ use crate::feature::Feature;
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::kept::KeepIn;
+use crate::patience::Patience;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
 use crate::units::{self, Units};
 use serde::{Deserialize, Serialize};
@@ -44,8 +45,8 @@ pub struct Settings {
     pub lease_ms: u64,
     /// The same for a pair. It must be longer than a takeover.
     pub pair_lease_ms: u64,
-    /// Up to which length the lease of an attempt grows with its age, in ms.
-    pub max_lease_ms: u64,
+    /// How long the cluster waits for a silent node before it reassigns the node's jobs.
+    pub patience: Patience,
     /// How long a retry waits for a node on which its job has not failed, in ms. With 0 it does not wait.
     pub retry_elsewhere_ms: u64,
     /// The number of voters once the cluster has that many nodes: 1, 3, 5 or 7.
@@ -166,7 +167,7 @@ impl Default for Settings {
             takeover_after_ms: 3_000,
             lease_ms: 3_000,
             pair_lease_ms: 6_000,
-            max_lease_ms: 120_000,
+            patience: Patience::default(),
             retry_elsewhere_ms: 300_000,
             voters: 5,
             replace_after_ms: 60_000,
@@ -202,12 +203,13 @@ impl Default for Settings {
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 35] = [
+    pub const KEYS: [&'static str; 36] = [
         "name",
         "takeover",
         "takeover_after",
         "lease",
         "pair_lease",
+        "reassign_after",
         "max_lease",
         "retry_elsewhere",
         "voters",
@@ -266,7 +268,8 @@ impl Settings {
             "takeover_after" => self.takeover_after_ms = span("takeover_after", text, 1_000, 3_600_000)?,
             "lease" => self.lease_ms = span("lease", text, 2_000, 300_000)?,
             "pair_lease" => self.pair_lease_ms = span("pair_lease", text, 3_500, 4_000_000)?,
-            "max_lease" => self.max_lease_ms = span_or_zero("max_lease", text, 600_000)?,
+            "reassign_after" => self.patience.reassign_after_ms = span_or_zero("reassign_after", text, 600_000)?,
+            "max_lease" => self.patience.max_lease_ms = span_or_zero("max_lease", text, 600_000)?,
             "retry_elsewhere" => self.retry_elsewhere_ms = span_or_zero("retry_elsewhere", text, 86_400_000)?,
             "voters" => self.voters = checked("voters", text, voters)?,
             "replace_after" => self.replace_after_ms = span("replace_after", text, 1_000, 30 * 86_400_000)?,
@@ -373,7 +376,8 @@ impl Settings {
             "takeover_after" => duration_text(self.takeover_after_ms),
             "lease" => duration_text(self.lease_ms),
             "pair_lease" => duration_text(self.pair_lease_ms),
-            "max_lease" => duration_text(self.max_lease_ms),
+            "reassign_after" => duration_text(self.patience.reassign_after_ms),
+            "max_lease" => duration_text(self.patience.max_lease_ms),
             "retry_elsewhere" => duration_text(self.retry_elsewhere_ms),
             "voters" => self.voters.to_string(),
             "replace_after" => duration_text(self.replace_after_ms),
@@ -415,6 +419,7 @@ impl Settings {
         match key {
             "idempotency_retention" => Some(Feature::HashedKeys),
             "max_lease" => Some(Feature::GrownLeases),
+            "reassign_after" => Some(Feature::PausedAttempts),
             "retry_elsewhere" => Some(Feature::Fitness),
             "ephemeral_timeout" => Some(Feature::EphemeralNodes),
             _ => None,

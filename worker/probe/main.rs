@@ -115,6 +115,7 @@ fn task(number: u64, output: &Output, work_dir: PathBuf) -> Task {
         node_name: "n1".to_owned(),
         extra_env: Vec::new(),
         work_dir,
+        pause: Default::default(),
         leased: false,
         input: Default::default(),
         output: output.capture(job, 1),

@@ -8,7 +8,7 @@ mod progress;
 mod results;
 
 use crate::core::{Effect, Input, Worker, WorkerCounts};
-use crate::executor::{Executors, StopReason, Task, origin};
+use crate::executor::{Executors, Pause, StopReason, Task, origin};
 use crate::output::Output;
 use crate::spawner::Spawner;
 use actix::prelude::*;
@@ -201,6 +201,8 @@ pub struct WorkerActor {
     handle: WorkerHandle,
     /// Stop signals of the running attempts.
     running: BTreeMap<(JobId, Fence), watch::Sender<Option<StopReason>>>,
+    /// Pauses and resumes the parts of attempts that run inside the node.
+    is_leased: watch::Sender<bool>,
     /// Where to send the answer to the current orders.
     orders_reply: Option<oneshot::Sender<OrdersAnswer>>,
     persisted_term: PersistedTerm,
@@ -221,6 +223,7 @@ pub fn start(parts: WorkerParts, handle: &WorkerHandle, guard: Box<dyn Send>) {
         persisted_term,
         handle: handle.clone(),
         running: BTreeMap::new(),
+        is_leased: watch::Sender::new(false),
         orders_reply: None,
         is_gathering: false,
         unsettled_ticks: None,
@@ -356,15 +359,18 @@ impl WorkerActor {
         let now = self.parts.context.now();
         let may_change_lease = matches!(input, Input::Answered(..) | Input::Alone(_));
         let effects = self.parts.core.handle(now, input);
-        let left = self.parts.core.lease_left_ms(now);
-        // A new lease resumes suspended processes. Don't renew it before the processes to be killed are dead.
-        let kills = effects.iter().any(|effect| matches!(effect, Effect::Stop { kill: true, .. }));
-        if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease && left > 0 && !kills) {
-            // The remaining time, not the full lease: the lease counts from when the report was sent.
-            spawner.set_leases(boot_ms, left, self.parts.core.grown_leases(now));
-        }
+        // The effects come first: attempts that were reassigned must be killed before a new lease resumes the others.
         for effect in effects {
             self.perform(effect, ctx);
+        }
+        let core = &self.parts.core;
+        let is_leased = core.is_leased(now);
+        if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease && is_leased) {
+            // The remaining time, not the full lease: the lease counts from when the report was sent.
+            spawner.set_lease(boot_ms.saturating_add(core.lease_left_ms(now)), core.pause_limit_ms());
+        }
+        if is_leased != *self.is_leased.borrow() {
+            self.announce_lease(is_leased);
         }
         if let Some(until) = self.parts.core.gathers_until(now).filter(|_| !self.is_gathering) {
             self.is_gathering = true;
@@ -375,12 +381,24 @@ impl WorkerActor {
         }
     }
 
+    fn announce_lease(&self, is_leased: bool) {
+        match (is_leased, self.parts.core.running()) {
+            (_, 0) => {}
+            (true, jobs) => tracing::info!(jobs, "the lease was renewed; paused jobs resume"),
+            (false, jobs) => tracing::warn!(jobs, "the lease expired; jobs are paused until the dispatcher answers"),
+        }
+        self.is_leased.send_replace(is_leased);
+    }
+
     fn perform(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
             Effect::Start(order) => self.run(*order),
             Effect::Stop { job, fence, kill } => {
                 if let Some(stop) = self.running.get(&(job, fence)) {
                     stop.send_replace(Some(if kill { StopReason::Fenced } else { StopReason::Cancel }));
+                }
+                if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| kill) {
+                    spawner.fence(job, fence);
                 }
             }
             Effect::Report(to, number, report) => {
@@ -418,6 +436,9 @@ impl WorkerActor {
             | JobRole::Wait(..)
             | JobRole::Scan(_) => Output::capture,
         };
+        let leased = order.on_disconnect == OnDisconnect::Stop;
+        let pause =
+            if leased { Pause::without_lease(self.is_leased.subscribe(), stopped.clone()) } else { Pause::default() };
         let task = Task {
             job: order.job,
             fence: order.fence,
@@ -429,7 +450,8 @@ impl WorkerActor {
             node_name: self.parts.name.clone(),
             extra_env: origin::env_vars(order.job, order.origin.as_ref(), order.traced.as_deref()),
             work_dir: self.parts.work_dir.clone(),
-            leased: order.on_disconnect == OnDisconnect::Stop,
+            leased,
+            pause,
             input: Default::default(),
             output: capture(&self.parts.output, order.job, order.fence.number()),
             progress: Some(self.handle.progress.begin((order.job, order.fence))),

@@ -3,8 +3,8 @@
 //!
 //! - **Terms.** The worker obeys the highest dispatcher term that it has seen, and refuses orders of lower ones.
 //! - **Leases.** Nothing runs without a lease, unless this node is the whole cluster. A lease counts from when the
-//!   report that renewed it was *sent*. Attempts that must not outlive the lease are killed [`WorkerConfig::margin_ms`]
-//!   before it ends. An old attempt has a longer lease of its own.
+//!   report that renewed it was *sent*. Attempts are paused while the worker has no lease, and resume only after the
+//!   dispatcher confirms that they still belong here.
 //! - **Results.** Each result is reported until the dispatcher has settled it, that is, committed it to the journal.
 //!   Settled attempts are remembered for a while, so that a late or repeated order does not run them again.
 
@@ -15,13 +15,14 @@ mod report;
 
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
-use leases::{lease_expired_result, lost_result};
+use leases::{Lease, lost_result};
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
 use relais_protocol::kind::JobKind;
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::node::NodeFacts;
+use relais_protocol::patience::Patience;
 use relais_protocol::record::{BATCH_BYTES_MAX, Finish};
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
@@ -32,11 +33,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub struct WorkerConfig {
     /// The heartbeat interval until the length of the lease is known. After that, it is a sixth of the lease.
     pub heartbeat_ms: u64,
-    /// How long before the end of the lease attempts are killed.
+    /// How long before the end of the lease the worker stops relying on it.
     pub margin_ms: u64,
-    /// How long a worker whose lease expired during a sleep may wait for the dispatcher before it kills its processes.
-    /// Use 0 if no spawner suspends the processes meanwhile.
-    pub confirm_ms: u64,
     /// The highest number of results in one report.
     pub finished_max: usize,
     /// The highest number of encoded bytes of results in one report. A single longer result is still sent. They must
@@ -54,7 +52,6 @@ impl Default for WorkerConfig {
         Self {
             heartbeat_ms: 500,
             margin_ms: 300,
-            confirm_ms: 0,
             finished_max: 1_000,
             finished_bytes_max: BATCH_BYTES_MAX / 2,
             settled_max: 100_000,
@@ -84,6 +81,8 @@ pub enum Input {
     Facts(NodeFacts),
     /// Whether this node is the whole cluster. Then it needs no lease, since no other node can take over its jobs.
     Alone(bool),
+    /// The settings that limit how long attempts stay paused have changed.
+    Patience(Patience),
     /// Whether the voters are far away. Then a report does not wait for the answer to the last one.
     Far(bool),
     /// This node will leave: finish the running attempts and start no new ones.
@@ -122,7 +121,7 @@ pub enum Effect {
 pub struct WorkerCounts {
     /// Orders that were refused because of their lower dispatcher term.
     pub stale_orders: u64,
-    /// Attempts that were killed because the lease expired.
+    /// Attempts that were killed after the lease expired.
     pub fenced: u64,
     /// Attempts that were started.
     pub started: u64,
@@ -131,9 +130,8 @@ pub struct WorkerCounts {
 struct Running {
     fence: Fence,
     on_disconnect: OnDisconnect,
-    /// The end of its own lease, once that has grown beyond the lease of the node.
-    grown_lease_until: Option<Mono>,
-    /// Whether it is a process. The spawner suspends processes whose lease expired during a sleep.
+    started_at: Mono,
+    /// Whether it is a process, as opposed to a task inside the node.
     is_process: bool,
     /// Whether it was asked to stop.
     stopping: bool,
@@ -149,13 +147,12 @@ pub struct Worker {
     facts: NodeFacts,
     dispatcher_term: DispatcherTerm,
     dispatcher: Option<NodeId>,
-    lease_until: Option<Mono>,
+    lease: Option<Lease>,
     /// Whether this node is the whole cluster.
     alone: bool,
-    /// When the last input was processed.
-    last_input_at: Mono,
-    /// Until then, processes are not killed for an expired lease. Set after a sleep, until the dispatcher has answered.
-    confirm_until: Mono,
+    patience: Patience,
+    /// When the worker noticed that its lease had expired.
+    paused_since: Option<Mono>,
     running: BTreeMap<JobId, Running>,
     unsettled: BTreeMap<(JobId, Fence), Finish>,
     /// Results that are not in a report yet.
@@ -195,10 +192,10 @@ impl Worker {
             facts: NodeFacts::default(),
             dispatcher_term,
             dispatcher: None,
-            lease_until: None,
+            lease: None,
             alone: false,
-            last_input_at: Mono(0),
-            confirm_until: Mono(0),
+            patience: Patience::default(),
+            paused_since: None,
             running: BTreeMap::new(),
             unreported: unsettled.keys().copied().collect(),
             unsettled,
@@ -218,7 +215,6 @@ impl Worker {
     /// Processes an input.
     pub fn handle(&mut self, now: Mono, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.detect_sleep(now);
         match input {
             Input::Tick => {}
             Input::Orders(orders) => self.on_orders(now, orders, &mut effects),
@@ -241,6 +237,7 @@ impl Worker {
             }
             Input::Far(is_far) => self.in_flight.set_far(is_far),
             Input::Alone(alone) => self.alone = alone,
+            Input::Patience(patience) => self.patience = patience,
             Input::Finish => {
                 self.finishing = true;
                 self.heartbeat_at = now;
@@ -327,14 +324,14 @@ impl Worker {
         } else {
             self.accept_term(orders.dispatcher_term, effects);
             for order in orders.orders {
-                self.execute_order(order, effects);
+                self.execute_order(now, order, effects);
             }
             OrdersAnswer::Accepted
         };
         effects.push(Effect::Answer(answer));
     }
 
-    fn execute_order(&mut self, order: Order, effects: &mut Vec<Effect>) {
+    fn execute_order(&mut self, now: Mono, order: Order, effects: &mut Vec<Effect>) {
         match order {
             Order::Start(start) => {
                 let key = (start.job, start.fence);
@@ -362,7 +359,7 @@ impl Worker {
                 let running = Running {
                     fence: start.fence,
                     on_disconnect: start.on_disconnect,
-                    grown_lease_until: None,
+                    started_at: now,
                     is_process: JobKind::named(&start.kind).runs_program(),
                     stopping: false,
                     claims,
@@ -383,6 +380,7 @@ impl Worker {
                     }
                 } else {
                     self.running.remove(&job);
+                    self.counts.fenced += u64::from(self.paused_since.is_some());
                     effects.push(Effect::Stop { job, fence, kill: true });
                 }
             }
@@ -407,24 +405,18 @@ impl Worker {
     fn on_ended(&mut self, now: Mono, finish: Finish) {
         // Attempts that were killed for their lease are no longer in `running`. They are reported already.
         let key = (finish.job, finish.fence);
-        let Some(running) = self.running.get(&key.0).filter(|running| running.fence == key.1) else { return };
-        // If this process was stopped for a while, the spawner may have killed the attempt because the lease expired.
-        // That is not a failure of the job.
-        let by_itself = !matches!(finish.outcome, AttemptOutcome::Failed | AttemptOutcome::Cancelled);
-        let killed = running.needs_node_lease(now.plus(self.config.margin_ms)) && !self.is_leased(now) && !by_itself;
+        if self.running.get(&key.0).is_none_or(|running| running.fence != key.1) {
+            return;
+        }
+        // If this process was frozen for a while, the spawner has killed the attempt on its own.
+        let was_fenced = finish.outcome == AttemptOutcome::Cancelled && !self.is_leased(now);
+        self.counts.fenced += u64::from(was_fenced);
         self.running.remove(&key.0);
-        self.counts.fenced += u64::from(killed);
         self.unreported.insert(key);
-        self.unsettled.insert(key, if killed { lease_expired_result(self.me, key) } else { finish });
+        self.unsettled.insert(key, finish);
     }
 
     fn on_answered(&mut self, now: Mono, sent: &InFlight, answer: ReportAnswer, effects: &mut Vec<Effect>) {
-        if let ReportAnswer::TakenWithLeases { dispatcher_term, grown, .. } = &answer
-            && *dispatcher_term >= self.dispatcher_term
-        {
-            self.renew_grown_leases(sent, grown);
-        }
-
         match answer {
             ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }
             | ReportAnswer::TakenWithLeases { dispatcher_term, lease_ms, settled, stop, .. } => {
@@ -441,7 +433,7 @@ impl Worker {
                 }
                 self.requeue_unsettled(now);
                 for (job, fence) in stop {
-                    self.execute_order(Order::Stop { job, fence, report: false }, effects);
+                    self.execute_order(now, Order::Stop { job, fence, report: false }, effects);
                 }
                 if sent.goodbye {
                     effects.push(Effect::Left);
@@ -478,21 +470,12 @@ impl Worker {
 
     fn on_leave(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         self.leaving.get_or_insert(now);
-        self.kill_attempts(effects, |_| true);
+        let killed = std::mem::take(&mut self.running);
+        effects.extend(killed.into_iter().map(|(job, running)| Effect::Stop { job, fence: running.fence, kill: true }));
         self.heartbeat_at = now;
         if self.dispatcher.is_none() {
             effects.push(Effect::Left);
         }
-    }
-
-    fn kill_attempts(&mut self, effects: &mut Vec<Effect>, which: impl Fn(&Running) -> bool) {
-        self.running.retain(|job, running| {
-            let killed = which(running);
-            if killed {
-                effects.push(Effect::Stop { job: *job, fence: running.fence, kill: true });
-            }
-            !killed
-        });
     }
 }
 

@@ -12,6 +12,7 @@ pub mod kind;
 pub mod message;
 mod noop;
 pub mod origin;
+mod pause;
 pub mod payload;
 
 pub use exec::{
@@ -21,6 +22,7 @@ pub use exec::{
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
 pub use noop::Noop;
+pub use pause::Pause;
 
 use crate::mask::Masks;
 use crate::output::{Capture, OutputSummary, Stream};
@@ -34,7 +36,6 @@ use relais_protocol::usage::Usage;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 /// Returns the wall-clock time.
@@ -68,8 +69,10 @@ pub struct Task {
     pub extra_env: Vec<(String, String)>,
     /// The folder for private folders, progress files and result files.
     pub work_dir: PathBuf,
-    /// Whether the spawner kills the process when the node's lease expires.
+    /// Whether the spawner pauses the process when the node's lease expires.
     pub leased: bool,
+    /// Pauses the rest of the attempt, which runs inside the node.
+    pub pause: Pause,
     /// Stores the output.
     pub output: Capture,
     /// Receives the progress, if anything needs it.
@@ -92,7 +95,7 @@ pub enum StopReason {
     Cancel,
     /// The node is stopping: SIGTERM, grace period, SIGKILL.
     Shutdown,
-    /// The lease has expired, and another node may start the job: SIGKILL at once.
+    /// The attempt has lost its right to run, and another node may start the job: SIGKILL at once.
     Fenced,
 }
 
@@ -309,7 +312,7 @@ where
                 Err((kind, message)) => AttemptStatus::failed(kind, message),
             }
         };
-        let status = run_with_limits(ended, task.timeout_ms, stop).await;
+        let status = run_with_limits(ended, task.timeout_ms, &task.pause, stop).await;
         status.with(task.output, started_at, clock())
     })
 }
@@ -318,12 +321,13 @@ where
 async fn run_with_limits(
     work: impl Future<Output = AttemptStatus>,
     timeout_ms: Option<u64>,
+    pause: &Pause,
     mut stop: StopSignal,
 ) -> AttemptStatus {
     tokio::select! {
-        status = work => status,
+        status = pause.run(work) => status,
         reason = wait_for_stop(&mut stop, None) => AttemptStatus::stopped(reason),
-        ms = timeout(timeout_ms) => AttemptStatus::timed_out(ms),
+        ms = pause.timeout(timeout_ms) => AttemptStatus::timed_out(ms),
     }
 }
 
@@ -335,17 +339,6 @@ async fn wait_for_stop(stop: &mut StopSignal, known: Option<StopReason>) -> Stop
     };
     match reason {
         Some(reason) => reason,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for the time-out and returns it in ms. Never completes if there is none.
-async fn timeout(timeout_ms: Option<u64>) -> u64 {
-    match timeout_ms {
-        Some(ms) => {
-            tokio::time::sleep(Duration::from_millis(ms)).await;
-            ms
-        }
         None => std::future::pending().await,
     }
 }

@@ -31,6 +31,7 @@ mod launcher;
 mod messages;
 mod node_socket;
 mod orphans;
+mod paused;
 mod proc_files;
 mod processes;
 mod starts;

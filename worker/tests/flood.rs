@@ -38,6 +38,7 @@ fn task(folder: &Path, output: &Output) -> Task {
         extra_env: Vec::new(),
         work_dir: folder.join("work"),
         leased: false,
+        pause: Default::default(),
         input: Default::default(),
         output: output.capture(JOB, 1),
         progress: None,

@@ -54,9 +54,7 @@ pub struct DispatcherConfig {
     /// How long a worker may run jobs after it sent a heartbeat, in ms. Follows the cluster setting, and the
     /// [distance](crate::network::LeaseExtension) between the nodes.
     pub lease_ms: u64,
-    /// The lease of an attempt grows to this part of its age, up to the setting `max_lease`.
-    pub lease_percent_of_age: u64,
-    /// How long after the end of a lease its attempts are given up, in ms.
+    /// How long after the end of a lease its attempts can be given up, in ms.
     pub lost_after_ms: u64,
     /// How long a node can be silent before it gets no new jobs, in ms.
     pub suspect_after_ms: u64,
@@ -77,7 +75,6 @@ impl Default for DispatcherConfig {
     fn default() -> Self {
         Self {
             lease_ms: 3_000,
-            lease_percent_of_age: 5,
             lost_after_ms: 1_000,
             suspect_after_ms: 1_500,
             reorder_ms: 1_000,
@@ -132,7 +129,7 @@ pub enum Input {
     /// This dispatcher term and all earlier ones have ended. A later one has not: its start and this end are reported
     /// in different ways, and can arrive in either order.
     Deposed(DispatcherTerm),
-    /// The process of this node has certainly ended.
+    /// There is evidence that the process of this node has ended.
     Gone(NodeId),
     /// Orders could not be delivered to this worker.
     OrdersFailed(NodeId),
@@ -170,6 +167,8 @@ pub enum Effect {
     Answer(Ticket, ReportAnswer),
     /// Send orders to a worker.
     Order(NodeId, Incarnation, Vec<Order>),
+    /// Check whether the port of this silent node is closed, and if so, pass [`Input::Gone`].
+    Probe(NodeId),
     /// Proposals are held back, and none is in flight.
     Drained,
     /// The `Promote` record could not be committed.
@@ -339,7 +338,7 @@ impl DispatcherCore {
             Input::Applied(events) => self.applied(now, ledger, &events, &mut effects),
             Input::Deposed(over) if self.dispatcher_term.is_some_and(|own| own > over) => {}
             Input::Deposed(_) => self.depose(&mut effects),
-            Input::Gone(node) => self.suspect(ledger, node),
+            Input::Gone(node) => self.presume_dead(ledger, node),
             Input::OrdersFailed(node) => self.workers.orders_failed(node),
             Input::Majority(majority) => self.majority = majority,
             Input::MajorityHeard(at) => self.proof.heard(at),
@@ -412,7 +411,7 @@ impl DispatcherCore {
     fn applied(&mut self, now: Now, ledger: &Ledger, events: &[Event], effects: &mut Vec<Effect>) {
         if self.dispatcher_term.is_some() && events.iter().any(|event| matches!(event, Event::Merged { .. })) {
             self.recorder.explain("healed", now.unix, None);
-            self.workers.renew_after_merge(now.mono, self.longer_lease.longest_ms(now.mono), ledger);
+            self.workers.renew_after_merge(now, self.longer_lease.longest_ms(now.mono), ledger);
         }
         for event in events {
             if let Event::Promoted { dispatcher_term, node, incarnation, before } = event {
@@ -426,7 +425,7 @@ impl DispatcherCore {
                     self.dispatches_since = now.mono;
                     self.reset_timestamps();
                     self.hash_at = now.mono.plus(self.config.hash_every_ms);
-                    self.workers.begin(now.mono, self.longer_lease.longest_ms(now.mono), ledger);
+                    self.workers.begin(now, self.longer_lease.longest_ms(now.mono), ledger);
                     self.external_workers.begin(now.mono, ledger);
                     self.begin_retention(now.mono);
                     self.schedules.begin(ledger);
@@ -494,7 +493,7 @@ impl DispatcherCore {
         if self.pause.is_active() {
             self.probe_term();
         } else {
-            self.give_up_silent_nodes(now, ledger);
+            self.watch_silent_nodes(now, ledger, effects);
             self.tick_leases(now, effects);
         }
         if let Some(record) = self.recorder.write(now) {

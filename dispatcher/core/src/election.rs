@@ -337,7 +337,7 @@ impl Election {
         let begins = !matches!(self.phase, Phase::Promoting | Phase::Leading) && !self.overtaken;
         if self.journal.leads && !led && begins {
             self.majority_at = now;
-            self.begin_term(effects);
+            self.begin_term(now, effects);
         }
         let leads =
             matches!(self.phase, Phase::Promoting | Phase::HandingOver { .. } | Phase::Leading | Phase::Resigned);
@@ -351,8 +351,8 @@ impl Election {
     }
 
     /// Called when this node leads the journal. It becomes the dispatcher if it can, or else hands over soon.
-    fn begin_term(&mut self, effects: &mut Vec<Effect>) {
-        if self.can_dispatch() || self.journal.voters.len() == 1 {
+    fn begin_term(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        if self.may_take_role(now) || self.journal.voters.len() == 1 {
             self.phase = Phase::Promoting;
             effects.push(Effect::Promote);
         } else {
@@ -489,7 +489,7 @@ impl Election {
         let can_dispatch = self.can_dispatch();
         let due = !self.overtaken && (alone || self.is_dispatcher_dead(now));
         let may = self.journal.voters.contains(&self.me) && due;
-        if !may || !(can_dispatch || self.journal.leads || self.must_stand(now)) {
+        if !may || !(self.may_take_role(now) || self.journal.leads || self.must_stand(now)) {
             return;
         }
         if self.suspected_at.is_none() {
@@ -500,7 +500,7 @@ impl Election {
         }
         if self.journal.leads {
             // This node still leads the journal, for example after it resigned. It needs no election.
-            self.begin_term(effects);
+            self.begin_term(now, effects);
             return;
         }
         let promised_to_other = self.promised.is_some_and(|vote| vote.to != self.me && vote.until > now);

@@ -38,7 +38,7 @@ pub use apply::{ATTEMPT_OUTCOMES, BUCKET_BOUNDS_MS, DurationHistogram, Effects, 
 pub use cluster::isolation::queues_to_isolate;
 pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS, WorkInDoubt};
 pub use groups::{GroupView, NodeOutcome};
-pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
+pub use jobs::{CountBy, JobFilter, JobSearch, LeasedAttempt, RetentionPass};
 pub use merge::has_used_its_only_start;
 pub use nodes::{RemovedNodes, Resources};
 pub use queues::{Hold, QueueView, ShareView, Unschedulable, WaitStatus};

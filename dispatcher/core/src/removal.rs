@@ -36,6 +36,9 @@ pub struct Request {
 pub enum Step {
     /// Ask again in a moment.
     Wait,
+    /// Tell the dispatcher that the node is gone, and ask again in a moment. Whoever removes a silent node doesn't want to wait
+    /// for its return.
+    PresumeDead,
     /// Call [`Reconciler::release`], end the release together with the removal, and ask again.
     Release,
     /// Tell the node to kill its jobs and to leave, and ask again.
@@ -139,7 +142,7 @@ pub struct Removal {
 /// Whether no attempt can run on a node: it has stopped, its leases have expired, or it has never served.
 fn is_at_rest(ledger: &Ledger, row: &NodeRow) -> bool {
     matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
-        && ledger.grown_leases_on(row.id).next().is_none()
+        && ledger.leased_attempts_on(row.id).next().is_none()
 }
 
 /// Returns the ephemeral nodes that have been away for the setting `ephemeral_timeout`.
@@ -199,6 +202,7 @@ impl Removal {
                     Ok(self.enter(Phase::Releasing, Step::Release))
                 }
             }
+            Phase::Checking if dry_run && row.node_state == NodeState::Suspect => Ok(Step::Done),
             Phase::Releasing if facts.members.is_without(node) || is_planted("removed-while-member") => {
                 if is_at_rest(ledger, &self.row) {
                     self.enter(Phase::Retiring, Step::Wait);
@@ -210,11 +214,12 @@ impl Removal {
             Phase::Retiring if is_at_rest(ledger, row) || is_planted("removed-while-working") => Ok(Step::Commit),
             Phase::Releasing if waited_ms >= RELEASE_LIMIT_MS => Err(Refusal::StillMember(name)),
             _ if waited_ms >= SILENCE_LIMIT_MS => {
-                let grown = ledger.grown_leases_on(node).map(|lease| lease.ms);
+                let grown = ledger.leased_attempts_on(node).filter_map(|attempt| attempt.grown_lease_ms);
                 let longest_ms = grown.fold(ledger.settings().lease_ms, u64::max);
                 Err(Refusal::Silent { name, lease_s: longest_ms / 1_000 })
             }
-            _ => Ok(Step::Wait),
+            _ if is_heard || dry_run => Ok(Step::Wait),
+            _ => Ok(Step::PresumeDead),
         }
     }
 

@@ -247,11 +247,13 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
         NodeState::Offline if row.is_ephemeral() => {
             ("offline", reason("it is ephemeral, and is removed unless it returns soon"))
         }
-        NodeState::Offline => ("offline", reason("it has not been heard from for the length of a lease")),
+        NodeState::Offline => {
+            ("offline", reason("it is down, or has been unreachable for longer than `reassign_after`"))
+        }
         NodeState::Joining => ("joining", reason("it has joined, but has not reported yet")),
         _ if live.limited.is_some() => ("limited", live.limited.clone()),
         NodeState::Suspect => {
-            ("suspect", reason("it can't be reached; its jobs keep running until their leases expire"))
+            ("suspect", reason("it is unreachable; its jobs pause until it returns, or until they are reassigned"))
         }
         NodeState::Online if live.suspect => ("suspect", reason("gossip can't reach it")),
         NodeState::Online if row.draining => ("draining", reason("it takes no new jobs, as requested")),

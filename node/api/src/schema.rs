@@ -199,11 +199,16 @@ fn setting(key: &str) -> (Value, &'static str) {
         "takeover_after" => {
             (duration(), "How long the other node of a pair must be unreachable before a takeover: 1s to 1h.")
         }
-        "lease" => (duration(), "How long a worker may continue after its last heartbeat: 2s to 5m."),
+        "lease" => (duration(), "How long a node keeps running jobs without contact before it pauses them: 2s to 5m."),
         "pair_lease" => (duration(), "The same as `lease`, for a pair: more than `takeover_after` plus 2s."),
-        "max_lease" => {
-            (duration(), "The lease of an attempt grows to a twentieth of its age, up to this: 0s (off) to 10m.")
-        }
+        "reassign_after" => (
+            duration(),
+            "How long a node can be silent before its jobs are reassigned: 0s (as soon as its lease expires) to 10m.",
+        ),
+        "max_lease" => (
+            duration(),
+            "How long a job can stay paused. A long job is reassigned only after a twentieth of its age, up to this: 0s to 10m.",
+        ),
         "retry_elsewhere" => {
             (duration(), "How long a retry waits for a node on which its job has not failed: 0s (off) to 1d.")
         }

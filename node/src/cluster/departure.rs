@@ -3,9 +3,13 @@
 use crate::base::exit::Ending;
 use crate::base::node::Node;
 use crate::cluster::failover::handover::Handover;
+use relais_core::ledger::Ledger;
 use relais_journal::Journal;
+use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
+use relais_protocol::node::NodeState;
 use relais_worker::core::Input;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -33,10 +37,27 @@ const TURN_LIMIT: Duration = Duration::from_secs(60);
 /// That wait outlasts a failover of this length.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Nodes that are told to stop together have announced it within this time.
+const ANNOUNCEMENT_LIMIT: Duration = Duration::from_secs(2);
 /// Time to give up the vote in a pair.
 const REMOVE_LIMIT: Duration = Duration::from_secs(6);
 /// Time for one attempt.
 const REMOVE_TRY_LIMIT: Duration = Duration::from_secs(2);
+
+/// Returns whether other stopping nodes still run jobs, and would have no majority if all stopping voters left.
+fn is_vote_needed(me: NodeId, voters: &BTreeSet<NodeId>, ledger: &Ledger, others_may_stop: bool) -> bool {
+    let others = || ledger.nodes().filter(|row| row.id != me);
+    let staying = others().filter(|row| voters.contains(&row.id) && row.node_state == NodeState::Online);
+    let has_majority_without_me = staying.count() * 2 > voters.len();
+
+    let is_stopping = |state| state == NodeState::Leaving || (others_may_stop && state == NodeState::Online);
+    let has_jobs_to_finish =
+        others().any(|row| is_stopping(row.node_state) && ledger.running_on(row.id).next().is_some());
+
+    // Until this node's own announcement is committed, it may not see an earlier one. Then both nodes would leave.
+    let is_announced = ledger.node(me).is_none_or(|row| row.node_state != NodeState::Online);
+    has_jobs_to_finish && (!has_majority_without_me || (others_may_stop && !is_announced))
+}
 
 impl Departure {
     /// Requests the end of this process. Only the first request counts.
@@ -68,6 +89,31 @@ impl Departure {
             let state = self.node.worker.state();
             if state.running == 0 && state.unsettled == 0 {
                 return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Keeps this voter in the cluster while other stopping nodes need it to finish their jobs.
+    pub(crate) async fn wait_for_other_nodes(&self, stopping_since: Instant) {
+        let mut is_logged = false;
+        let mut give_up_at = Instant::now();
+        loop {
+            let view = self.node.election.view();
+            let others_may_stop = stopping_since.elapsed() < ANNOUNCEMENT_LIMIT;
+            if !view.is_voter || !is_vote_needed(self.node.id, &view.voters, &self.node.ledger.read(), others_may_stop)
+            {
+                return;
+            }
+
+            // If the majority is lost anyway, staying helps nobody.
+            if view.dispatcher.is_some() || others_may_stop {
+                give_up_at = Instant::now() + self.node.network.limit(FAILOVER_LIMIT);
+            } else if Instant::now() >= give_up_at {
+                return;
+            }
+            if !others_may_stop && !std::mem::replace(&mut is_logged, true) {
+                tracing::info!("waiting for other stopping nodes, which need this node's vote to finish their jobs");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

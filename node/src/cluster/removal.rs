@@ -191,6 +191,10 @@ impl Removal {
             let step = self.voters.decide(&status(), |_, facts, ledger| steps.next(facts, ledger));
             match step.map_err(|refusal| OperationFailed::Refused(refusal.to_string()))? {
                 Step::Wait => sleep(PAUSE).await,
+                Step::PresumeDead => {
+                    self.node.dispatcher.input(relais_core::dispatcher::Input::Gone(node));
+                    sleep(PAUSE).await;
+                }
                 Step::Release => {
                     tracing::warn!(%node, name, force = request.force, "removing a node from the cluster");
                     _released = Some(self.voters.release(node).await?);

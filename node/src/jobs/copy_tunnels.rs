@@ -228,6 +228,7 @@ impl CopyTunnels {
             work_dir: folder.clone(),
             // The engine acts only on requests of the attempt, which has a lease.
             leased: false,
+            pause: Default::default(),
             // No attempt has this number, so nobody takes it for the job's output.
             output: self.output.capture(job, 0),
             progress: None,

@@ -195,6 +195,7 @@ impl Services {
         vital::spawn(runtime, "replica", self.replica.clone().run());
         vital::spawn(runtime, "addresses", Addresses::new(self.node.clone(), self.replica.clone()).run());
         vital::spawn(runtime, "links", links::run(self.node.clone(), self.replica.clone()));
+        vital::spawn(runtime, "worker settings", super::worker_settings::follow(self.node.clone()));
         vital::spawn(runtime, "lease extension", links::extend_leases(self.node.clone()));
         vital::spawn(runtime, "voters", self.voters.clone().run());
         vital::spawn(runtime, "removal", self.removal.clone().run());

@@ -28,7 +28,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout,
 /// and then get SIGTERM and their grace period; after SIGUSR1, they have until the node gets SIGTERM or SIGINT.
-/// A further one of these two kills them.
+/// A further one of these two kills them. Within the same limits, a voter also waits for the jobs of nodes that stop with it.
 /// SIGUSR2 is like SIGUSR1, but the node starts again in the same process.
 /// A node that has left the cluster for good stops by itself.
 pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending {
@@ -59,8 +59,12 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
         tracing::warn!(why, "could not give up the vote of this node; the other node takes over after its timeout");
     }
+    let all_jobs_ended = async {
+        departure.clone().wait_for_jobs().await;
+        departure.wait_for_other_nodes(began).await;
+    };
     tokio::select! {
-        () = departure.clone().wait_for_jobs() => {}
+        () = all_jobs_ended => {}
         () = end_jobs_after(&node, limit, &mut term, &mut int) => {}
     }
     // What is left is copied after the next start.

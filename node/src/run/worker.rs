@@ -24,10 +24,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// Time for a node that was suspended to learn whether its leases are still valid, in ms. The spawner pauses its jobs a
-/// little longer.
-const CONFIRM_MS: u64 = 5_000;
-
 /// The handlers of custom job kinds.
 #[derive(Clone, Copy)]
 pub(super) struct CustomHandlers<'a> {
@@ -104,7 +100,7 @@ pub(super) fn start_worker(
     };
     let unsettled = unreported_ends(&node.folders);
     let busy_from = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
-    let config = WorkerConfig { confirm_ms: CONFIRM_MS, busy_from, ..WorkerConfig::default() };
+    let config = WorkerConfig { busy_from, ..WorkerConfig::default() };
     let core = Worker::new(config, node.id, node.incarnation, dispatcher_term, unsettled);
     let parts = WorkerParts {
         core,

@@ -307,4 +307,6 @@ fields! {
     pub DueFor(u64) as due_for, since WorkByKey, of [JobSpec];
     /// Of a token: the name of the token or the person that has created it.
     pub Creator(String) as creator, since People, of [Token];
+    /// Of a node: it hasn't reported to the current dispatcher yet, so it may be dead.
+    pub Unheard(()) as unheard, since PausedAttempts, of [NodeRow];
 }

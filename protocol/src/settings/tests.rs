@@ -19,6 +19,7 @@ fn settings_round_trip_through_text() {
         ("takeover_after", "4s"),
         ("lease", "5s"),
         ("pair_lease", "1m30s"),
+        ("reassign_after", "0"),
         ("max_lease", "10m"),
         ("idempotency_retention", "10m"),
         ("retry_elsewhere", "0"),

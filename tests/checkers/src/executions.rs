@@ -81,6 +81,22 @@ fn policy(job: &FinalJob, reopened: usize, seen: &mut Vec<String>) {
     }
 }
 
+/// A job that is running when a short outage begins runs to its end, and isn't started again.
+#[must_use]
+pub fn outages_restart_no_running_job(history: &History) -> Vec<String> {
+    let mut seen = Vec::new();
+    for outage in &history.outages {
+        let was_running = |one: &&Execution| one.began < outage.start && one.ended.is_none_or(|end| end > outage.start);
+        for running in history.executions.iter().filter(was_running) {
+            let is_restart = |other: &Execution| other.job == running.job && other.began >= outage.start;
+            if running.outcome == Some(Cancelled) || history.executions.iter().any(is_restart) {
+                seen.push(format!("the outage {outage:?} killed or restarted {running:?}"));
+            }
+        }
+    }
+    seen
+}
+
 /// The record shows the outcome of each attempt that its executor saw. Attempts whose end nobody saw prove nothing.
 #[must_use]
 pub fn recorded_outcomes_are_true(history: &History) -> Vec<String> {

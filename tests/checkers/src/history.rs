@@ -61,6 +61,8 @@ pub struct History {
     pub retry_waits: Vec<(Index, u64)>,
     /// The faults of the nodes; `None` if the test has faults that this can't describe.
     pub troubles: Option<Troubles>,
+    /// Network outages that are too short to cost any running job.
+    pub outages: Vec<Range<At>>,
     /// Every execution.
     pub executions: Vec<Execution>,
     /// Every dispatcher term.
@@ -278,7 +280,7 @@ pub struct Execution {
     pub began: At,
     /// When it ended; `None` if it still ran at the end.
     pub ended: Option<At>,
-    /// When its lease expired, if that was before its end.
+    /// When its lease expired, if it never resumed after that.
     pub lease_over: Option<At>,
     /// Its outcome, as the executor saw it.
     pub outcome: Option<AttemptOutcome>,

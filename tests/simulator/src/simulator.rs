@@ -17,7 +17,7 @@
 //! The log is purged and sends snapshots, voters change through joint sets, and a journal that lost synced entries is
 //! put aside. There are other [profiles](Profile): a pair that forks its journal and merges it again, one with faults
 //! that aim at leases, one with external workers, two with workflows, two with services, one that removes nodes,
-//! one with the networks that people have, one with sick nodes, one with journals alone, and one with the replacement of the
+//! one with the networks that people have, one with sick nodes, two with short outages, one with journals alone, and one with the replacement of the
 //! certificate authority alone.
 //!
 //! Not modelled: the output of jobs, the messages of gossip, and the encoding of messages.
@@ -157,7 +157,11 @@ impl Simulation {
             nodes,
             network: Network::new(),
             clients,
-            history: History { troubles: (profile == Profile::Sick).then(Troubles::default), ..History::default() },
+            history: History {
+                troubles: (profile == Profile::Sick).then(Troubles::default),
+                outages: plan.outages.clone(),
+                ..History::default()
+            },
             trace: Trace::new(with_text),
             faults: BTreeMap::new(),
             active_faults: BTreeMap::new(),

@@ -6,7 +6,7 @@ use crate::cluster::wait::until;
 use crate::cluster::{Cluster, Gate, Options};
 use crate::load_generator::LoadReport;
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The duration of the pause in a long run, and otherwise. Both are longer than its leases.
@@ -17,8 +17,8 @@ const STEP_DOWN_LIMIT: Duration = Duration::from_secs(1);
 /// The time limit for the failover: a lease of 0.4 s and the election.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(30);
-/// The time limit for killing the jobs of a paused node, which is its lease.
-const KILLED: Duration = Duration::from_millis(3_500);
+/// The time limit for pausing the jobs of a frozen node, which is its lease.
+const PAUSED: Duration = Duration::from_millis(3_500);
 
 /// A paused dispatcher.
 pub(crate) const F4: Fault = Fault {
@@ -115,6 +115,8 @@ pub(crate) fn place(scenario: &mut Scenario, reader: usize, node: usize, spec: &
 fn worker(run: &mut Run) {
     let mut scenario = Scenario::start(run, 3, Options { slots: 32, ..Options::default() });
     let (reader, epoch) = scenario.cluster.dispatcher();
+    // The shortest wait leaves the least time between two attempts.
+    scenario.cluster.nodes[reader].set(&json!({"reassign_after": "0s"}));
     let hit = scenario.cluster.others(reader)[run.number % 2];
     let name = scenario.cluster.nodes[hit].name.clone();
     let (in_pause, after_pause) = (scenario.cluster.gate("in-pause"), scenario.cluster.gate("after-pause"));
@@ -123,12 +125,12 @@ fn worker(run: &mut Run) {
     scenario.await_acknowledged(20);
     let short = job_on(&mut scenario, reader, hit, &in_pause);
     let script = scenario.cluster.folder().join("marks").display().to_string();
-    let left = || processes_of(&script, &long, &name);
-    assert!(left() > 0, "the job has no process");
+    let states = || process_states(&script, &long, &name);
+    assert!(!states().is_empty(), "the job has no process");
     let fault = scenario.inject(hit, |node| node.signal(Signal::SIGSTOP));
     in_pause.open();
-    // The paused node can't kill its jobs. Its process supervisor does, when the lease expires.
-    until("the process group to be killed", SOON, || (left() == 0).then_some(()));
+    // The frozen node can't pause its jobs. Its process supervisor does, when the lease expires.
+    until("the job to be paused", SOON, || states().iter().any(|state| state.starts_with('T')).then_some(()));
     for id in [&short, &long] {
         scenario.cluster.until("a newer attempt elsewhere", |cluster| {
             let attempts = attempts(cluster, reader, id)?;
@@ -141,6 +143,7 @@ fn worker(run: &mut Run) {
     until("the node to have no report left", SOON, || {
         scenario.cluster.nodes[hit].figure("relais_reports_unsettled").filter(|count| *count == 0)
     });
+    until("the paused job to be killed", SOON, || states().is_empty().then_some(()));
     after_pause.open();
     let stopped = scenario.at(fault.at);
     scenario.cluster.await_whole();
@@ -150,9 +153,9 @@ fn worker(run: &mut Run) {
     assert_eq!(scenario.cluster.dispatcher(), (reader, epoch), "there was no other election");
     let closed = scenario.close(run);
     check_attempts(&closed.jobs, &[&short, &long], &name, &closed.verdict);
-    let killed = dead_before_the_next(&closed, &long).saturating_sub(Duration::from_millis(stopped.0));
-    run.note(format!("dead after {} ms, run elsewhere after {} ms", killed.as_millis(), lost.as_millis()));
-    run.assert_within("killing its job", killed, KILLED);
+    let paused = dead_before_the_next(&closed, &long).saturating_sub(Duration::from_millis(stopped.0));
+    run.note(format!("paused after {} ms, run elsewhere after {} ms", paused.as_millis(), lost.as_millis()));
+    run.assert_within("pausing its job", paused, PAUSED);
 }
 
 /// Checks that the executions of a job don't overlap, and returns when the first one ended.
@@ -177,8 +180,8 @@ fn check_attempts(jobs: &[crate::cluster::jobs::Job], ids: &[&String], name: &st
     assert!(verdict.lost_attempts >= ids.len(), "{verdict}");
 }
 
-/// Returns the number of processes of a job's attempt on a node.
-fn processes_of(script: &str, job: &str, node: &str) -> usize {
+/// Returns the state of each process of a job's attempt on a node, such as `T (stopped)`.
+fn process_states(script: &str, job: &str, node: &str) -> Vec<String> {
     let folders = std::fs::read_dir("/proc").expect("/proc").flatten();
     let holds = |path: std::path::PathBuf, text: &str| {
         let bytes = std::fs::read(path).unwrap_or_default();
@@ -190,5 +193,9 @@ fn processes_of(script: &str, job: &str, node: &str) -> usize {
             && holds(path.join("environ"), job)
             && holds(path.join("environ"), &format!("RELAIS_NODE={node}\0"))
     });
-    ours.count()
+    let state = |entry: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
+        Some(status.lines().find_map(|line| line.strip_prefix("State:"))?.trim().to_owned())
+    };
+    ours.filter_map(state).collect()
 }

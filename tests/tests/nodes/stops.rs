@@ -36,6 +36,13 @@ fn processes(node: &Node) -> (i32, Vec<i32>, Vec<i32>) {
     (pid, spawners, jobs)
 }
 
+/// Returns whether a process of one of the node's jobs is stopped by a signal.
+pub(crate) fn has_paused_job(node: &Node) -> bool {
+    let (.., jobs) = processes(node);
+    let status = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    jobs.iter().any(|pid| status(pid).contains("State:\tT"))
+}
+
 fn signal_all(pids: impl IntoIterator<Item = i32>, signal: Signal) {
     for pid in pids {
         // It may have exited because of a signal to another process.
@@ -112,6 +119,39 @@ fn a_shutdown_waits_for_jobs_until_its_limit_or_a_second_signal() {
 }
 
 #[test]
+fn nodes_that_stop_together_keep_serving_until_the_last_job_has_ended() {
+    for count in [3, 2] {
+        let mut cluster = Cluster::start(count, Options::labelled(count, 2));
+        let gates: Vec<_> = (0..count).map(|node| cluster.gate(&format!("end-{node}"))).collect();
+        let spec = |node: usize| json!({"kind": "exec", "payload": gates[node].payload("exit 0"), "requires": cluster.requires_node(node)});
+        let ids = cluster.submit_all(&(0..count).map(spec).collect::<Vec<_>>());
+        cluster.until("the jobs' processes", |_| gates.iter().all(|gate| gate.is_reached()).then_some(()));
+
+        cluster.nodes.iter().for_each(|node| node.signal(Signal::SIGUSR1));
+        cluster.until("all nodes to be stopping", |cluster| {
+            let nodes = cluster.nodes[0].read("/v1/nodes")?;
+            nodes["nodes"].as_array()?.iter().all(|node| node["status"] == "draining").then_some(())
+        });
+        // Each result needs a majority, so the nodes whose jobs have ended must stay for the last one.
+        for (gate, id) in gates.iter().zip(&ids).skip(1) {
+            gate.open();
+            cluster.await_state(id, "succeeded");
+        }
+        cluster.until("a voter to wait for the others", |cluster| {
+            let is_waiting = |node: &Node| node.log().contains("waiting for other stopping nodes");
+            (count == 2 || cluster.nodes.iter().any(is_waiting)).then_some(())
+        });
+        gates[0].open();
+
+        cluster.nodes.iter_mut().for_each(|node| assert!(node.reap(LIMIT).success()));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        for id in &ids {
+            assert_eq!(outcomes(&cluster.await_state(id, "succeeded")), ["succeeded"], "{count} nodes");
+        }
+    }
+}
+
+#[test]
 #[ignore = "long: a variant of the sleep of a dispatcher"]
 fn a_single_node_continues_its_jobs_after_a_sleep() {
     let cluster = Cluster::start(1, Options::default());
@@ -153,7 +193,8 @@ fn a_dispatcher_continues_its_jobs_after_a_sleep_without_a_failover() {
 
 #[test]
 fn a_dispatcher_ends_its_jobs_after_a_sleep_with_a_failover() {
-    let cluster = Cluster::start(3, Options { shipped_timers: true, ..Options::default() });
+    let options = Options { shipped_timers: true, ..Options::default() };
+    let cluster = Cluster::with_settings(3, options, &json!({"reassign_after": "0s"}));
     let (old, epoch) = cluster.dispatcher();
     let gate = cluster.gate("end");
     let specs = vec![json!({"kind": "exec", "payload": gate.payload("exit 0")}); 6];

@@ -1,30 +1,27 @@
-//! The right of attempts to run. An attempt goes on while the lease of the node lasts, or its own grown lease.
+//! The worker's lease. Attempts are paused while it is expired, and killed if that lasts too long.
 
 use super::{Effect, InFlight, Running, Worker};
 use relais_planted::is_planted;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
-use relais_protocol::record::{Finish, GrownLease};
+use relais_protocol::record::Finish;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
 
 /// How many heartbeats a worker sends in the time of one lease.
 const HEARTBEATS_PER_LEASE: u64 = 6;
-/// If no input was processed for this long, this process or the machine was asleep.
-const SLEPT_MS: u64 = 250;
 
-impl Running {
-    /// Returns whether only the lease of the node lets it run at this time.
-    pub(super) fn needs_node_lease(&self, at: Mono) -> bool {
-        self.on_disconnect == OnDisconnect::Stop && self.grown_lease_until.is_none_or(|until| until <= at)
-    }
+#[derive(Clone, Copy)]
+pub(super) struct Lease {
+    from: Mono,
+    until: Mono,
 }
 
 impl Worker {
-    /// Returns whether the worker has a valid lease.
+    /// Returns whether the worker has a valid lease. Without one, the caller must pause the attempts that need it.
     #[must_use]
     pub fn is_leased(&self, now: Mono) -> bool {
-        self.alone || self.lease_until.is_some_and(|until| now.plus(self.config.margin_ms) < until)
+        self.alone || self.lease.is_some_and(|lease| now.plus(self.config.margin_ms) < lease.until)
     }
 
     /// Returns how long the lease lasts from now on, in ms. The spawner gets this value, since it enforces the same
@@ -34,21 +31,28 @@ impl Worker {
         if self.alone {
             return u64::MAX;
         }
-        self.lease_until.map_or(0, |until| until.since(now))
+        self.lease.map_or(0, |lease| lease.until.since(now))
     }
 
-    /// Returns what is left of the grown leases from now on. The spawner enforces them, too.
-    pub fn grown_leases(&self, now: Mono) -> impl Iterator<Item = GrownLease> {
-        self.running.iter().filter_map(move |(job, running)| {
-            let until = running.grown_lease_until?;
-            Some(GrownLease { job: *job, fence: running.fence, ms: until.since(now) })
-        })
+    /// Returns how long a process may stay paused, in ms. The spawner enforces this, too.
+    #[must_use]
+    pub fn pause_limit_ms(&self) -> u64 {
+        if is_planted("expired-lease-kills") { 0 } else { self.patience.longest_ms() }
     }
 
     pub(super) fn renew_lease(&mut self, now: Mono, sent: &InFlight, lease_ms: u64) {
+        // Once the lease has expired, any attempt may have been reassigned. Only the answer to a heartbeat says which ones, and
+        // only among those that the heartbeat listed.
+        let lists_all_attempts =
+            || sent.is_heartbeat && self.running.values().all(|running| running.started_at < sent.sent_at);
+        if !self.is_leased(now) && !lists_all_attempts() && !is_planted("resumed-without-asking") {
+            self.heartbeat_at = now;
+            return;
+        }
+
         let from = if is_planted("lease-from-answer") { now } else { sent.sent_at };
         // This can shorten it: a pair has longer leases, and the next dispatcher of three won't wait for those.
-        self.lease_until = Some(from.plus(lease_ms));
+        self.lease = Some(Lease { from, until: from.plus(lease_ms) });
 
         let heartbeat_ms = lease_ms / HEARTBEATS_PER_LEASE;
         if heartbeat_ms < self.config.heartbeat_ms {
@@ -58,55 +62,46 @@ impl Worker {
         self.config.heartbeat_ms = heartbeat_ms;
     }
 
-    pub(super) fn renew_grown_leases(&mut self, sent: &InFlight, grown: &[GrownLease]) {
-        for lease in grown {
-            if let Some(running) = self.running.get_mut(&lease.job)
-                && running.fence == lease.fence
-            {
-                running.grown_lease_until = Some(sent.sent_at.plus(lease.ms));
-            }
-        }
-    }
-
-    /// Detects that this process was asleep. Then the lease may have expired, but perhaps the whole cluster was asleep
-    /// and no other node has taken over. So the worker asks the dispatcher before it kills any process.
-    pub(super) fn detect_sleep(&mut self, now: Mono) {
-        let slept = now.since(std::mem::replace(&mut self.last_input_at, now)) >= SLEPT_MS;
-        if slept && !self.running.is_empty() && !self.is_leased(now) {
-            self.confirm_until = now.plus(self.config.confirm_ms);
-            // The answer to an earlier report would not renew the lease.
-            self.in_flight.forget();
-            self.heartbeat_at = now;
-            self.no_report_before = now;
-        }
-    }
-
-    /// Kills the attempts that must not outlive the lease, and reports them as lost. Otherwise the dispatcher might
+    /// Kills the attempts that were paused for too long, and reports them as lost. Otherwise the dispatcher might
     /// conclude that its order never arrived, and send it again.
     pub(super) fn enforce_lease(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if self.is_leased(now) || self.running.is_empty() {
+        if self.is_leased(now) {
+            self.paused_since = None;
             return;
         }
-        let is_confirming = now < self.confirm_until;
-        let after_margin = now.plus(self.config.margin_ms);
-        let stops =
-            |running: &Running| running.needs_node_lease(after_margin) && !(is_confirming && running.is_process);
-        let fenced = self.running.iter().filter(|(_, running)| stops(running));
-        for key in fenced.map(|(job, running)| (*job, running.fence)).collect::<Vec<_>>() {
-            self.counts.fenced += 1;
-            if is_planted("fenced-not-reported") {
-                continue;
-            }
-            self.unreported.insert(key);
-            self.unsettled.insert(key, lease_expired_result(self.me, key));
-        }
-        self.kill_attempts(effects, stops);
-    }
-}
 
-/// Returns the result of an attempt that was killed because the lease expired.
-pub(super) fn lease_expired_result(node: NodeId, attempt: (JobId, Fence)) -> Finish {
-    lost_result(node, attempt, "the lease of its node expired, so the node killed the attempt")
+        // The pause counts from when it is noticed. A machine that wakes from a long sleep still asks before it kills anything,
+        // because the whole cluster may have slept.
+        let paused_since = *self.paused_since.get_or_insert(now);
+        let is_overdue = |running: &Running| {
+            running.on_disconnect == OnDisconnect::Stop && now >= self.end_of_pause(running, paused_since)
+        };
+        let overdue = self.running.iter().filter(|(_, running)| is_overdue(running));
+        let overdue: Vec<(JobId, Fence)> = overdue.map(|(job, running)| (*job, running.fence)).collect();
+
+        for attempt @ (job, fence) in overdue {
+            self.running.remove(&job);
+            self.counts.fenced += 1;
+            effects.push(Effect::Stop { job, fence, kill: true });
+            if !is_planted("fenced-not-reported") {
+                let why = "its node couldn't reach the dispatcher for too long, and killed the paused attempt";
+                self.unreported.insert(attempt);
+                self.unsettled.insert(attempt, lost_result(self.me, attempt, why));
+            }
+        }
+    }
+
+    fn end_of_pause(&self, running: &Running, paused_since: Mono) -> Mono {
+        match self.lease {
+            // Pausing a task inside the node doesn't stop what it started elsewhere, such as a request that a server is still
+            // processing. So the task is dropped before the dispatcher stops waiting for it.
+            Some(lease) if !running.is_process => {
+                let patience_ms = self.patience.for_age_ms(lease.from.since(running.started_at));
+                lease.from.plus(patience_ms.min(self.pause_limit_ms()))
+            }
+            _ => paused_since.plus(self.pause_limit_ms()),
+        }
+    }
 }
 
 pub(super) fn lost_result(node: NodeId, (job, fence): (JobId, Fence), why: &str) -> Finish {

@@ -1,6 +1,6 @@
 //! Tests of the worker's core: leases, fencing, settled results, and late orders.
 
-mod lease_lengths;
+mod pauses;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Generation};
@@ -90,22 +90,6 @@ fn orders_of_a_lower_term_are_refused_and_counted() {
 }
 
 #[test]
-fn attempts_are_killed_when_the_lease_expires_unless_they_may_continue() {
-    let mut worker = leased();
-    let both = vec![start(1, 5, OnDisconnect::Stop), start(2, 5, OnDisconnect::Continue)];
-    assert_eq!(answer_of(&worker.handle(Mono(20), orders(5, both))), OrdersAnswer::Accepted);
-    worker.handle(Mono(600), Input::Tick);
-    let before = worker.handle(Mono(2_690), Input::Tick);
-    assert!(!before.iter().any(|e| matches!(e, Effect::Stop { .. })));
-    let effects = worker.handle(Mono(2_701), Input::Tick);
-    let killed = Effect::Stop { job: JobId(1), fence: Fence::new(Epoch(5), 1), kill: true };
-    assert!(effects.contains(&killed), "{effects:?}");
-    assert_eq!((worker.running(), worker.counts().fenced), (1, 1));
-    let refused = worker.handle(Mono(2_800), orders(5, vec![start(3, 5, OnDisconnect::Stop)]));
-    assert_eq!(answer_of(&refused), OrdersAnswer::NoLease);
-}
-
-#[test]
 fn results_are_reported_until_they_are_settled() {
     let mut worker = leased();
     worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
@@ -139,36 +123,6 @@ fn an_attempt_that_a_merge_brings_after_its_end_was_settled_is_reported_as_lost(
 }
 
 #[test]
-fn attempts_killed_for_an_expired_lease_are_reported_as_lost() {
-    let mut worker = leased();
-    worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
-    worker.handle(Mono(600), Input::Tick);
-    worker.handle(Mono(700), Input::Unanswered(2));
-    let effects = worker.handle(Mono(2_701), Input::Tick);
-    let lost = effects
-        .iter()
-        .any(|e| matches!(e, Effect::Report(_, _, r) if r.finished.iter().any(|f| f.outcome == AttemptOutcome::Lost)));
-    assert!(lost, "{effects:?}");
-    worker.handle(Mono(2_710), taken(3, 5, vec![]));
-    let again = worker.handle(Mono(2_720), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
-    assert!(!again.iter().any(|e| matches!(e, Effect::Start(_))), "{again:?}");
-}
-
-#[test]
-fn attempts_that_the_spawner_killed_are_lost_and_not_failed() {
-    let reported = |on_disconnect, outcome| {
-        let mut worker = leased();
-        worker.handle(Mono(20), orders(5, vec![start(1, 5, on_disconnect)]));
-        let Input::Ended(end) = finish(1, 5) else { unreachable!("it is an end") };
-        worker.handle(Mono(9_000), Input::Ended(Box::new(Finish { outcome, ..*end })));
-        worker.unsettled().map(|finish| finish.outcome).collect::<Vec<_>>()
-    };
-    assert_eq!(reported(OnDisconnect::Stop, AttemptOutcome::Failed), [AttemptOutcome::Lost]);
-    assert_eq!(reported(OnDisconnect::Stop, AttemptOutcome::Succeeded), [AttemptOutcome::Succeeded]);
-    assert_eq!(reported(OnDisconnect::Continue, AttemptOutcome::Failed), [AttemptOutcome::Failed]);
-}
-
-#[test]
 fn a_single_node_cluster_needs_no_lease() {
     let mut worker = leased();
     worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
@@ -181,55 +135,6 @@ fn a_single_node_cluster_needs_no_lease() {
     assert_eq!(worker.unsettled().map(|end| end.outcome).collect::<Vec<_>>(), [AttemptOutcome::Failed]);
     worker.handle(Mono(60_020), Input::Alone(false));
     assert!(!worker.is_leased(Mono(60_020)), "another node has joined");
-}
-
-/// Returns a worker with two attempts and a lease from 0 to 3,000 ms that wakes up at 9,000 ms, and the effects of
-/// that.
-fn worker_after_sleep() -> (Worker, Vec<Effect>) {
-    let config = WorkerConfig { confirm_ms: 5_000, ..WorkerConfig::default() };
-    let mut worker = Worker::new(config, ME, Incarnation(1), dispatcher_term(4), vec![]);
-    worker.handle(Mono(0), Input::Facts(NodeFacts { name: "n2".into(), slots: 4, ..NodeFacts::default() }));
-    worker.handle(Mono(0), Input::Heard(dispatcher_term(5), DISPATCHER));
-    worker.handle(Mono(10), taken(1, 5, vec![]));
-    let Order::Start(mut process) = start(1, 5, OnDisconnect::Stop) else { unreachable!("it is a start") };
-    process.kind = "exec".into();
-    worker.handle(Mono(20), orders(5, vec![Order::Start(process), start(2, 5, OnDisconnect::Stop)]));
-    worker.handle(Mono(500), Input::Tick);
-    let mut effects = worker.handle(Mono(9_000), Input::Tick);
-    let fence = Fence::new(Epoch(5), 1);
-    let ended = effects.extract_if(.., |e| *e == Effect::Stop { job: JobId(2), fence, kill: true });
-    assert_eq!(ended.count(), 1, "only processes can be suspended");
-    (worker, effects)
-}
-
-fn killed(effects: &[Effect]) -> bool {
-    effects.iter().any(|effect| matches!(effect, Effect::Stop { kill: true, .. }))
-}
-
-#[test]
-fn after_a_sleep_the_dispatcher_is_asked_before_processes_are_killed() {
-    let (mut worker, effects) = worker_after_sleep();
-    let number =
-        effects.iter().find_map(|e| if let Effect::Report(DISPATCHER, number, _) = e { Some(*number) } else { None });
-    assert!(!killed(&effects) && number.is_some(), "{effects:?}");
-    let late = worker.handle(Mono(9_005), taken(2, 5, vec![]));
-    assert!(!killed(&late) && !worker.is_leased(Mono(9_005)), "answers to earlier reports do not renew the lease");
-    assert!(!killed(&worker.handle(Mono(9_010), taken(number.unwrap(), 5, vec![]))));
-    assert_eq!((worker.running(), worker.lease_left_ms(Mono(9_010))), (1, 2_990));
-}
-
-#[test]
-fn after_a_sleep_reassigned_jobs_are_killed_and_all_jobs_if_no_dispatcher_answers() {
-    let (mut worker, _) = worker_after_sleep();
-    let effects = worker.handle(Mono(9_010), Input::Heard(dispatcher_term(6), NodeId(3)));
-    let number =
-        effects.iter().find_map(|e| if let Effect::Report(NodeId(3), n, _) = e { Some(*n) } else { None }).unwrap();
-    let stop = vec![(JobId(1), Fence::new(Epoch(5), 1))];
-    let answer = ReportAnswer::Taken { dispatcher_term: dispatcher_term(6), lease_ms: 3_000, settled: vec![], stop };
-    assert!(!killed(&effects) && killed(&worker.handle(Mono(9_020), Input::Answered(number, answer))));
-    let (mut worker, _) = worker_after_sleep();
-    assert!((9_020..14_000).step_by(20).all(|ms| !killed(&worker.handle(Mono(ms), Input::Tick))));
-    assert!(killed(&worker.handle(Mono(14_000), Input::Tick)));
 }
 
 #[test]

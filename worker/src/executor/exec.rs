@@ -34,8 +34,7 @@ pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
 use super::{
-    AttemptResult, AttemptStatus, Clock, Executor, Outcome, StopReason, StopSignal, Task, timeout, wait_for_stop,
-    write_message,
+    AttemptResult, AttemptStatus, Clock, Executor, Outcome, StopReason, StopSignal, Task, wait_for_stop, write_message,
 };
 use crate::control_groups::ControlGroups;
 use crate::spawner::{Exit, Process, ProcessSpec, SpawnError, Spawner};
@@ -183,7 +182,7 @@ impl Exec {
         let subject = context.user_subject();
         let make = move || context.make_files(true).map(|files| Unclaimed::new(files, AttemptFiles::discard));
         let making = blocking::call_about(subject, make);
-        let made = blocking::before_start(making, task.timeout_ms, &task.node_name, stop.clone()).await?;
+        let made = blocking::before_start(making, task.timeout_ms, &task.node_name, &task.pause, stop.clone()).await?;
         let files = made.map_err(|error| not_prepared(&error))?.claim();
 
         let folder = files.folder.clone().unwrap_or_default();
@@ -270,12 +269,19 @@ impl Exec {
             let prepared = prepare(payload, &env, &context, placed.map(Unclaimed::claim), group, container);
             prepared.map(|prepared| Unclaimed::new(prepared, |late: PreparedProcess| late.files.discard()))
         });
-        let prepared =
-            match blocking::before_start(preparing.boxed(), task.timeout_ms, &task.node_name, stop.clone()).await {
-                Ok(Ok(prepared)) => prepared.claim(),
-                Ok(Err(error)) => return not_prepared(&error),
-                Err(status) => return status,
-            };
+        let prepared = match blocking::before_start(
+            preparing.boxed(),
+            task.timeout_ms,
+            &task.node_name,
+            &task.pause,
+            stop.clone(),
+        )
+        .await
+        {
+            Ok(Ok(prepared)) => prepared.claim(),
+            Ok(Err(error)) => return not_prepared(&error),
+            Err(status) => return status,
+        };
         let PreparedProcess { start, stdout, stderr, files, report } = prepared;
         let files = Arc::new(files);
         let command = Command::of(&start);
@@ -363,6 +369,7 @@ impl Exec {
             surroundings: Surroundings::of(start, inside.unwrap_or_default()),
             spawner: &self.spawner,
             healthy: &self.healthy,
+            pause: &task.pause,
         })
     }
 
@@ -397,7 +404,7 @@ impl Exec {
         let mut cause: Option<Cause> = None;
         let mut stopping: Option<StopReason> = None;
         let mut next_signal: Option<Signal> = None;
-        let mut timeout = pin!(timeout(task.timeout_ms));
+        let mut timeout = pin!(task.pause.timeout(task.timeout_ms));
         let mut signal_timer = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
         let mut unhealthy = health

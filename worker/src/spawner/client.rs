@@ -9,7 +9,7 @@ use super::node_socket::DESCRIPTORS_MAX;
 use super::processes::{self, AttemptTag};
 use crate::control_groups::GroupSpec;
 use parking_lot::Mutex;
-use relais_protocol::record::GrownLease;
+use relais_protocol::ids::{Fence, JobId};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -47,7 +47,7 @@ pub struct ProcessSpec {
     pub stdout: OwnedFd,
     /// The standard error.
     pub stderr: OwnedFd,
-    /// Whether the process is killed when the lease set by [`Spawner::lease`] expires.
+    /// Whether the process is paused when the lease set by [`Spawner::set_lease`] expires.
     pub leased: bool,
     /// The control group for the process and its descendants, if they have limits.
     pub group: Option<GroupSpec>,
@@ -80,7 +80,8 @@ pub enum SpawnError {
 enum QueuedRequest {
     Start(u64, Box<ProcessSpec>),
     Signal(u64, i32),
-    Lease(u64, Vec<(AttemptTag, u64)>),
+    Lease { until_ms: u64, pause_limit_ms: u64 },
+    Fence(AttemptTag),
 }
 
 struct PendingProcess {
@@ -141,27 +142,17 @@ impl Spawner {
         Process { token, exit, ended: false, queue: self.queue.clone() }
     }
 
-    /// Sets the lease: in `ms`, every process with `leased` is killed, unless this is called again before that. The
-    /// spawner keeps the time itself, so jobs also end if the node hangs. With 0 they are killed now.
-    ///
-    /// If the lease expires while the machine is asleep, the processes are first suspended for a few seconds. They
-    /// continue if a new lease arrives in that time.
-    pub fn lease(&self, ms: u64) {
-        self.lease_until(super::boot_ms().saturating_add(ms));
-    }
-
-    /// Like [`Spawner::lease`], with the end by [`boot_ms`](super::boot_ms). An end in the past gives no lease.
-    pub fn lease_until(&self, until_ms: u64) {
-        self.set_leases(0, until_ms, []);
-    }
-
-    /// Sets the lease of the node, and replaces the grown leases of its attempts. All count from `from_ms` by
-    /// [`boot_ms`](super::boot_ms).
-    pub fn set_leases(&self, from_ms: u64, lease_ms: u64, grown: impl IntoIterator<Item = GrownLease>) {
-        let end_of = |lease: GrownLease| (AttemptTag::new(lease.job, lease.fence), from_ms.saturating_add(lease.ms));
-        let request = QueuedRequest::Lease(from_ms.saturating_add(lease_ms), grown.into_iter().map(end_of).collect());
+    /// Sets the lease, and resumes paused processes. At `until_ms` by [`boot_ms`](super::boot_ms), every `leased` process is
+    /// paused, and after `pause_limit_ms` more it is killed. The spawner keeps the time itself, so this also happens if the
+    /// node hangs.
+    pub fn set_lease(&self, until_ms: u64, pause_limit_ms: u64) {
         // The channel is closed only when the runtime shuts down. Then the spawner ends, too.
-        self.queue.send(request).ok();
+        self.queue.send(QueuedRequest::Lease { until_ms, pause_limit_ms }).ok();
+    }
+
+    /// Kills the processes of an attempt before any later lease takes effect.
+    pub fn fence(&self, job: JobId, fence: Fence) {
+        self.queue.send(QueuedRequest::Fence(AttemptTag::new(job, fence))).ok();
     }
 
     /// From now on SIGTERM and SIGINT do not end this process. They only set a flag, see [`Spawner::is_stopping`]. Jobs
@@ -223,7 +214,7 @@ impl Spawner {
 impl Process {
     /// Sends a signal to the process group. It is fine if the process has already ended.
     pub fn signal(&self, signal: nix::sys::signal::Signal) {
-        // As in [`Spawner::lease`]: without a runtime there is no process to signal.
+        // As in [`Spawner::set_lease`]: without a runtime there is no process to signal.
         self.queue.send(QueuedRequest::Signal(self.token, signal as i32)).ok();
     }
 
@@ -333,7 +324,7 @@ async fn send_requests(
         let is_pending = |request: &QueuedRequest| match request {
             // Skip processes that have already failed because the previous spawner died.
             QueuedRequest::Start(token, _) => shared.pending.lock().contains_key(token),
-            QueuedRequest::Signal(..) | QueuedRequest::Lease(..) => true,
+            QueuedRequest::Signal(..) | QueuedRequest::Lease { .. } | QueuedRequest::Fence(_) => true,
         };
         let requests: Vec<Request> =
             batch.drain(..).filter(is_pending).map(|request| into_request(request, &mut descriptors)).collect();
@@ -395,7 +386,8 @@ fn into_request(request: QueuedRequest, descriptors: &mut Vec<OwnedFd>) -> Reque
             })
         }
         QueuedRequest::Signal(token, signal) => Request::Signal { token, signal },
-        QueuedRequest::Lease(until_ms, grown) => Request::Lease { until_ms, grown },
+        QueuedRequest::Lease { until_ms, pause_limit_ms } => Request::Lease { until_ms, pause_limit_ms },
+        QueuedRequest::Fence(tag) => Request::Fence(tag),
     }
 }
 

@@ -26,14 +26,15 @@ pub(super) enum Request {
         /// The signal number.
         signal: i32,
     },
-    /// Kills every `leased` process unless another lease arrives in time. If the lease expires while the machine is
-    /// asleep, the processes are suspended first. They are killed if no new lease follows soon.
+    /// Resumes the `leased` processes. They are paused again unless another lease arrives in time.
     Lease {
         /// The end by [`boot_ms`](super::boot_ms). A duration would grow by the time that the request waits.
         until_ms: u64,
-        /// The attempts that have a grown lease, each with its end. Their processes live until both leases have ended.
-        grown: Vec<(AttemptTag, u64)>,
+        /// How long they may stay paused before they are killed.
+        pause_limit_ms: u64,
     },
+    /// Kills the processes of an attempt that has lost its right to run, so that no lease resumes them.
+    Fence(AttemptTag),
 }
 
 /// The process to start.
@@ -51,7 +52,7 @@ pub(super) struct StartRequest {
     pub(super) cwd: PathBuf,
     /// Whether the frame carries a descriptor for standard input. Otherwise the input is empty.
     pub(super) stdin: bool,
-    /// Whether the process is killed when the lease expires.
+    /// Whether the process is paused when the lease expires.
     pub(super) leased: bool,
     /// The control group to create for the process, if it has limits.
     pub(super) group: Option<GroupSpec>,
@@ -127,7 +128,7 @@ pub struct Exit {
     /// Whether the node had sent it a signal before it ended.
     #[serde(rename = "told")]
     pub signalled: bool,
-    /// Whether it was killed because the lease had expired.
+    /// Whether it was killed because it had lost its right to run.
     pub fenced: bool,
     /// Whether the spawner itself had received SIGTERM, SIGINT or SIGHUP by then. When a service is stopped, all its
     /// processes get such a signal.

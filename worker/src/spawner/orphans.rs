@@ -108,6 +108,11 @@ impl Orphans {
         self.known.iter().filter(move |(_, owner)| **owner == Owner::Token(token)).map(|(pid, _)| *pid)
     }
 
+    /// Returns the orphans that may belong to any running job.
+    pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
+        self.known.iter().filter(|(_, owner)| matches!(owner, Owner::UpTo(_))).map(|(pid, _)| *pid)
+    }
+
     /// Returns the orphans to kill. `runs` tells whether a job is running, and `lowest_running` is the lowest running
     /// token.
     pub(super) fn to_kill(&self, runs: impl Fn(u64) -> bool, lowest_running: Option<u64>) -> Vec<i32> {

@@ -19,12 +19,11 @@ use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
 use super::starts::Start;
 use crate::control_groups::{self, AttemptGroup, MemoryKills, OomScore};
-use leases::GrownLeases;
+use leases::Lease;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use running::Running;
 use rustix::process::{Signal, WaitStatus};
-use rustix::time::{TimerfdClockId, TimerfdFlags};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -66,14 +65,7 @@ struct Supervisor {
     children: Children,
     oom_score: OomScore,
     memory_kills: MemoryKills,
-    lease: OwnedFd,
-    /// When the next lease expires, by a clock that includes the time asleep.
-    lease_until_ms: u64,
-    grown_leases: GrownLeases,
-    /// Whether the leased processes were killed, and no new lease has come since.
-    fenced: bool,
-    /// Whether the leased processes are suspended.
-    suspended: bool,
+    lease: Lease,
     /// Set when this process has received a signal to end.
     spawner_signalled: Arc<AtomicBool>,
     check_again: bool,
@@ -99,11 +91,7 @@ pub(super) fn serve() -> io::Result<()> {
         children: Children::open(),
         oom_score: OomScore::open(),
         memory_kills: MemoryKills::default(),
-        lease: rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?,
-        lease_until_ms: 0,
-        grown_leases: GrownLeases::default(),
-        fenced: false,
-        suspended: false,
+        lease: Lease::new()?,
         spawner_signalled,
         check_again: false,
     };
@@ -140,7 +128,7 @@ impl Supervisor {
                 self.handle(batch)?;
             }
             if lease_expired {
-                self.on_lease_expired()?;
+                self.on_lease_timer()?;
             }
             drain(wakeups);
             ended |= self.reap();
@@ -161,7 +149,7 @@ impl Supervisor {
         let mut fds = [
             PollFd::new(self.socket.fd(), towards_node),
             PollFd::new(wakeups.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.lease.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.lease.timer.as_fd(), PollFlags::POLLIN),
         ];
         let timeout = if self.check_again { PollTimeout::from(CLEANUP_INTERVAL_MS) } else { PollTimeout::NONE };
         match poll(&mut fds, timeout) {
@@ -181,7 +169,8 @@ impl Supervisor {
             match request {
                 Request::Start(command) => self.start(command, &mut descriptors),
                 Request::Signal { token, signal } => self.signal(token, signal),
-                Request::Lease { until_ms, grown } => self.on_lease(until_ms, grown)?,
+                Request::Lease { until_ms, pause_limit_ms } => self.on_lease(until_ms, pause_limit_ms)?,
+                Request::Fence(attempt) => self.fence(Some(&attempt)),
             }
         }
         Ok(())
@@ -199,8 +188,8 @@ impl Supervisor {
         }
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
-        // The node was paused after it had decided to start this process. The job may run elsewhere by now.
-        if command.leased && (self.fenced || self.suspended) && !self.grown_leases.covers(tag.as_ref()) {
+        // The node was frozen after it had decided to start this process. The job may run elsewhere by now.
+        if command.leased && self.lease.is_expired {
             return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
         }
         let lifeline = match command.clean_up.as_ref().map(hold_lifeline).transpose() {

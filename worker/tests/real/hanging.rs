@@ -73,7 +73,7 @@ async fn a_hung_start_ends_with_a_cancel_the_lease_or_the_spawner() {
     assert_eq!(hung.end_without_running().await.stopped, Some(StopReason::Cancel));
 
     let hung = HungStart::begin("/bin/sh").await;
-    hung.node.spawner.lease(0);
+    hung.node.lease(0);
     assert_eq!(hung.end_without_running().await.stopped, Some(StopReason::Fenced));
 
     let hung = HungStart::begin("/bin/sh").await;

@@ -7,6 +7,7 @@ mod limits;
 mod node;
 mod noop;
 mod output;
+mod pauses;
 mod quota;
 mod search;
 mod spawner;

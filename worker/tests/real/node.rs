@@ -73,6 +73,7 @@ impl Node {
             extra_env: Vec::new(),
             work_dir: self.work(),
             leased: false,
+            pause: Default::default(),
             input: Default::default(),
             output: self.output.capture(job, 1),
             progress: None,
@@ -82,6 +83,11 @@ impl Node {
 
     pub(crate) fn shell(&self, script: &str) -> Task {
         self.task("exec", json!({"command": ["sh", "-c", script]}))
+    }
+
+    /// Grants a lease after which processes are killed without a pause.
+    pub(crate) fn lease(&self, ms: u64) {
+        self.spawner.set_lease(relais_worker::spawner::boot_ms() + ms, 0);
     }
 
     /// Runs a task without stopping it.

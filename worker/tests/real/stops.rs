@@ -5,7 +5,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_protocol::fields::field;
 use relais_protocol::job::ErrorKind;
-use relais_protocol::record::GrownLease;
 use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use serde_json::json;
 use std::time::Duration;
@@ -86,7 +85,7 @@ async fn the_lease_ends_the_grace_of_a_process_behind_a_script() {
 
     stop.send_replace(Some(StopReason::Cancel));
     until("the script has ended", || !is_alive(pids(&seen)[0])).await;
-    node.spawner.lease(0);
+    node.lease(0);
     assert_eq!(ended.await.unwrap().stopped, Some(StopReason::Fenced));
     assert!(!is_alive(pids(&seen)[1]));
 }
@@ -138,8 +137,8 @@ async fn the_spawner_enforces_the_lease_itself() {
     let (ended, _stop) = node.begin(task);
     let (other, stop_other) = node.begin(node.shell(&format!("echo $$ > {}; exec sleep 600", kept.display())));
     until("both run", || pids(&leased).len() == 1 && pids(&kept).len() == 1).await;
-    node.spawner.lease(60_000);
-    node.spawner.lease(150);
+    node.lease(60_000);
+    node.lease(150);
     let ended = ended.await.unwrap();
     assert_eq!((ended.outcome, ended.signal, ended.stopped), (Outcome::Cancelled, Some(9), Some(StopReason::Fenced)));
     assert!(is_alive(pids(&kept)[0]), "processes without a lease continue");
@@ -152,50 +151,23 @@ async fn the_spawner_enforces_the_lease_itself() {
     assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
     assert!(!mark.exists(), "no process starts after the end of the lease");
     // A node that was paused sends what it had queued before.
-    node.spawner.lease_until(relais_worker::spawner::boot_ms());
+    node.lease(0);
     assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
     assert!(!mark.exists(), "a lease that ended on its way starts no process");
-    node.spawner.lease(600_000);
+    node.lease(600_000);
     assert_eq!(node.run(late()).await.outcome, Outcome::Succeeded);
     stop_other.send_replace(Some(StopReason::Fenced));
     assert_eq!(other.await.unwrap().signal, Some(9));
 }
 
 /// Returns whether a process is suspended, for example by SIGSTOP.
-fn is_suspended(pid: i32) -> bool {
+pub(crate) fn is_suspended(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with('T'))
 }
 
 fn signal(pid: i32, signal: Signal) {
     kill(Pid::from_raw(pid), signal).unwrap();
-}
-
-#[tokio::test]
-async fn a_lease_that_expires_during_a_sleep_suspends_processes_until_the_next_one() {
-    const LEASE_MS: u64 = 5_000;
-    let node = Node::start();
-    let (seen, go) = (node.path("pid"), node.path("go"));
-    // The shell starts no process while it waits: in the middle of a `vfork`, it would not show as suspended.
-    let script = format!("mkfifo {1}; echo $$ > {0}; read line < {1}", seen.display(), go.display());
-    let mut task = node.shell(&script);
-    task.leased = true;
-    let (ended, _stop) = node.begin(task);
-    until("it runs", || pids(&seen).len() == 1).await;
-    let (job, spawner) = (pids(&seen)[0], node.spawner.pid() as i32);
-    node.spawner.lease(LEASE_MS);
-    assert_eq!(node.run(node.shell("exit 0")).await.outcome, Outcome::Succeeded, "the spawner has received the lease");
-    signal(spawner, Signal::SIGSTOP);
-    // The spawner only assumes a sleep if it notices the end of the lease late. The extra second ensures that.
-    tokio::time::sleep(Duration::from_millis(LEASE_MS + 1_000)).await;
-    assert!(is_alive(job));
-    signal(spawner, Signal::SIGCONT);
-    until("the job is suspended", || is_suspended(job)).await;
-    node.spawner.lease(600_000);
-    until("it continues", || !is_suspended(job)).await;
-    assert!(is_alive(job));
-    std::fs::write(&go, "\n").unwrap();
-    assert_eq!(ended.await.unwrap().outcome, Outcome::Succeeded);
 }
 
 #[tokio::test]
@@ -361,27 +333,4 @@ async fn kept_processes_outlive_the_job_and_the_node() {
     until("the spawner is gone", || !is_alive(spawner)).await;
     assert!(kept.iter().all(|pid| is_alive(*pid)), "{kept:?}");
     kept.iter().for_each(|pid| signal(*pid, Signal::SIGKILL));
-}
-
-#[tokio::test]
-async fn the_spawner_kills_each_process_at_the_end_of_its_own_lease() {
-    let node = Node::start();
-    let begin = |name: &str, ms: u64| {
-        let mut task = node.shell(&format!("echo $$ > {}; exec sleep 600", node.path(name).display()));
-        task.leased = true;
-        let lease = GrownLease { job: task.job, fence: task.fence, ms };
-        let (ended, stop) = node.begin(task);
-        (lease, ended, stop)
-    };
-    let (short_lease, younger, _stop) = begin("younger", 300);
-    let (long_lease, older, _stop) = begin("older", 600_000);
-    until("both run", || ["younger", "older"].iter().all(|name| pids(&node.path(name)).len() == 1)).await;
-
-    node.spawner.set_leases(relais_worker::spawner::boot_ms(), 100, [short_lease, long_lease]);
-    assert_eq!(younger.await.unwrap().stopped, Some(StopReason::Fenced));
-    assert!(is_alive(pids(&node.path("older"))[0]));
-
-    node.spawner.lease(600_000);
-    node.spawner.lease(0);
-    assert_eq!(older.await.unwrap().stopped, Some(StopReason::Fenced));
 }

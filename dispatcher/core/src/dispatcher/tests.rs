@@ -5,9 +5,9 @@ mod external_workers;
 mod failover;
 mod gates;
 mod gathering;
-mod grown_leases;
 mod large;
 mod merges;
+mod patience;
 mod rest;
 mod restart;
 mod retention;
@@ -56,6 +56,17 @@ impl Fixture {
         fixture.input(Input::Promote(NodeId(1), Incarnation(1)));
         fixture.report(1, vec![], vec![]);
         fixture
+    }
+
+    /// Returns a dispatcher that reassigns jobs as soon as that is safe.
+    fn impatient() -> Self {
+        let mut fixture = Self::new();
+        fixture.change_setting("reassign_after", "0");
+        fixture
+    }
+
+    fn change_setting(&mut self, key: &str, value: &str) {
+        self.input(Input::Propose(Ticket(9), vec![Record::Setting { key: key.into(), value: value.into() }]));
     }
 
     fn now(&self) -> Now {
@@ -168,7 +179,7 @@ fn submissions_are_acknowledged_and_ordered_after_the_commit() {
 
 #[test]
 fn failover_reports_have_all_phases_and_jobs() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.slots = 3;
     fixture.report(2, vec![], vec![]);
     (1..=3).for_each(|job| fixture.submit(job));
@@ -219,7 +230,7 @@ fn a_dispatcher_that_lasts_only_for_a_moment_is_listed() {
 
 #[test]
 fn leases_follow_the_settings_and_are_never_shortened() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     let lease =
         |fixture: &Fixture| match fixture.effects.iter().rev().find(|effects| matches!(effects, Effect::Answer(..))) {
             Some(Effect::Answer(_, ReportAnswer::Taken { lease_ms, .. })) => *lease_ms,

@@ -1,13 +1,12 @@
 //! The dispatcher's view of the workers on nodes: their leases, the orders sent to them, and reports that wait for a
 //! commit.
 
-mod grown_leases;
+mod silence;
 
 use super::batches::is_stale;
 use super::{DispatcherCore, Effect, Now, Ticket};
 use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
-use grown_leases::Growth;
 use relais_protocol::codec;
 use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::fields::field;
@@ -15,54 +14,60 @@ use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, GrownLease, Outcomes, Record};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One worker.
 struct Worker {
-    heard_at: Mono,
+    /// When it last reported.
+    heard: Now,
     lease_until: Mono,
     /// The silence that its last lease has allowed, in ms. It keeps the pace of that lease until it hears of a shorter one.
     allowed_silence_ms: u64,
-    /// Whether a change of the node's state was proposed.
-    state_proposed: bool,
+    /// Whether it was proposed to be suspected.
+    is_suspected: bool,
+    is_presumed_dead: bool,
+    next_probe_at: Mono,
     /// The run of the node's process that was proposed to be given up.
     giving_up: Option<Incarnation>,
+    /// The attempts that were proposed to be given up.
+    expiring: BTreeSet<(JobId, Fence)>,
+    /// When those proposals are repeated if they have had no effect.
+    retry_at: Mono,
     /// The attempts that were ordered, and when.
     ordered: BTreeMap<JobId, (Fence, Mono)>,
-    /// The attempts whose leases grow.
-    growing: BTreeMap<(JobId, Fence), Growth>,
-    /// The attempts with grown leases that were proposed to be given up.
-    expiring: Vec<(JobId, Fence)>,
 }
 
 impl Worker {
     /// Returns a worker that was heard at `now` and got a full lease.
-    fn leased(now: Mono, lease_ms: u64) -> Self {
+    fn leased(now: Now, lease_ms: u64) -> Self {
         Self {
-            heard_at: now,
-            lease_until: now.plus(lease_ms),
+            heard: now,
+            lease_until: now.mono.plus(lease_ms),
             allowed_silence_ms: 0,
-            state_proposed: false,
+            is_suspected: false,
+            is_presumed_dead: false,
+            next_probe_at: Mono(0),
             giving_up: None,
+            expiring: BTreeSet::new(),
+            retry_at: Mono(0),
             ordered: BTreeMap::new(),
-            growing: BTreeMap::new(),
-            expiring: Vec::new(),
         }
     }
 
-    fn renew(&mut self, now: Mono, lease_ms: u64) {
-        self.heard_at = now;
+    fn renew(&mut self, now: Now, lease_ms: u64) {
+        self.heard = now;
         // A lease is never shortened after it was granted.
-        self.lease_until = self.lease_until.max(now.plus(lease_ms));
-        self.state_proposed = false;
+        self.lease_until = self.lease_until.max(now.mono.plus(lease_ms));
+        self.is_suspected = false;
+        self.is_presumed_dead = false;
         self.giving_up = None;
         self.expiring.clear();
     }
 
     fn suspect_at(&self, suspect_after_ms: u64) -> Mono {
-        self.heard_at.plus(suspect_after_ms.max(self.allowed_silence_ms))
+        self.heard.mono.plus(suspect_after_ms.max(self.allowed_silence_ms))
     }
 }
 
@@ -80,18 +85,18 @@ pub(super) struct Workers {
 impl Workers {
     /// Starts a dispatcher term. Every node gets a full lease. No order is repeated until the node has had time to
     /// report.
-    pub(super) fn begin(&mut self, now: Mono, lease_ms: u64, ledger: &Ledger) {
+    pub(super) fn begin(&mut self, now: Now, lease_ms: u64, ledger: &Ledger) {
         for row in ledger.nodes().filter(|row| !matches!(row.node_state, NodeState::Left | NodeState::Joining)) {
             let lease_ms = if is_planted("lease-not-regranted") { 0 } else { lease_ms };
             let mut worker = Worker::leased(now, lease_ms);
-            worker.ordered = ledger.running_on(row.id).map(|(job, fence)| (job, (fence, now))).collect();
+            worker.ordered = ledger.running_on(row.id).map(|(job, fence)| (job, (fence, now.mono))).collect();
             self.workers.insert(row.id, worker);
         }
     }
 
     /// Gives a full lease to each node that is not offline after a chunk of a merge. The nodes of the other side were silent here
     /// because they reported to their own dispatcher, and they report here only after the last chunk.
-    pub(super) fn renew_after_merge(&mut self, now: Mono, lease_ms: u64, ledger: &Ledger) {
+    pub(super) fn renew_after_merge(&mut self, now: Now, lease_ms: u64, ledger: &Ledger) {
         for row in ledger.nodes().filter(|row| row.node_state != NodeState::Offline) {
             if let Some(worker) = self.workers.get_mut(&row.id) {
                 worker.renew(now, lease_ms);
@@ -195,21 +200,23 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         }
-        let is_heartbeat = report.running.is_some() && report.incarnation == row.incarnation;
-        let grown = if is_heartbeat { self.grown_leases_to_grant(now.mono, ledger, row.id) } else { Vec::new() };
+        let grown = self.grown_leases_to_grant(now.mono, ledger, &report);
         if self.batches.is_stopped() {
-            self.renew(now.mono, &report);
-            let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: Vec::new(), stop: Vec::new() };
+            self.renew(now, &report);
+            // This answer resumes paused attempts, too, so it must name those that were reassigned.
+            let stop = reassigned_attempts(ledger, &report);
+            let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: Vec::new(), stop };
             effects.push(Effect::Answer(ticket, answer.with_leases(grown)));
             return;
         }
         let node_state = self.state_records(ledger, &report);
-        self.renew(now.mono, &report);
-        if is_heartbeat {
-            self.grow_leases(now.mono, ledger, row.id);
-        }
+        self.renew(now, &report);
         let settled: Vec<_> = report.finished.iter().map(|finish| (finish.job, finish.fence)).collect();
-        let stop = self.reconcile(now, ledger, &report, effects);
+        self.reconcile(now, ledger, &report, effects);
+        let stop = reassigned_attempts(ledger, &report);
+        for (job, fence) in &stop {
+            self.recorder.unexpected(now, *job, *fence);
+        }
         let new = report.finished.into_iter().filter(|f| self.workers.finishing.insert((f.job, f.fence)));
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
         let ends = new.map(|finish| Record::Finish(Box::new(storable(finish, ledger))));
@@ -232,6 +239,19 @@ impl DispatcherCore {
         let last = entries.pop().unwrap_or_default();
         entries.into_iter().for_each(|records| self.batches.add_own(records));
         self.batches.add(ticket, last);
+    }
+
+    /// Renews the grown leases that a dispatcher of 0.8.0 has stored. A worker of that version would kill those attempts as soon
+    /// as the node's lease expires.
+    fn grown_leases_to_grant(&self, now: Mono, ledger: &Ledger, report: &Report) -> Vec<GrownLease> {
+        if report.running.is_none() || Feature::PausedAttempts.is_in(ledger.rules()) {
+            return Vec::new();
+        }
+        let grown = ledger.leased_attempts_on(report.node).filter_map(|attempt| {
+            let ms = self.proof.lease_ms(now, attempt.grown_lease_ms?);
+            Some(GrownLease { job: attempt.job, fence: attempt.fence, ms })
+        });
+        grown.collect()
     }
 
     /// Returns whether the attempts of this run of a node's process are about to be given up. It gets no new lease
@@ -265,13 +285,14 @@ impl DispatcherCore {
             return vec![Record::NodeStateChanged { node, incarnation, node_state }];
         }
         let news = report.facts.as_ref().filter(|facts| {
-            row.incarnation != incarnation || row.node_state != NodeState::Online || ***facts != row.facts
+            let is_up = row.incarnation == incarnation && row.node_state == NodeState::Online && !row.is_unheard();
+            !is_up || ***facts != row.facts
         });
         let facts = news.cloned();
         facts.map(|facts| vec![Record::NodeUp { node, incarnation, facts }]).unwrap_or_default()
     }
 
-    fn renew(&mut self, now: Mono, report: &Report) {
+    fn renew(&mut self, now: Now, report: &Report) {
         let lease_ms = self.config.lease_ms;
         let fresh = || Worker::leased(now, lease_ms);
         let worker = self.workers.workers.entry(report.node).or_insert_with(fresh);
@@ -280,21 +301,13 @@ impl DispatcherCore {
     }
 
     /// Compares the attempts that the worker runs with those in the ledger. Repeats orders that the worker never
-    /// received. Returns the attempts that it must stop.
-    fn reconcile(
-        &mut self,
-        now: Now,
-        ledger: &Ledger,
-        report: &Report,
-        effects: &mut Vec<Effect>,
-    ) -> Vec<(JobId, Fence)> {
+    /// received.
+    fn reconcile(&mut self, now: Now, ledger: &Ledger, report: &Report, effects: &mut Vec<Effect>) {
         for finish in &report.finished {
             self.recorder.end(now, finish.job, finish.fence);
         }
-        let Some(running) = &report.running else { return Vec::new() };
-        let Some(row) = ledger.node(report.node).filter(|row| row.incarnation == report.incarnation) else {
-            return Vec::new();
-        };
+        let Some(running) = &report.running else { return };
+        let Some(row) = ledger.node(report.node).filter(|row| row.incarnation == report.incarnation) else { return };
         let has: BTreeSet<(JobId, Fence)> = running.iter().copied().collect();
         let should: BTreeSet<(JobId, Fence)> = ledger.running_on(row.id).collect();
         let ended: BTreeSet<(JobId, Fence)> = report.finished.iter().map(|f| (f.job, f.fence)).collect();
@@ -309,7 +322,7 @@ impl DispatcherCore {
             }
         }
         let reorder_ms = self.reorder_ms();
-        let Some(worker) = self.workers.workers.get_mut(&row.id) else { return Vec::new() };
+        let Some(worker) = self.workers.workers.get_mut(&row.id) else { return };
         worker.ordered.retain(|job, (fence, _)| should.contains(&(*job, *fence)));
         for (job, fence) in
             should.difference(&has).filter(|a| !ended.contains(a) && !self.workers.finishing.contains(a))
@@ -328,73 +341,6 @@ impl DispatcherCore {
         if !orders.is_empty() {
             effects.push(Effect::Order(row.id, row.incarnation, orders));
         }
-        let unexpected: Vec<(JobId, Fence)> = has.difference(&should).copied().collect();
-        for (job, fence) in &unexpected {
-            self.recorder.unexpected(now, *job, *fence);
-        }
-        unexpected
-    }
-
-    /// Stops giving new jobs to a node. It keeps its running jobs.
-    pub(super) fn suspect(&mut self, ledger: &Ledger, node: NodeId) {
-        let online = ledger.node(node).filter(|row| row.node_state == NodeState::Online && node != self.me);
-        if let Some(row) = online.filter(|_| self.dispatcher_term.is_some()) {
-            let node_state = NodeState::Suspect;
-            self.batches.add_own(vec![Record::NodeStateChanged { node, incarnation: row.incarnation, node_state }]);
-        }
-    }
-
-    /// Suspects nodes that are silent, and gives up the attempts of nodes whose lease has expired. Repeats this if the
-    /// records fail. Does nothing if there is no disk space for the records.
-    pub(super) fn give_up_silent_nodes(&mut self, now: Now, ledger: &Ledger) {
-        // The ledger can show a node that a merge has brought back before the events of that merge have renewed its lease.
-        if self.batches.is_stopped() || self.batches.is_blocked() {
-            return;
-        }
-        let lost_after_ms = self.lost_after_ms();
-        for row in ledger.nodes() {
-            if row.node_state == NodeState::Offline {
-                self.expire_grown_leases(now.mono, ledger, row.id);
-                continue;
-            }
-            if matches!(row.node_state, NodeState::Left | NodeState::Joining) {
-                continue;
-            }
-            let lease_ms = self.config.lease_ms;
-            let worker = self.workers.workers.entry(row.id).or_insert_with(|| Worker::leased(now.mono, lease_ms));
-            let expired = now.mono >= worker.lease_until.plus(lost_after_ms);
-            let silent = now.mono >= worker.suspect_at(self.config.suspect_after_ms);
-            let node_state = match row.node_state {
-                _ if expired => NodeState::Offline,
-                NodeState::Online if silent && is_planted("lost-on-suspicion") => NodeState::Offline,
-                NodeState::Online if silent => NodeState::Suspect,
-                _ => continue,
-            };
-            if !worker.state_proposed || expired {
-                worker.state_proposed = true;
-                if expired {
-                    worker.lease_until = now.mono;
-                    worker.giving_up = Some(row.incarnation);
-                }
-                self.batches.add_own(vec![Record::NodeStateChanged {
-                    node: row.id,
-                    incarnation: row.incarnation,
-                    node_state,
-                }]);
-            }
-        }
-    }
-
-    /// Returns when the first node is suspected or given up, unless it reports before.
-    pub(super) fn next_silent_node_at(&self, ledger: &Ledger) -> Option<Mono> {
-        let deadline = |row: &NodeRow| match (row.node_state, self.workers.workers.get(&row.id)) {
-            (NodeState::Left | NodeState::Joining, _) => None,
-            (NodeState::Offline, _) => self.next_expiry_at(ledger, row.id),
-            (_, None) => Some(Mono(0)),
-            (NodeState::Online, Some(worker)) => Some(worker.suspect_at(self.config.suspect_after_ms)),
-            (_, Some(worker)) => Some(worker.lease_until.plus(self.lost_after_ms())),
-        };
-        ledger.nodes().filter_map(deadline).min()
     }
 
     /// Returns the current dispatcher term and the number of workers with a lease.
@@ -402,6 +348,13 @@ impl DispatcherCore {
     pub fn leases(&self, now: Mono) -> (Option<DispatcherTerm>, usize) {
         (self.dispatcher_term, self.workers.workers.values().filter(|worker| worker.lease_until > now).count())
     }
+}
+
+/// Returns the attempts in a heartbeat that no longer belong to its node.
+fn reassigned_attempts(ledger: &Ledger, report: &Report) -> Vec<(JobId, Fence)> {
+    let belongs =
+        |(job, fence): &(JobId, Fence)| ledger.running_job(*job, *fence).is_some_and(|(_, on)| on == report.node);
+    report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt)).collect()
 }
 
 /// A worker can be wrong about the rules of the cluster. Its result must not be refused because of the usage in it.

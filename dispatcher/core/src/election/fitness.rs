@@ -19,6 +19,14 @@ impl Election {
         is_fit_enough && self.ready && !self.config.witness
     }
 
+    /// Returns whether this node may become the dispatcher now. A node that is shutting down does so only if no other voter is
+    /// ready, so that the remaining jobs keep their leases when all nodes stop together.
+    pub(super) fn may_take_role(&self, now: Mono) -> bool {
+        let is_able = self.fitness != Fitness::CannotWrite && !self.config.witness;
+        let is_last_resort = !self.ready && is_able && self.best_ready_voter(now, |_| true).is_none();
+        self.can_dispatch() || is_last_resort
+    }
+
     /// Returns the voter to which this node should hand its role, if this node is an unfit dispatcher. The role only goes to a
     /// fitter voter, so it never goes back and forth between two unfit ones.
     #[must_use]

@@ -58,7 +58,7 @@ impl Election {
 
     /// Hands over to the best ready voter, or becomes the dispatcher if this node has become ready.
     pub(super) fn hand_over(&mut self, now: Mono, requested_at: Mono, effects: &mut Vec<Effect>) {
-        if self.can_dispatch() {
+        if self.may_take_role(now) {
             self.phase = Phase::Promoting;
             effects.push(Effect::Promote);
             return;

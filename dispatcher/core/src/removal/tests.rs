@@ -110,7 +110,8 @@ fn without_force_a_node_must_be_drained_or_gone() {
     assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));
     assert_eq!(fixture.first_step(Request { dry_run: true, ..GENTLY }), Ok(Step::Done));
     fixture.set_state(NodeState::Suspect);
-    assert_eq!(fixture.first_step(GENTLY), Ok(Step::Wait));
+    assert_eq!(fixture.first_step(GENTLY), Ok(Step::PresumeDead));
+    assert_eq!(fixture.first_step(Request { dry_run: true, ..GENTLY }), Ok(Step::Done));
     fixture.set_state(NodeState::Offline);
     let mut removal = fixture.begin(GENTLY);
     assert_eq!(fixture.after(0, &mut removal), Ok(Step::Release));
@@ -168,7 +169,7 @@ fn an_offline_node_is_removed_only_after_the_grown_leases_of_its_attempts() {
     let mut removal = fixture.begin(FORCE);
     let steps = [0, 0, 0, SILENCE_LIMIT_MS].map(|ms| fixture.after(ms, &mut removal));
     let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 90 });
-    assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::Wait), silent]);
+    assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::PresumeDead), silent]);
 
     fixture.apply(Record::LeasesExpired(vec![(job, fence)]));
     assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));

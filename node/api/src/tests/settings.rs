@@ -21,7 +21,7 @@ async fn settings_can_be_changed_and_reset() {
         "backup_passphrase_file": "none", "output_copies": 2, "alert_to": "none", "alert_late": "none",
         "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none", "keep_in": "none",
         "isolation": "optional", "service_slots": "none", "max_lease": "2m", "idempotency_retention": "1d", "retry_elsewhere": "5m",
-        "ephemeral_timeout": "5m"});
+        "ephemeral_timeout": "5m", "reassign_after": "30s"});
     assert_eq!(defaults, expected);
     let response = patch(&server, r#"{"takeover":"tiebreak:gw:22","takeover_after":"5s","pair_lease":"8s"}"#).await;
     assert_eq!((response.status, &response.json()["takeover_after"]), (200, &json!("5s")), "{}", response.text);

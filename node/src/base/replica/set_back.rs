@@ -41,7 +41,7 @@ impl Replica {
             return self.exit_as_member(row).await;
         }
 
-        let max_lease_ms = self.node.ledger.read().settings().max_lease_ms;
+        let max_lease_ms = self.node.ledger.read().settings().patience.max_lease_ms;
         if wait.is_over(self.node.clock.mono(), row.node_state, max_lease_ms) {
             self.restart_above(row).await;
         } else if !wait.is_logged {

@@ -337,12 +337,9 @@ impl Simulation {
         let now = self.now;
         let mut rng = self.rng.split();
         let compared = self.has_scheduled_times();
-        let mut config = DispatcherConfig { clock_compared: compared, ..DispatcherConfig::default() };
-        if self.plan.grows_leases {
-            // Some leases then end within a fault, and others outlast it.
-            config.lease_percent_of_age = 300;
-        }
+        let config = DispatcherConfig { clock_compared: compared, ..DispatcherConfig::default() };
         self.node(id).start_node(now, &mut rng, config);
+        self.step_worker(id, relais_worker::core::Input::Patience(self.plan.patience), None);
         self.trace.line(now, id.0.into(), || "boots".to_owned());
         self.start_pair_state(id);
         let ledger = self

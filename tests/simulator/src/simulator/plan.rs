@@ -2,6 +2,7 @@
 
 pub(crate) mod leases;
 pub(crate) mod networks;
+pub(crate) mod outages;
 pub(crate) mod pair;
 pub(crate) mod removals;
 pub(crate) mod sick;
@@ -10,17 +11,21 @@ use super::raft::log::{Entry, Membership, Payload};
 use crate::rng::{Rng, mix};
 use FaultKind::*;
 use networks::Topology;
+use relais_checkers::history::At;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Epoch, Generation, NodeId, RaftId};
+use relais_protocol::patience::Patience;
 use relais_protocol::record::{Batch, Join, Record};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use removals::RemovalPlan;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The time before the first fault, in ms. The cluster is running by then.
 const FIRST_FAULT_MS: u64 = 1_500;
+const IMPATIENT: Patience = Patience { reassign_after_ms: 0, max_lease_ms: 120_000 };
 
 /// A planned fault.
 #[derive(Clone, Copy, Debug)]
@@ -59,8 +64,10 @@ pub(crate) struct Plan {
     pub(crate) crash_in_change: bool,
     /// True if jobs run longer than a lease.
     pub(crate) long_jobs: bool,
-    /// True if leases grow so fast that attempts of a few seconds have their own.
-    pub(crate) grows_leases: bool,
+    /// The settings `reassign_after` and `max_lease`.
+    pub(crate) patience: Patience,
+    /// The outages that must restart no running job. `faults` has their cuts.
+    pub(crate) outages: Vec<Range<At>>,
     /// In a pair with a tie-break: how often it says yes, in percent.
     pub(crate) tie_break: Option<u64>,
     /// The number of external workers.
@@ -103,7 +110,9 @@ impl Plan {
             faults,
             crash_in_change: rng.chance(25),
             long_jobs: false,
-            grows_leases: false,
+            // Most faults are shorter than the default, so half of the plans reassign jobs as soon as that is safe.
+            patience: if heal_at.is_multiple_of(2) { IMPATIENT } else { Patience::default() },
+            outages: Vec::new(),
             tie_break: None,
             external_workers: 0,
             checkpoint_every: rng.range(3, 60),
@@ -349,11 +358,15 @@ pub enum Profile {
     Networks,
     /// Nodes that stay up and spoil their attempts, leases that change, and short cuts during long attempts.
     Sick,
+    /// Network outages of up to 25 seconds on any subset of the nodes, with default settings.
+    Outages,
+    /// The same for a pair.
+    PairOutages,
 }
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Any,
         Self::Pair,
         Self::Leases,
@@ -367,6 +380,8 @@ impl Profile {
         Self::PairServices,
         Self::Networks,
         Self::Sick,
+        Self::Outages,
+        Self::PairOutages,
     ];
 
     /// Returns the name for commands and reports.
@@ -386,11 +401,13 @@ impl Profile {
             Self::PairServices => "pair-services",
             Self::Networks => "networks",
             Self::Sick => "sick",
+            Self::Outages => "outages",
+            Self::PairOutages => "pair-outages",
         }
     }
 
     pub(crate) fn is_pair(self) -> bool {
-        matches!(self, Self::Pair | Self::PairWorkflows | Self::PairServices)
+        matches!(self, Self::Pair | Self::PairWorkflows | Self::PairServices | Self::PairOutages)
     }
 
     /// Returns the profile with this name.
@@ -419,6 +436,7 @@ impl Profile {
             Self::Leases => leases::plan(rng),
             Self::Networks => networks::plan(rng),
             Self::Sick => sick::plan(rng, seed),
+            Self::Outages | Self::PairOutages => outages::plan(rng, self.is_pair()),
             Self::Outside => {
                 let any = Plan::new(rng);
                 Plan { external_workers: rng.range(2, 4) as usize, ..any }
@@ -444,6 +462,9 @@ pub(crate) fn initial_entries(plan: &Plan) -> Vec<Entry> {
     // A pair is what two nodes make of a setting of three or more.
     records.push(Record::Setting { key: "voters".into(), value: plan.voters.max(3).to_string() });
     records.push(Record::Setting { key: "replace_after".into(), value: format!("{}ms", plan.replace_after_ms) });
+    let Patience { reassign_after_ms, max_lease_ms } = plan.patience;
+    records.push(Record::Setting { key: "reassign_after".into(), value: format!("{reassign_after_ms}ms") });
+    records.push(Record::Setting { key: "max_lease".into(), value: format!("{max_lease_ms}ms") });
     if plan.tie_break.is_some() {
         records.push(Record::Setting { key: "takeover".into(), value: "tiebreak:10.0.0.9:80".into() });
     }

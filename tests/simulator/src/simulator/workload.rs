@@ -9,6 +9,7 @@ pub(crate) mod external_workers;
 pub(crate) mod groups;
 mod observer;
 pub(crate) mod operator;
+mod outages;
 pub(crate) mod pipeline;
 pub(crate) mod runs;
 pub(crate) mod schedules;
@@ -39,6 +40,9 @@ impl PlannedLoad {
     pub(crate) fn of_seed(profile: Profile, seed: u64, plan: &Plan) -> Self {
         if profile == Profile::Sick {
             return Self { operator: sick::operator(seed, plan), ..Self::default() };
+        }
+        if !plan.outages.is_empty() {
+            return Self { operator: outages::operator(seed, plan), ..Self::default() };
         }
 
         let nodes = plan.nodes;

@@ -51,7 +51,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("epoch-not-raised", "ledger", Profile::Any, 1),
     ("lease-not-regranted", "dispatcher's core", Profile::Leases, 2),
     ("lease-without-majority", "dispatcher's core", Profile::Leases, 2),
-    ("grown-lease-ignored", "ledger", Profile::Leases, 2),
+    ("reassigned-without-patience", "dispatcher's core", Profile::Outages, 1),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
     // A worker makes up for this bug when it is ordered to start the attempt again, so that rule is disabled with it.
     ("report-answered-early", "dispatcher's core", Profile::Any, 2),
@@ -87,6 +87,8 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("order-without-incarnation", "worker's core", Profile::Any, 184),
     ("settled-forgotten", "worker's core", Profile::Any, 9),
     ("fenced-not-reported", "worker's core", Profile::Any, 21),
+    ("expired-lease-kills", "worker's core", Profile::Outages, 1),
+    ("resumed-without-asking", "worker's core", Profile::Leases, 1),
     ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
     ("removal-ignores-majority", "voters' core", Profile::Removals, 8),
@@ -166,6 +168,7 @@ fn has_no_violation(profile: Profile, quick: u64, long: u64) {
         Profile::Workflows | Profile::PairWorkflows => WORKFLOW_FEATURES,
         Profile::Services | Profile::PairServices => SERVICE_FEATURES,
         Profile::Sick => SICK_FEATURES,
+        Profile::Outages => &["lease: a paused job resumes"],
         _ => &[],
     };
     let used = swept.features();
@@ -202,6 +205,16 @@ fn services_in_pairs_have_no_violation() {
 #[test]
 fn leases_have_no_violation() {
     has_no_violation(Profile::Leases, 15, 120);
+}
+
+#[test]
+fn short_outages_have_no_violation() {
+    has_no_violation(Profile::Outages, 12, 300);
+}
+
+#[test]
+fn short_outages_in_pairs_have_no_violation() {
+    has_no_violation(Profile::PairOutages, 8, 200);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use super::{IMAGE, Podman, in_container};
 use crate::jobs::workflows::{get, relais};
+use crate::nodes::stops::has_paused_job;
+use nix::sys::signal::Signal;
 use relais_tests::cluster::Cluster;
 use serde_json::json;
 
@@ -28,6 +30,25 @@ fn a_container_ends_although_neither_node_nor_spawner_can_clean_up() {
     podman.shell(&format!("kill -STOP {node} && kill -KILL $(cat /proc/{node}/task/*/children)"));
     cluster.nodes[0].kill();
     cluster.until("the end of the container", |_| (podman.containers() == 0).then_some(()));
+}
+
+#[test]
+#[ignore = "needs root and podman"]
+fn a_container_pauses_while_its_node_has_no_lease() {
+    let podman = Podman::new();
+    let cluster = podman.cluster(3);
+    cluster.nodes[0].set(&json!({"reassign_after": "10m"}));
+    podman.shell("mkdir -p shared && mkfifo shared/go");
+    let id = begin(&podman, &cluster, r#"echo up > "$RELAIS_PROGRESS_FILE"; read line < go"#);
+
+    let job = cluster.row(&id);
+    let node = cluster.nodes.iter().find(|node| job["node"] == node.name.as_str()).expect("its node");
+    node.signal(Signal::SIGSTOP);
+    cluster.until("the container to pause", |_| has_paused_job(node).then_some(()));
+    node.signal(Signal::SIGCONT);
+
+    podman.shell("echo > shared/go");
+    assert_eq!(cluster.await_state(&id, "succeeded")["attempts"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::{Crossing, Plan, Wave};
 use crate::nodes::backup::{back_up, restored};
 use relais_tests::cluster::Node;
+use relais_tests::cluster::jobs::Job;
 use relais_tests::cluster::program::{LAST_RELEASE, released};
 use relais_tests::load_generator::{self, LoadGenerator, LoadReport, Outage};
 use relais_tests::network_proxy::Rule;
@@ -17,6 +18,7 @@ const THREE_NODES: Plan =
 const SPLIT_PAIR: Plan =
     Plan { nodes: 2, has_proxy: true, in_two_histories: &[Wave::Early, Wave::Late], ..THREE_NODES };
 
+const OUTAGE: Duration = Duration::from_secs(25);
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 /// With this delay of each packet, a merge lasts long enough to be interrupted.
 const SLOW_LINK: Duration = Duration::from_millis(150);
@@ -39,6 +41,26 @@ fn a_killed_dispatcher() {
     crossing.end_early_wave("after the failover", successor);
 
     crossing.cluster.nodes[old].start();
+    crossing.finish();
+}
+
+/// The early wave is released while no node reaches another.
+#[test]
+#[ignore = "long: one more disturbance of all work; needs root and PostgreSQL"]
+fn a_short_network_outage() {
+    let mut crossing = Crossing::begin(Plan { has_proxy: true, ..THREE_NODES });
+    crossing.set_link(Rule::cut());
+    crossing.trials.iter().filter(|trial| trial.wave == Wave::Early).for_each(|trial| trial.work.open_gates());
+    // There is no condition to wait for, since the passing time is the fault.
+    std::thread::sleep(OUTAGE);
+    crossing.set_link(Rule::pass());
+
+    crossing.cluster.await_whole();
+    crossing.end_early_wave("after the outage", 0);
+    let jobs = crossing.cluster.nodes[0].jobs();
+    let was_restarted = |job: &&Job| job.attempts.iter().any(|attempt| attempt.outcome.as_deref() == Some("lost"));
+    let restarted: Vec<&Job> = jobs.iter().filter(was_restarted).collect();
+    assert!(restarted.is_empty(), "{restarted:#?}");
     crossing.finish();
 }
 
@@ -221,6 +243,7 @@ impl Crossing {
 
     /// Cuts the link, and waits until each side has given up the attempts of the other.
     fn split(&mut self) {
+        self.cluster.nodes[0].set(&json!({"reassign_after": "0s"}));
         self.set_link(Rule::cut());
         self.is_split = true;
 

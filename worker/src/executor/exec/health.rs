@@ -4,7 +4,7 @@ mod balancer;
 mod notify;
 mod port;
 
-use crate::executor::Task;
+use crate::executor::{Pause, Task};
 use crate::spawner::{ProcessSpec, RunAs, Spawner};
 use balancer::Probes;
 use notify::NotifySocket;
@@ -154,11 +154,25 @@ pub(super) struct HealthWatch<'a> {
     pub(super) surroundings: Surroundings,
     pub(super) spawner: &'a Spawner,
     pub(super) healthy: &'a HealthyInstances,
+    pub(super) pause: &'a Pause,
 }
 
 impl<'a> HealthWatch<'a> {
     /// Lists the instance from its first successful check on. Returns the reason once it is unhealthy.
+    ///
+    /// A paused instance can't answer, but isn't at fault. It leaves the list, and is checked like a new one when it resumes.
     pub(super) async fn until_unhealthy(self) -> String {
+        loop {
+            self.pause.until_resumed().await;
+            tokio::select! {
+                biased;
+                () = self.pause.until_paused() => {}
+                why = self.watch() => return why,
+            }
+        }
+    }
+
+    async fn watch(&self) -> String {
         let Some(check) = &self.instance.of.health else { return self.without_check().await };
 
         let client =

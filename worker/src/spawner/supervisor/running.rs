@@ -6,6 +6,7 @@ use crate::spawner::clock::boot_ms;
 use crate::spawner::grace::GracePeriod;
 use crate::spawner::launcher::Launch;
 use crate::spawner::messages::LeftRunning;
+use crate::spawner::paused::PausedProcesses;
 use crate::spawner::processes::{self, AttemptTag};
 use crate::spawner::starts::Start;
 use crate::spawner::usage;
@@ -22,6 +23,8 @@ pub(super) struct Running {
     pub(super) leased: bool,
     pub(super) signalled: bool,
     pub(super) fenced: bool,
+    /// Its processes, in any process group, while the lease is expired.
+    pub(super) paused: PausedProcesses,
     /// Whether the processes that it leaves running may go on.
     pub(super) keeps: bool,
     pub(super) left_running: LeftRunning,
@@ -50,6 +53,31 @@ impl Running {
             self.killed_at_ms.get_or_insert_with(boot_ms);
             self.grace = None;
             self.lifeline = None;
+            self.paused.release(Signal::KILL);
+        }
+    }
+
+    /// Kills it, because it has lost its right to run.
+    pub(super) fn fence(&mut self) {
+        self.fenced = true;
+        self.signal(Signal::KILL);
+    }
+
+    /// A container pauses itself, because its processes may not be the spawner's descendants.
+    pub(super) fn is_paused_by_signals(&self) -> bool {
+        self.leased && self.lifeline.is_none()
+    }
+
+    /// Pauses or resumes its process group or container.
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        match &self.lifeline {
+            Some(lifeline) if lifeline.set_paused(is_paused).is_ok() => {}
+            Some(_) => self.fence(),
+            None if is_paused => self.signal(Signal::STOP),
+            None => {
+                self.paused.release(Signal::CONT);
+                self.signal(Signal::CONT);
+            }
         }
     }
 }

@@ -139,7 +139,7 @@ fn records_rejected_for_their_term_are_proposed_again() {
 
 /// Returns a dispatcher that had given its node up long ago, just after a merge has brought the node back without a new epoch.
 fn with_returned_node() -> Fixture {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     let online = fixture.ledger.node(NodeId(1)).unwrap().clone();
     assert_eq!(node_state_after(&mut fixture, 5_000), NodeState::Offline);
     fixture.ms += 60_000;

@@ -6,7 +6,7 @@ use relais_protocol::record::{Outcomes, Refusal};
 
 #[test]
 fn silent_nodes_are_suspected_and_given_up_one_second_after_their_lease() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.submit(1);
     fixture.ms += 1_600;
     fixture.input(Input::Tick);
@@ -21,7 +21,7 @@ fn silent_nodes_are_suspected_and_given_up_one_second_after_their_lease() {
 
 #[test]
 fn far_nodes_get_a_longer_lease_and_are_given_up_later() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.input(Input::Propose(Ticket(9), vec![Record::put_state(LEASE_EXTENSION, "8000".to_owned())]));
     fixture.effects.clear();
     fixture.report(2, vec![], vec![]);
@@ -40,9 +40,11 @@ fn far_nodes_get_a_longer_lease_and_are_given_up_later() {
 /// Returns a dispatcher one second after the lease of a node with job 1 has expired, and the batch that gives the node
 /// up.
 fn given_up() -> (Fixture, Batch) {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.submit(1);
-    fixture.ms += 4_100;
+    fixture.ms += 2_000;
+    fixture.input(Input::Tick);
+    fixture.ms += 2_100;
     let mut effects = fixture.core.handle(fixture.now(), &fixture.ledger, Input::Tick);
     let Some(Effect::Propose(batch)) = effects.pop() else { panic!("{effects:?}") };
     let gives_up = |record: &Record| matches!(record, Record::NodeStateChanged { node_state, .. } if *node_state == NodeState::Offline);
@@ -52,7 +54,7 @@ fn given_up() -> (Fixture, Batch) {
 
 #[test]
 fn a_dispatcher_gives_up_no_node_after_a_pause() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.submit(1);
     let fence = fixture.fence();
     fixture.ms += 30_000;
@@ -73,7 +75,7 @@ fn a_dispatcher_gives_up_no_node_after_a_pause() {
 
 #[test]
 fn after_a_pause_a_replaced_dispatcher_renews_no_lease() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.submit(1);
     let fence = fixture.fence();
     fixture.ms += 30_000;
@@ -125,7 +127,7 @@ fn giving_up_a_node_is_repeated_if_the_record_fails() {
     let (mut fixture, _) = given_up();
     fixture.input(Input::Failed(Rejection::NotDispatcher));
     fixture.input(Input::Tick);
-    assert_eq!(fixture.ledger.node(NodeId(1)).unwrap().node_state, NodeState::Online);
+    assert_eq!(fixture.ledger.node(NodeId(1)).unwrap().node_state, NodeState::Suspect);
     fixture.ms += 1_000;
     fixture.input(Input::Tick);
     assert_eq!(fixture.ledger.node(NodeId(1)).unwrap().node_state, NodeState::Offline);
@@ -133,7 +135,7 @@ fn giving_up_a_node_is_repeated_if_the_record_fails() {
 
 #[test]
 fn without_a_majority_no_node_gets_a_lease() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.input(Input::Majority(false));
     for space in [Space::Enough, Space::Out] {
         fixture.input(Input::Space(space));
@@ -151,7 +153,7 @@ fn without_a_majority_no_node_gets_a_lease() {
 
 /// Returns how long the successor of a dispatcher waits for a silent node, if it takes over so long after a pair has grown.
 fn wait_of_a_successor_ms(after_ms: u64) -> u64 {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::impatient();
     fixture.submit(1);
     let over = fixture.core.dispatcher_term().unwrap();
     for input in [Input::Deposed(over), Input::Voters(2), Input::Tick, Input::Voters(3), Input::Tick] {

@@ -261,7 +261,11 @@ impl Ledger {
     pub(in crate::ledger) fn alert_on_node(&mut self, node: NodeId, is_lost: bool) {
         let Some(row) = self.nodes.row(node).filter(|row| !row.is_ephemeral()) else { return };
         let why = is_lost.then(|| {
-            let mut text = "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned();
+            let mut text = if self.entry_has(Feature::PausedAttempts) {
+                "it is down or unreachable; its jobs are reassigned to other nodes where possible".to_owned()
+            } else {
+                "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned()
+            };
             if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
                 text.push_str(
                     ". A merge is due: any jobs that it has accepted alone are unknown here until it is back",

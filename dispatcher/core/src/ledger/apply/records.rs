@@ -58,7 +58,7 @@ impl Ledger {
             Record::LeaseEndWith(end, details) => self.end_lease(*end, *details),
             Record::LeaseEnds(ends) => self.end_leases(ends),
             Record::LeasesGrown(leases) => self.grow_leases(&leases),
-            Record::LeasesExpired(attempts) => self.expire_grown_leases(&attempts),
+            Record::LeasesExpired(attempts) => self.expire_leases(&attempts),
             Record::LeaseOutputAt(job, fence, node) => self.note_output_node(job, fence, node),
             Record::SubmitGroup(submit) => self.submit_group(position, *submit),
             Record::CancelGroup { group, reason } => self.cancel_group(group, reason),

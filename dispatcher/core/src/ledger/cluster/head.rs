@@ -53,6 +53,7 @@ impl Ledger {
                 self.cluster.head.dispatcher_term.epoch.next(self.side_of_epochs());
         }
         self.cluster.head.dispatcher = Some((node, incarnation));
+        self.await_reports(node);
         self.events.push(Event::Promoted {
             dispatcher_term: self.cluster.head.dispatcher_term,
             node,

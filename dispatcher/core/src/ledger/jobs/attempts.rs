@@ -8,7 +8,7 @@ use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
-use relais_protocol::spec::{Jitter, OnDisconnect, OnLost, RetryPolicy};
+use relais_protocol::spec::{Jitter, OnLost, RetryPolicy};
 use relais_protocol::state::JobState;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -77,12 +77,9 @@ impl Ledger {
         Outcome::Done
     }
 
-    /// Declares the attempts on `node` lost. Unless `all` is set, jobs with `on_disconnect: continue` or a grown lease
-    /// are left out.
-    pub(in crate::ledger) fn lose_attempts_on(&mut self, node: NodeId, all: bool) {
-        let may_go_on = |job, on_disconnect| on_disconnect == OnDisconnect::Continue || self.outlasts_node_lease(job);
-        let running = self.nodes.jobs_on(node).filter(|(job, on_disconnect)| all || !may_go_on(*job, *on_disconnect));
-        for job in running.map(|(job, _)| job).collect::<Vec<JobId>>() {
+    /// Declares all attempts on `node` lost.
+    pub(in crate::ledger) fn lose_attempts_on(&mut self, node: NodeId) {
+        for job in self.nodes.jobs_on(node).map(|(job, _)| job).collect::<Vec<JobId>>() {
             self.lose_attempt(job);
         }
     }

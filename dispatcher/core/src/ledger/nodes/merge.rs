@@ -45,7 +45,7 @@ impl Ledger {
         let has_left = joined.node_state == NodeState::Left;
         self.nodes.insert(NodeRow { changed: self.stamp(), ..joined });
         if has_restarted || has_left {
-            self.lose_attempts_on(id, true);
+            self.lose_attempts_on(id);
         }
         self.resolve_name_conflict(id, merged);
         self.events.push(Event::Node(id));

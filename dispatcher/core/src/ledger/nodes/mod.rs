@@ -81,6 +81,19 @@ impl Nodes {
         Some(row)
     }
 
+    /// Returns whether this changes the row. It keeps its stamp, so that a failover on one side of a split doesn't undo a drain
+    /// on the other.
+    fn set_unheard(&mut self, id: NodeId, is_unheard: bool) -> bool {
+        let Some(row) = self.rows.get_mut(&id).filter(|row| row.is_unheard() != is_unheard) else { return false };
+        if is_unheard {
+            row.fields.set(field::Unheard(()));
+        } else {
+            row.fields.remove::<field::Unheard>();
+        }
+        self.changed.insert(id);
+        true
+    }
+
     /// Corrects the times at which nodes came into their state, after the clock was ahead.
     pub(in crate::ledger) fn correct_times(&mut self, error: ClockError, stamp: Stamp) {
         let wrong = self.rows.values().filter(|row| row.since >= error.since).map(|row| row.id);
@@ -148,13 +161,15 @@ impl Nodes {
         self.with_room(requires).next().is_some()
     }
 
-    /// Returns the matching nodes that have room for a job, besides what is kept free for another one.
+    /// Returns the matching nodes that have room for a job, besides what is kept free for another one. A node that the
+    /// dispatcher hasn't heard from yet is treated as full, so that jobs wait for it instead of giving up on it.
     pub(in crate::ledger) fn with_room(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
         let demand = Resources::required_by(requires);
         self.matching(requires).filter(move |row| {
             let mut taken = self.used(row.id);
             taken.add(self.kept_free.get(&row.id).map(|(_, kept)| *kept).unwrap_or_default());
-            taken.has_room(Resources::capacity_of(row), demand) && self.units.lack(row, requires) == 0
+            let has_room = taken.has_room(Resources::capacity_of(row), demand) && self.units.lack(row, requires) == 0;
+            has_room && !row.is_unheard()
         })
     }
 
@@ -335,6 +350,11 @@ impl Ledger {
         if incarnation < known {
             return Outcome::Refused(Refusal::StaleIncarnation);
         }
+        let is_unchanged = incarnation == known && row.node_state == NodeState::Online && row.facts == facts;
+        if self.nodes.set_unheard(node, false) && is_unchanged {
+            return Outcome::Done;
+        }
+
         let (now, stamp) = (self.now(), self.stamp());
         if let Some(row) = self.nodes.change(node, stamp) {
             row.incarnation = incarnation;
@@ -343,7 +363,7 @@ impl Ledger {
             row.since = now;
         }
         if incarnation > known && !is_planted("restart-not-noticed") {
-            self.lose_attempts_on(node, true);
+            self.lose_attempts_on(node);
         }
         if incarnation > known {
             self.end_streaks(node);
@@ -370,13 +390,13 @@ impl Ledger {
             row.since = now;
         }
         match node_state {
-            NodeState::Left => self.lose_attempts_on(node, true),
+            NodeState::Left => self.lose_attempts_on(node),
             NodeState::Offline => {
                 if has_changed {
                     self.metrics.lease_ended(now);
                     self.alert_on_node(node, true);
                 }
-                self.lose_attempts_on(node, false);
+                self.lose_attempts_of_offline_node(node);
             }
             NodeState::Online => self.alert_on_node(node, false),
             NodeState::Joining | NodeState::Suspect | NodeState::Leaving => {}
@@ -385,11 +405,23 @@ impl Ledger {
         Outcome::Done
     }
 
+    /// Keeps jobs off the other nodes until they report to a new dispatcher. They may have died while there was none.
+    pub(in crate::ledger) fn await_reports(&mut self, dispatcher: NodeId) {
+        if !self.entry_has(Feature::PausedAttempts) {
+            return;
+        }
+        let others = self.nodes().filter(|row| row.id != dispatcher && row.node_state == NodeState::Online);
+        for node in others.map(|row| row.id).collect::<Vec<NodeId>>() {
+            self.nodes.set_unheard(node, true);
+        }
+    }
+
     /// Says why an attempt is lost that this run of a node had.
     pub(in crate::ledger) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> &'static str {
         match self.nodes.row(node).filter(|_| self.entry_has(Feature::LossReasons)) {
             Some(row) if row.incarnation > incarnation => "its node was started again",
             Some(row) if row.node_state == NodeState::Left => "its node was stopped before the attempt had ended",
+            _ if self.entry_has(Feature::PausedAttempts) => "its node died or was unreachable for too long",
             _ => "its node was not heard of for a lease",
         }
     }

@@ -73,7 +73,7 @@ impl Ledger {
         let key = tables::key(tables::REMOVED_NODE, &id.0.to_be_bytes());
         self.overlay.write(key, Some(codec::encode(codec::FORMAT, &row)));
         Arc::make_mut(&mut self.nodes.removed).insert(id, row);
-        self.lose_attempts_on(id, true);
+        self.lose_attempts_on(id);
         let bound = self.queues.jobs_bound_to(id);
         for job in bound {
             if let Some(job) = self.take_job(job) {

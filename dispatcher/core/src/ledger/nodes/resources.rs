@@ -56,7 +56,7 @@ impl Resources {
     /// Returns whether `demand` still fits into `capacity` if `self` is in use. Resources that `demand` does not need
     /// are ignored. This matters after a split: both sides may have filled a node, which can then be over capacity in
     /// one resource and still have some of another.
-    pub(super) fn has_room(self, capacity: Self, demand: Self) -> bool {
+    pub(in crate::ledger) fn has_room(self, capacity: Self, demand: Self) -> bool {
         let left = self.remaining_of(capacity);
         demand.slots <= left.slots && demand.cpu_millis <= left.cpu_millis && demand.memory_bytes <= left.memory_bytes
     }

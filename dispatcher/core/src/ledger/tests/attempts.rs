@@ -44,7 +44,7 @@ impl Fixture {
 
     /// The node becomes unreachable, and its attempt is lost.
     fn lose_attempt(&mut self) -> StateName {
-        self.apply(OFFLINE);
+        self.give_up(1);
         self.state(1)
     }
 

@@ -219,11 +219,7 @@ fn an_instance_that_goes_on_while_cut_off_is_still_replaced() {
     fixture.apply(web(1, 2, |options| options.on_disconnect = OnDisconnect::Continue));
     assert_eq!(fixture.instances_on_node(1), 1);
 
-    fixture.apply(Record::NodeStateChanged {
-        node: NodeId(2),
-        incarnation: Incarnation(1),
-        node_state: NodeState::Offline,
-    });
+    fixture.give_up(2);
     assert_eq!(fixture.instances_on_node(1), 2);
 }
 

@@ -84,7 +84,7 @@ fn a_dead_node_does_not_hold_up_the_next_run() {
     for on_disconnect in [OnDisconnect::Stop, OnDisconnect::Continue] {
         let mut fixture = on_two_nodes(spec(JobOptions { on_disconnect, ..JobOptions::default() }));
         let first = run(&mut fixture, &[Succeeded]);
-        fixture.apply(becomes(2, NodeState::Offline));
+        fixture.give_up(2);
 
         let second = run(&mut fixture, &[]);
         assert_eq!(outcomes(&fixture, first), "failed: succeeded, failed");
@@ -108,7 +108,7 @@ fn an_ephemeral_node_that_goes_is_left_out() {
     let mut fixture = on_two_nodes(spec(JobOptions::default()));
     add_ephemeral_n3(&mut fixture);
     let group = run(&mut fixture, &[Succeeded, Succeeded]);
-    fixture.apply(becomes(3, NodeState::Offline));
+    fixture.give_up(3);
 
     assert_eq!(outcomes(&fixture, group), "succeeded: succeeded, succeeded, left out");
     assert!(fixture.after(60_000).is_empty());

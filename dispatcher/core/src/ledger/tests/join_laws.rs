@@ -135,6 +135,15 @@ impl Fixture {
         batch.generation = Generation(generation);
         let effects = self.ledger.apply_batch(Index(self.index), batch);
         assert_eq!(effects.outcomes.each, [Outcome::Done, Outcome::Done]);
+
+        // All nodes report to both sides, so that a merge meets the attempts of either side on any node.
+        let report = |row: &NodeRow| Record::NodeUp {
+            node: row.id,
+            incarnation: row.incarnation,
+            facts: Box::new(row.facts.clone()),
+        };
+        let reports = self.ledger.nodes().filter(|row| row.is_unheard()).map(report).collect();
+        self.ledger.apply_batch(Index(self.index), self.batch(reports));
         assert_eq!(self.ledger.dispatcher_term().generation, Generation(generation));
     }
 

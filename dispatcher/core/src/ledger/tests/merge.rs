@@ -227,9 +227,7 @@ fn keyed(key: &str) -> JobOptions {
 #[test]
 fn a_success_beats_an_earlier_failure() {
     let ends = |fixture: &mut Fixture, outcome| {
-        let offline =
-            Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline };
-        fixture.apply(offline);
+        fixture.give_up(1);
         let fence = fixture.fence(1);
         assert_eq!(fixture.apply(finish(1, fence, outcome)), Outcome::Done);
     };
@@ -361,12 +359,7 @@ fn running_attempts_continue_after_a_merge() {
             fixture.apply(submit(1, JobOptions::default()));
         },
         |fixture| {
-            let offline = Record::NodeStateChanged {
-                node: NodeId(1),
-                incarnation: Incarnation(1),
-                node_state: NodeState::Offline,
-            };
-            fixture.apply(offline);
+            fixture.give_up(1);
         },
     );
     let before = winner.fence(1);

@@ -33,11 +33,6 @@ impl Fixture {
         ended
     }
 
-    fn give_up(&mut self, node: u32) {
-        let node_state = NodeState::Offline;
-        self.apply(Record::NodeStateChanged { node: NodeId(node), incarnation: Incarnation(1), node_state });
-    }
-
     fn count_of(&self, state: StateName) -> usize {
         self.jobs().iter().filter(|job| job.state.name() == state).count()
     }

@@ -2,10 +2,6 @@
 
 use super::*;
 
-fn tombstone() -> Record {
-    Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline }
-}
-
 #[test]
 fn ends_are_counted_once() {
     let mut fixture = Fixture::new(1);
@@ -37,8 +33,8 @@ fn expired_leases_and_losses_are_counted_once() {
     let mut fixture = Fixture::new(1);
     fixture.apply(submit(1, JobOptions::default()));
     let fence = fixture.fence(1);
-    fixture.apply(tombstone());
-    fixture.apply(tombstone());
+    fixture.give_up(1);
+    fixture.give_up(1);
     fixture.apply(finish(1, fence, AttemptOutcome::Succeeded));
     let metrics = fixture.ledger.metrics();
     assert_eq!((metrics.expired_node_leases, metrics.attempts), (1, [0, 0, 0, 0, 1]));

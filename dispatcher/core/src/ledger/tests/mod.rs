@@ -144,6 +144,17 @@ impl Fixture {
         self.ledger.apply_batch(Index(self.index), batch).outcomes.each.remove(0)
     }
 
+    /// Declares a node offline and its attempts lost, as the dispatcher does after a long silence.
+    fn give_up(&mut self, node: u32) {
+        let node = NodeId(node);
+        let offline = Record::NodeStateChanged { node, incarnation: Incarnation(1), node_state: NodeState::Offline };
+        let attempts = self.ledger.leased_attempts_on(node).map(|attempt| (attempt.job, attempt.fence)).collect();
+
+        self.index += 1;
+        self.ledger.apply_batch(Index(self.index), self.batch(vec![offline, Record::LeasesExpired(attempts)]));
+        self.ledger.check_invariants().unwrap();
+    }
+
     fn state(&self, id: u128) -> StateName {
         self.ledger.job(JobId(id)).unwrap().state.name()
     }
@@ -193,15 +204,13 @@ fn failures_and_losses_are_retried_separately() {
     fixture.now += 1_000;
     fixture.apply(Record::Tick);
     assert_eq!(fixture.state(1), StateName::Running);
-    let offline =
-        Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline };
-    fixture.apply(offline.clone());
+    fixture.give_up(1);
     assert_eq!(fixture.state(1), StateName::Queued, "one loss is allowed beside the attempts");
     let lost = fixture.fence(1);
     assert_eq!(fixture.apply(finish(1, first, AttemptOutcome::Succeeded)), Outcome::Refused(Refusal::StaleFence));
     fixture.apply(up(1, 1, 1));
     assert!(fixture.fence(1) > lost);
-    fixture.apply(offline);
+    fixture.give_up(1);
     assert_eq!(fixture.state(1), StateName::Failed);
     assert_eq!(fixture.ledger.job(JobId(1)).unwrap().error.unwrap().kind, ErrorKind::LostTooOften);
     assert_eq!(fixture.apply(Record::retry(JobId(1))), Outcome::Done);
@@ -212,11 +221,7 @@ fn late_results_count_until_a_newer_attempt_starts() {
     let mut fixture = Fixture::new(1);
     fixture.apply(submit(1, JobOptions::default()));
     let fence = fixture.fence(1);
-    fixture.apply(Record::NodeStateChanged {
-        node: NodeId(1),
-        incarnation: Incarnation(1),
-        node_state: NodeState::Offline,
-    });
+    fixture.give_up(1);
     assert_eq!(fixture.state(1), StateName::Queued);
     assert_eq!(fixture.apply(finish(1, fence, AttemptOutcome::Succeeded)), Outcome::Done);
     assert_eq!(fixture.state(1), StateName::Succeeded);

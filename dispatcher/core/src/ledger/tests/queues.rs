@@ -139,7 +139,7 @@ fn attempts_on_unreachable_nodes_count_until_they_are_lost() {
     let stands = |node_state| Record::NodeStateChanged { node, incarnation: Incarnation(1), node_state };
     fixture.apply(stands(NodeState::Suspect));
     assert_eq!(fixture.running(), [1]);
-    fixture.apply(stands(NodeState::Offline));
+    fixture.give_up(node.0);
     assert_eq!(fixture.running(), [1], "it waits again, and its turn is first");
     assert_ne!(fixture.job(1).attempts[1].node, node);
 }

@@ -187,6 +187,7 @@ impl Simulation {
                 );
                 self.send(id, to, Message::Orders(call, Orders { dispatcher_term, incarnation, orders }));
             }
+            Effect::Probe(node) => self.probe(id, node),
             Effect::Drained => self.finish_handover(id),
             Effect::LeaseGrant(ticket, told) => self.answer_worker(id, ticket, told),
             Effect::HeartbeatReply(ticket, answer) => {

@@ -78,7 +78,7 @@ impl Simulation {
         self.step_dispatcher(id, begins);
     }
 
-    fn probe(&mut self, id: NodeId, of: NodeId) {
+    pub(super) fn probe(&mut self, id: NodeId, of: NodeId) {
         let is_cut = self.network.link(id, of).cuts > 0 || self.network.link(of, id).cuts > 0;
         if self.node(of).process.is_none() && !is_cut && self.can_dial(id, of) {
             let delay = self.network_rng.range(1, 5) + self.network.link(id, of).delay.0 * 2;

@@ -1,7 +1,7 @@
 //! Connects the worker's core, and simulates the processes of its jobs.
 //!
-//! Job processes belong to the machine, not to the node's process. They keep running while that one is paused, until
-//! the process supervisor sees that their lease has expired. They die with the node's process.
+//! Job processes belong to the machine, not to the node's process. They keep running while that one is frozen, until
+//! the process supervisor sees that their lease has expired and pauses them. They die with the node's process.
 
 use crate::rng::{Rng, mix};
 use crate::simulator::Simulation;
@@ -32,6 +32,7 @@ pub(crate) struct WorkerState {
     children: BTreeMap<(JobId, Fence), ChildProcess>,
     /// When the lease expires, as the process supervisor knows it.
     lease_until: u64,
+    pause_limit_ms: u64,
     unsettled_ticks: u32,
     /// Attempts that ended and that the worker's core does not know of yet.
     ends: BTreeMap<(JobId, Fence), Finish>,
@@ -70,12 +71,19 @@ struct ChildProcess {
     version: u32,
     outcome: AttemptOutcome,
     leased: bool,
-    /// The end of its grown lease, as the process supervisor knows it; 0 if it has none.
-    grown_until: u64,
+    /// When it exits, unless it is paused.
+    exits_at: u64,
+    paused_at: Option<u64>,
     script: Script,
     killed: bool,
     claims: Vec<Claim>,
     epilogue: Option<Epilogue>,
+}
+
+impl ChildProcess {
+    fn is_working(&self) -> bool {
+        !self.killed && self.paused_at.is_none()
+    }
 }
 
 impl WorkerState {
@@ -98,9 +106,9 @@ impl WorkerState {
         alive.filter_map(|child| Some((child.claims.iter().find_map(number)?, child.script.ms))).collect()
     }
 
-    /// Returns what the processes have to themselves. SIGKILL ends a process at once.
+    /// Returns what the processes have to themselves. A process that is killed or paused uses nothing.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (JobId, &Claim)> {
-        let alive = self.children.iter().filter(|(_, child)| !child.killed);
+        let alive = self.children.iter().filter(|(_, child)| child.is_working());
         alive.flat_map(|((job, _), child)| child.claims.iter().map(|claim| (*job, claim)))
     }
 }
@@ -161,35 +169,56 @@ impl Simulation {
     fn renew_spawner(&mut self, id: NodeId) {
         let now = self.now;
         let Some(process) = self.node(id).process.as_deref() else { return };
-        let left = process.worker.lease_left_ms(process.mono(now));
-        let grown: Vec<_> = process.worker.grown_leases(process.mono(now)).collect();
-        if left == 0 {
+        if !process.worker.is_leased(process.mono(now)) {
             return;
         }
+        let left = process.worker.lease_left_ms(process.mono(now));
+        let pause_limit_ms = process.worker.pause_limit_ms();
 
         let until = now + left;
+        self.node(id).worker_state.pause_limit_ms = pause_limit_ms;
         if std::mem::replace(&mut self.node(id).worker_state.lease_until, until) != until {
             self.schedule(left, Event::SpawnerLeaseExpires(id, until));
         }
-        for lease in grown {
-            if let Some(child) = self.node(id).worker_state.children.get_mut(&(lease.job, lease.fence)) {
-                child.grown_until = now + lease.ms;
-            }
+        self.resume_jobs(id);
+    }
+
+    fn resume_jobs(&mut self, id: NodeId) {
+        let now = self.now;
+        let mut exits = Vec::new();
+        for (&(job, fence), child) in &mut self.nodes[id.0 as usize - 1].worker_state.children {
+            let Some(paused_at) = child.paused_at.filter(|_| !child.killed) else { continue };
+            child.paused_at = None;
+            child.exits_at = now + child.exits_at.saturating_sub(paused_at);
+            self.history.executions[child.execution].lease_over = None;
+            exits.push((child.exits_at - now, Event::ChildExits(id, job, fence, child.version)));
+        }
+
+        for (delay, exit) in exits {
+            self.uses("lease: a paused job resumes");
+            self.schedule(delay, exit);
         }
     }
 
-    /// Kills the processes that have no lease any more, if the lease of their node has ended at `until`.
+    /// Pauses the processes when the lease that lasted until `until` expires, and kills them after the pause limit.
     pub(crate) fn on_spawner_lease(&mut self, id: NodeId, until: u64) {
-        if self.node(id).worker_state.lease_until != until {
+        let now = self.now;
+        let worker_state = &mut self.nodes[id.0 as usize - 1].worker_state;
+        if worker_state.lease_until != until {
             return;
         }
 
-        let now = self.now;
-        self.kill_jobs(id, |child| child.leased && child.grown_until <= now);
-        let ends = self.node(id).worker_state.children.values().map(|child| child.grown_until);
-        let next_end = ends.filter(|end| *end > now).min();
-        if let Some(end) = next_end {
-            self.schedule(end - now, Event::SpawnerLeaseExpires(id, until));
+        for child in worker_state.children.values_mut().filter(|child| child.is_working() && child.leased) {
+            child.paused_at = Some(now);
+            child.version += 1;
+            self.history.executions[child.execution].lease_over = Some(At(now));
+        }
+
+        let kill_at = until + worker_state.pause_limit_ms;
+        if now < kill_at {
+            self.schedule(kill_at - now, Event::SpawnerLeaseExpires(id, until));
+        } else {
+            self.kill_jobs(id, |child| child.leased);
         }
     }
 
@@ -235,7 +264,8 @@ impl Simulation {
             version: 0,
             outcome,
             leased,
-            grown_until: 0,
+            exits_at: self.now + late.unwrap_or(script.ms),
+            paused_at: None,
             script,
             killed: false,
             claims,
@@ -247,16 +277,18 @@ impl Simulation {
     }
 
     fn stop_job(&mut self, id: NodeId, key: (JobId, Fence), kill: bool) {
-        let Some(child) = self.node(id).worker_state.children.get_mut(&key) else { return };
+        let Some(child) = self.nodes[id.0 as usize - 1].worker_state.children.get_mut(&key) else { return };
         if child.killed {
             return;
         }
-        let sigterm_delay_ms = if kill { 0 } else { child.script.sigterm_delay_ms };
-        child.killed = kill;
+        // A paused process has no right to use its grace period.
+        child.killed = kill || child.paused_at.is_some();
+        let sigterm_delay_ms = if child.killed { 0 } else { child.script.sigterm_delay_ms };
         child.version += 1;
         child.outcome = AttemptOutcome::Cancelled;
         let version = child.version;
         let delay = sigterm_delay_ms + self.rng.range(0, 3);
+        child.exits_at = self.now + delay;
         self.schedule(delay, Event::ChildExits(id, key.0, key.1, version));
     }
 
@@ -283,7 +315,7 @@ impl Simulation {
         for child in children.values().filter(|child| !child.leased) {
             self.history.executions[child.execution].lease_over = Some(At(self.now));
         }
-        children.iter().filter(|(_, child)| child.leased && !child.killed).map(|((job, _), _)| *job).collect()
+        children.iter().filter(|(_, child)| child.leased && child.is_working()).map(|((job, _), _)| *job).collect()
     }
 
     pub(crate) fn on_child_exit(&mut self, id: NodeId, job: JobId, fence: Fence, version: u32) {
@@ -312,13 +344,11 @@ impl Simulation {
         let now = self.now;
         let node = self.node(id);
         let Some(child) = node.worker_state.children.remove(&(job, fence)) else { return };
-        let over = node.worker_state.lease_until.max(child.grown_until);
         node.worker_state.ends.insert((job, fence), finish(id, (job, fence), child.outcome, child.script.exit_code));
         self.trace.line(now, id.0.into(), || format!("ends {job} fence {fence}: {:?}", child.outcome));
         let execution = &mut self.history.executions[child.execution];
         execution.ended = Some(At(now));
         execution.outcome = Some(child.outcome);
-        execution.lease_over = execution.lease_over.or((child.leased && over < now).then_some(At(over)));
         self.schedule_in_process(id, 0, ProcessEvent::JobEnded(job, fence));
     }
 

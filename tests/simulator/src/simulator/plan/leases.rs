@@ -3,9 +3,10 @@
 
 use super::FaultKind;
 use super::FaultKind::*;
-use super::{FaultPlan, Plan};
+use super::{FaultPlan, IMPATIENT, Plan};
 use crate::rng::Rng;
 use relais_protocol::ids::NodeId;
+use relais_protocol::patience::Patience;
 use std::collections::BTreeMap;
 
 /// The time before the first fault, in ms. The cluster is running by then.
@@ -49,7 +50,8 @@ pub(crate) fn plan(rng: &mut Rng) -> Plan {
         faults,
         crash_in_change: false,
         long_jobs: true,
-        grows_leases: rng.chance(35),
+        // Some pauses then end with a kill, some with a reassignment, and others with neither.
+        patience: if rng.chance(35) { Patience { reassign_after_ms: 0, max_lease_ms: 2_000 } } else { IMPATIENT },
         ..any
     }
 }

@@ -83,6 +83,8 @@ pub(crate) fn plan(rng: &mut Rng, seed: u64) -> Plan {
         heal_at: AFTERMATH_MS + if has_cut { CUT_AT_MS } else { QUIET_FROM_MS },
         faults,
         crash_in_change: false,
+        // Only its age then protects an attempt from the cut.
+        patience: super::IMPATIENT,
         ..any
     }
 }

@@ -1,0 +1,228 @@
+//! Tests of how long the dispatcher waits for a silent node before it reassigns the node's jobs.
+
+use super::*;
+use crate::ledger::tests::deploys::web;
+use relais_protocol::record::{GrownLease, Join};
+use relais_protocol::spec::OnDisconnect;
+use relais_protocol::token::{Token, TokenRole};
+
+/// The dispatcher's own node. It has no slots.
+const OWN: NodeId = NodeId(1);
+const SILENT: NodeId = NodeId(2);
+const SPARE: NodeId = NodeId(3);
+const JOB: JobId = JobId(1);
+const HOUR_MS: u64 = 3_600_000;
+
+/// Returns a dispatcher whose only worker is `SILENT`. `SPARE` has joined, but hasn't started.
+fn cluster() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.slots = 0;
+    heartbeat(&mut fixture, OWN);
+
+    let (hash, created_at, fields) = ([1; 32], UnixMs(0), Default::default());
+    let token = Token { id: 1, name: "join".into(), role: TokenRole::Join, hash, created_at, expires_at: None, fields };
+    let join = |id: u8| Record::Join(Box::new(Join { name: format!("n{id}"), secret_hash: hash, key_hash: [id; 32] }));
+    fixture.input(Input::Propose(Ticket(9), vec![Record::TokenCreated(Box::new(token)), join(2), join(3)]));
+    heartbeat(&mut fixture, SILENT);
+    fixture
+}
+
+fn with_job_aged(age_ms: u64) -> Fixture {
+    let mut fixture = cluster();
+    fixture.submit(JOB.0);
+    fixture.ms += age_ms;
+    heartbeat(&mut fixture, SILENT);
+    fixture
+}
+
+fn heartbeat_with(fixture: &mut Fixture, node: NodeId, running: Vec<(JobId, Fence)>) -> ReportAnswer {
+    let Input::Report(ticket, mut report) = fixture.reported(2, running, vec![]) else { panic!("no report") };
+    report.node = node;
+    report.facts.as_mut().unwrap().slots = if node == OWN { 0 } else { 2 };
+    fixture.effects.clear();
+    fixture.input(Input::Report(ticket, report));
+
+    let answer = |effect: &Effect| if let Effect::Answer(_, answer) = effect { Some(answer.clone()) } else { None };
+    fixture.effects.iter().find_map(answer).expect("an answer")
+}
+
+fn heartbeat(fixture: &mut Fixture, node: NodeId) -> ReportAnswer {
+    let running = fixture.ledger.running_on(node).collect();
+    heartbeat_with(fixture, node, running)
+}
+
+/// Lets time pass while `SILENT` is silent, and the others that have started keep reporting.
+fn be_silent_for(fixture: &mut Fixture, ms: u64) {
+    for _ in 0..ms / 100 {
+        fixture.ms += 100;
+        if fixture.ledger.node(SPARE).unwrap().node_state == NodeState::Online {
+            heartbeat(fixture, SPARE);
+        }
+        fixture.input(Input::Tick);
+    }
+}
+
+/// Returns after how much more silence the number of attempts on `SILENT` drops.
+fn silence_until_loss_ms(fixture: &mut Fixture) -> u64 {
+    let began = fixture.ms;
+    let attempts = fixture.ledger.running_on(SILENT).count();
+    while fixture.ledger.running_on(SILENT).count() == attempts && fixture.ms < began + 200_000 {
+        be_silent_for(fixture, 100);
+    }
+    fixture.ms - began
+}
+
+fn state_of_silent(fixture: &Fixture) -> NodeState {
+    fixture.ledger.node(SILENT).unwrap().node_state
+}
+
+#[test]
+fn the_wait_is_the_setting_or_a_twentieth_of_the_age_up_to_max_lease() {
+    for (reassign_after, age_ms, expected_ms) in [
+        ("30s", 0, 31_000),
+        ("30s", 1_200_000, 61_000),
+        ("30s", 10 * HOUR_MS, 121_000),
+        ("3m", 10 * HOUR_MS, 181_000),
+        ("0", 0, 4_000),
+        ("0", 200_000, 11_000),
+    ] {
+        let mut fixture = with_job_aged(age_ms);
+        fixture.change_setting("reassign_after", reassign_after);
+        assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms, "{reassign_after}, aged {age_ms} ms");
+    }
+}
+
+#[test]
+fn a_new_job_is_reassigned_before_an_old_one_on_the_same_node() {
+    let mut fixture = with_job_aged(HOUR_MS);
+    fixture.submit(2);
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+    assert_eq!(state_of_silent(&fixture), NodeState::Offline);
+
+    let why = fixture.ledger.explain_silent_node(&fixture.ledger.job(JOB).unwrap()).unwrap();
+    assert!(why.contains("after about 2m of silence"), "{why}");
+    assert_eq!(silence_until_loss_ms(&mut fixture), 90_000);
+}
+
+#[test]
+fn an_unfinished_upgrade_does_not_shorten_the_wait_for_an_old_job() {
+    let mut fixture = with_job_aged(HOUR_MS);
+    fixture.change_setting("upgrade_rules", "8");
+    assert_eq!(silence_until_loss_ms(&mut fixture), 121_000);
+}
+
+#[test]
+fn a_node_that_returns_in_time_keeps_its_job() {
+    let mut fixture = with_job_aged(0);
+    be_silent_for(&mut fixture, 25_000);
+    assert_eq!(state_of_silent(&fixture), NodeState::Suspect);
+
+    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Taken { stop, .. } if stop.is_empty()));
+    assert_eq!((state_of_silent(&fixture), fixture.ledger.job(JOB).unwrap().attempts.len()), (NodeState::Online, 1));
+}
+
+#[test]
+fn a_node_that_returns_too_late_is_told_to_stop_even_while_the_disks_are_full() {
+    for space in [Space::Enough, Space::Out] {
+        let mut fixture = with_job_aged(0);
+        let paused = vec![(JOB, fixture.fence())];
+        be_silent_for(&mut fixture, 31_000);
+        fixture.input(Input::Space(space));
+
+        let answer = heartbeat_with(&mut fixture, SILENT, paused.clone());
+        assert!(matches!(&answer, ReportAnswer::Taken { stop, .. } if *stop == paused), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_closed_port_skips_the_wait_but_not_the_lease() {
+    let mut fixture = with_job_aged(HOUR_MS);
+    be_silent_for(&mut fixture, 1_500);
+    assert!(fixture.effects.contains(&Effect::Probe(SILENT)), "{:?}", fixture.effects);
+
+    fixture.input(Input::Gone(SILENT));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 2_500);
+    assert_eq!(state_of_silent(&fixture), NodeState::Offline);
+}
+
+#[test]
+fn a_report_overrules_the_evidence_of_death() {
+    let mut fixture = with_job_aged(0);
+    fixture.input(Input::Gone(SILENT));
+    heartbeat(&mut fixture, SILENT);
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+}
+
+#[test]
+fn a_job_that_needs_no_lease_is_never_reassigned() {
+    let mut fixture = cluster();
+    fixture.submit_with(JOB.0, JobOptions { on_disconnect: OnDisconnect::Continue, ..JobOptions::default() });
+    fixture.input(Input::Gone(SILENT));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
+}
+
+#[test]
+fn an_instance_moves_quickly_only_if_that_restores_its_service() {
+    for (count, has_spare_node, expected_ms) in [(1, true, 4_000), (1, false, 31_000), (2, true, 31_000)] {
+        let mut fixture = cluster();
+        if has_spare_node {
+            heartbeat(&mut fixture, SPARE);
+        }
+        fixture.input(Input::Propose(Ticket(9), vec![web(1, count, |_| {})]));
+        assert_eq!(fixture.ledger.running_on(SILENT).count(), 1);
+
+        fixture.ms += HOUR_MS;
+        heartbeat(&mut fixture, SILENT);
+        assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms, "{count} instances");
+    }
+}
+
+#[test]
+fn a_lease_that_the_last_release_has_grown_is_renewed_and_waited_for() {
+    let mut fixture = with_job_aged(0);
+    fixture.change_setting("upgrade_rules", "8");
+    let lease = GrownLease { job: JOB, fence: fixture.fence(), ms: 60_000 };
+    fixture.input(Input::Propose(Ticket(9), vec![Record::LeasesGrown(vec![lease])]));
+    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::TakenWithLeases { grown, .. } if grown == [lease]));
+
+    fixture.input(Input::Gone(SILENT));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 61_000);
+}
+
+#[test]
+fn a_node_gets_no_lease_until_the_loss_of_its_attempt_is_committed() {
+    let mut fixture = with_job_aged(HOUR_MS);
+    be_silent_for(&mut fixture, 120_900);
+    fixture.ms += 100;
+    fixture.core.handle(fixture.now(), &fixture.ledger, Input::Tick);
+    assert_eq!(heartbeat(&mut fixture, SILENT), ReportAnswer::Busy);
+
+    fixture.input(Input::Failed(Rejection::Unknown));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 1_000, "the record is repeated");
+    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Taken { .. }));
+}
+
+#[test]
+fn a_new_dispatcher_places_jobs_only_on_nodes_that_it_has_heard() {
+    let mut fixture = cluster();
+    let online_since = fixture.ledger.node(SILENT).unwrap().since;
+    fixture.ms += 500;
+    fixture.input(Input::Promote(OWN, Incarnation(1)));
+    fixture.submit(JOB.0);
+    assert_eq!(fixture.ledger.job(JOB).unwrap().state.name(), StateName::Queued);
+
+    heartbeat(&mut fixture, SILENT);
+    assert_eq!(fixture.ledger.job(JOB).unwrap().state.name(), StateName::Running);
+    assert_eq!(fixture.ledger.node(SILENT).unwrap().since, online_since);
+}
+
+#[test]
+fn a_node_that_keeps_the_pace_of_its_longer_lease_is_not_suspected() {
+    let mut fixture = cluster();
+    fixture.change_setting("lease", "1m");
+    heartbeat(&mut fixture, SILENT);
+    fixture.change_setting("lease", "5s");
+
+    be_silent_for(&mut fixture, 10_000);
+    assert_eq!(state_of_silent(&fixture), NodeState::Online);
+}

@@ -1,0 +1,114 @@
+//! The attempts on a node that has gone silent: how long the dispatcher waits for each, and their loss when it stops waiting.
+
+use crate::ledger::Ledger;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
+use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::job::Job;
+use relais_protocol::node::NodeState;
+use relais_protocol::record::{GrownLease, Outcome};
+use relais_protocol::spec::OnDisconnect;
+use relais_protocol::state::JobState;
+use relais_protocol::time::{UnixMs, duration_text};
+
+/// An attempt that is reassigned if its node stays silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeasedAttempt {
+    /// The attempt's job.
+    pub job: JobId,
+    /// The attempt's fencing token.
+    pub fence: Fence,
+    /// The length of its [grown lease](GrownLease), if a dispatcher of 0.8.0 gave it one.
+    pub grown_lease_ms: Option<u64>,
+}
+
+fn grown_lease_ms(job: &Job) -> Option<u64> {
+    job.attempts.last()?.fields.grown_lease().copied()
+}
+
+impl Ledger {
+    /// Returns the attempts on a node, except those with `on_disconnect: continue`.
+    pub fn leased_attempts_on(&self, node: NodeId) -> impl Iterator<Item = LeasedAttempt> {
+        let leased = self.nodes.jobs_on(node).filter(|(_, on_disconnect)| *on_disconnect == OnDisconnect::Stop);
+        leased.filter_map(|(id, _)| {
+            let job = self.jobs.in_memory(id)?;
+            let JobState::Running { fence, .. } = job.state else { return None };
+            Some(LeasedAttempt { job: id, fence, grown_lease_ms: grown_lease_ms(job) })
+        })
+    }
+
+    /// Returns how long to wait for a running job whose node has been silent since `silent_since`, in ms.
+    pub(crate) fn patience_for(&self, id: JobId, silent_since: UnixMs) -> u64 {
+        let patience = self.settings().patience;
+        let Some(job) = self.jobs.in_memory(id) else { return 0 };
+
+        // Restarting an instance loses no progress, however old it is, and a service that is down can't wait.
+        if job.role().instance().is_some() {
+            return if self.would_restore_service(job) { 0 } else { patience.reassign_after_ms };
+        }
+        patience.for_age_ms(job.attempts.last().map_or(0, |attempt| silent_since.since(attempt.started_at)))
+    }
+
+    /// Applies the earlier rule that a node loses its attempts when it goes offline, unless their leases have grown.
+    pub(in crate::ledger) fn lose_attempts_of_offline_node(&mut self, node: NodeId) {
+        if self.entry_has(Feature::PausedAttempts) {
+            return;
+        }
+        let lost = self.leased_attempts_on(node).filter(|attempt| attempt.grown_lease_ms.is_none());
+        for job in lost.map(|attempt| attempt.job).collect::<Vec<JobId>>() {
+            self.lose_attempt(job);
+        }
+    }
+
+    pub(in crate::ledger) fn grow_leases(&mut self, leases: &[GrownLease]) -> Outcome {
+        for lease in leases {
+            let running = self.running_job(lease.job, lease.fence);
+            if running.is_none_or(|(job, _)| grown_lease_ms(job) >= Some(lease.ms)) {
+                continue;
+            }
+
+            let Some(mut job) = self.take_job(lease.job) else { continue };
+            if let Some(attempt) = job.attempts.last_mut() {
+                attempt.fields.set(field::GrownLease(lease.ms));
+            }
+            job.changed = self.stamp();
+            self.jobs.put(job);
+        }
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn expire_leases(&mut self, attempts: &[(JobId, Fence)]) -> Outcome {
+        for &(job, fence) in attempts {
+            if self.running_job(job, fence).is_some() {
+                self.lose_attempt(job);
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Explains why a job is still shown as running, if its node is silent.
+    #[must_use]
+    pub fn explain_silent_node(&self, job: &Job) -> Option<String> {
+        let JobState::Running { node, .. } = job.state else { return None };
+        let row = self.node(node).filter(|row| matches!(row.node_state, NodeState::Suspect | NodeState::Offline))?;
+        let name = &row.name;
+
+        if !self.leased_attempts_on(node).any(|attempt| attempt.job == job.id) {
+            return Some(format!(
+                "its node {name} is unreachable; the job may still be running there, and isn't reassigned because of \
+                 `on_disconnect: continue`"
+            ));
+        }
+
+        let patience_ms = self.patience_for(job.id, row.since);
+        let is_long_job = patience_ms > self.settings().patience.reassign_after_ms;
+        let limit = match duration_text(patience_ms / 1_000 * 1_000) {
+            _ if patience_ms < self.settings().lease_ms => "when the node's lease expires".to_owned(),
+            wait if is_long_job => format!("after about {wait} of silence, since it is a long job (see `max_lease`)"),
+            wait => format!("after {wait} of silence (see `reassign_after`)"),
+        };
+        Some(format!(
+            "its node {name} is unreachable; the job pauses there and resumes if the node returns, or is given up {limit}"
+        ))
+    }
+}

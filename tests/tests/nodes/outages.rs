@@ -1,0 +1,121 @@
+//! Short network outages with default settings: running jobs pause and resume, and none starts again.
+
+use super::stops::has_paused_job;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use relais_tests::cluster::{Cluster, Gate, Options};
+use relais_tests::network_proxy::Rule;
+use relais_tests::tier;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const LONGEST_OUTAGE_MS: u64 = 25_000;
+
+/// A job that logs its start, waits at a gate, and logs its end.
+struct Payment {
+    id: String,
+    gate: Gate,
+    log: PathBuf,
+}
+
+impl Payment {
+    fn begin(cluster: &Cluster, name: &str, node: Option<usize>, on_lost: &str) -> Self {
+        let gate = cluster.gate(name);
+        let log = cluster.folder().join(name);
+        let script = format!("echo debit >> '{0}'; {1}; echo credit >> '{0}'", log.display(), gate.wait());
+        let spec = json!({
+            "kind": "exec",
+            "payload": {"command": ["sh", "-c", script]},
+            "retry": {"on_lost": on_lost},
+            "requires": node.map_or_else(|| json!({}), |node| cluster.requires_node(node)),
+            "idempotency_key": name,
+        });
+
+        let id = cluster.retry_until_accepted("POST", "/v1/jobs", &spec)["id"].as_str().expect("an id").to_owned();
+        let payment = Self { id, gate, log };
+        cluster.until("the job to start", |_| (payment.written() == "debit\n").then_some(()));
+        payment
+    }
+
+    fn written(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    fn assert_ran_once(&self, cluster: &Cluster) {
+        self.gate.open();
+        let job = cluster.await_row(&self.id, "ended", |job| !job["finished_at"].is_null());
+        assert_eq!((&job["state"], job["attempts"].as_array().unwrap().len()), (&json!("succeeded"), 1), "{job}");
+        assert_eq!(self.written(), "debit\ncredit\n", "{job}");
+    }
+}
+
+fn set_network(cluster: &Cluster, nodes: &[usize], rule: Rule) {
+    let proxy = cluster.proxy.as_ref().expect("a proxy");
+    nodes.iter().for_each(|node| proxy.set_all_of_node(*node, rule));
+}
+
+#[test]
+fn a_job_pauses_while_its_node_is_cut_off_and_resumes_afterwards() {
+    let cluster = Cluster::start(3, Options { proxy: true, ..Options::labelled(3, 2) });
+    let (dispatcher, _) = cluster.dispatcher();
+    let worker = cluster.others(dispatcher)[0];
+    // A busy machine must not turn this short outage into a long one.
+    cluster.nodes[dispatcher].set(&json!({"reassign_after": "10m"}));
+    let payment = Payment::begin(&cluster, "payment", Some(worker), "fail");
+
+    set_network(&cluster, &[worker], Rule::cut());
+    let explanation = format!("/v1/jobs/{}/explain", payment.id);
+    cluster.until("the job to pause", |cluster| {
+        let why = cluster.nodes[dispatcher].read(&explanation)?.to_string();
+        (why.contains("resumes if the node returns") && has_paused_job(&cluster.nodes[worker])).then_some(())
+    });
+    payment.gate.open();
+    assert_eq!(payment.written(), "debit\n");
+
+    set_network(&cluster, &[worker], Rule::pass());
+    payment.assert_ran_once(&cluster);
+}
+
+/// Cuts off random subsets of the nodes for random times, while each node runs jobs that are pinned to it or could move.
+fn ride_out_outages(count: usize) {
+    let options = Options { proxy: true, shipped_timers: true, ..Options::labelled(count, 4) };
+    let cluster = Cluster::start(count, options);
+    let seed = tier::count("RELAIS_SEED", 1, 1);
+    let mut rng = StdRng::seed_from_u64(seed);
+
+    for round in 0..tier::count("RELAIS_OUTAGES", 5, 50) {
+        let mut payments = Vec::new();
+        for node in 0..count {
+            payments.push(Payment::begin(&cluster, &format!("pinned-{round}-{node}"), Some(node), "fail"));
+            payments.push(Payment::begin(&cluster, &format!("movable-{round}-{node}"), None, "retry"));
+        }
+
+        let subset: usize = rng.random_range(1..1 << count);
+        let cut_off: Vec<usize> = (0..count).filter(|node| subset & (1 << node) != 0).collect();
+        let ms = if round % 5 == 0 { LONGEST_OUTAGE_MS } else { rng.random_range(500..LONGEST_OUTAGE_MS) };
+        println!("outage {round} of seed {seed}: nodes {cut_off:?} for {ms} ms");
+
+        set_network(&cluster, &cut_off, Rule::cut());
+        // One job finishes during the outage.
+        payments[rng.random_range(0..payments.len())].gate.open();
+        // There is no condition to wait for, since the passing time is the fault.
+        std::thread::sleep(Duration::from_millis(ms));
+        set_network(&cluster, &cut_off, Rule::pass());
+
+        cluster.await_whole();
+        payments.iter().for_each(|payment| payment.assert_ran_once(&cluster));
+    }
+}
+
+#[test]
+#[ignore = "long: 50 outages of up to 25 s"]
+fn outages_restart_no_job_of_three_nodes() {
+    ride_out_outages(3);
+}
+
+#[test]
+#[ignore = "long: 50 outages of up to 25 s"]
+fn outages_restart_no_job_of_a_pair() {
+    ride_out_outages(2);
+}
