@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: "Its running jobs count as lost when its lease expires, and run again on other nodes."
+          description: "If the node stays unreachable, its running jobs are restarted on other nodes."
           next_step: "Run `relais nodes` at another node to see its last state. Start the node again with the same data directory."
 
       - alert: RelaisNoDispatcher
@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node hears a dispatcher"
-          description: "No job is accepted or started. Running jobs continue until their leases expire."
+          description: "No job is accepted or started. Running jobs are paused until there is a dispatcher again."
           next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are lost for good, run `relais cluster recover`."
 
       - alert: RelaisNodeCutOff
@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} nodes are offline"
-          description: "They were silent for longer than their lease. Their running jobs count as lost, and run again on other nodes."
+          description: "They stopped responding, so their running jobs are restarted on other nodes."
           next_step: "Run `relais nodes` to see which nodes are offline and since when."
 
       - alert: RelaisNodeLimited

@@ -35,7 +35,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No node hears a dispatcher"
-              description: "No job is accepted or started. Running jobs continue until their leases expire."
+              description: "No job is accepted or started. Running jobs are paused until there is a dispatcher again."
               next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are lost for good, run `relais cluster recover`."
 
   - name: certificates that were not renewed in time, and an old authority

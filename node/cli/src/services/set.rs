@@ -17,7 +17,7 @@ fn for_service(option: clap::Arg) -> clap::Arg {
         Some(name) if ONLY_OF_JOBS.split(' ').any(|other| other == name) => option.hide(true),
         Some("slots") => option.help("The number of slots that an instance takes [default: none]"),
         Some("on-disconnect") => option
-            .help("With `continue`, an instance goes on while its node is cut off, and may run twice [default: stop]"),
+            .help("With `continue`, an instance keeps running while its node is unreachable, and may run twice [default: stop]"),
         Some("late") => option.help("Alert if an instance is not healthy for this time [default: 1m]"),
         Some("file") => option.help("A file or folder to send with the service, into its folder. Can be repeated"),
         _ => option,

@@ -36,8 +36,8 @@ pub(crate) struct JobOptions {
     grace: Option<String>,
     #[command(flatten)]
     retry: RetryOptions,
-    /// What becomes of the running command if its node loses contact with the cluster: it is killed before another node
-    /// can start it (stop), or goes on (continue) [default: stop]
+    /// What the command does while its node is unreachable: it pauses, and is killed if another node takes it over
+    /// (stop), or it keeps running (continue) [default: stop]
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "continue"])]
     on_disconnect: Option<String>,
     /// Set an environment variable of the command

@@ -141,7 +141,7 @@ fn of_attempts() -> Vec<Field> {
         Field::new(
             "on_disconnect",
             like::<schema::OnDisconnect>(),
-            "Whether it goes on while its node is cut off; `stop` by default.",
+            "Whether it pauses (`stop`, the default) or keeps running (`continue`) while its node is unreachable.",
         )
         .also_for_services(),
     ]
