@@ -1,6 +1,6 @@
 //! A schedule with one job for each node, while nodes fail and go away.
 
-use super::fleet::{add_ephemeral_n3, becomes};
+use super::fleet::add_ephemeral_n3;
 use super::removed_nodes::with_n2;
 use super::*;
 use relais_protocol::fields::field;

@@ -367,6 +367,7 @@ fn running_attempts_continue_after_a_merge() {
     assert!(winner.ledger.dispatcher_term().epoch > before.epoch());
     winner.apply(finish(1, before, AttemptOutcome::Failed));
     winner.apply(Record::retry(JobId(1)));
+    winner.apply(up(2, 1, 2));
     assert!(winner.fence(1) > before);
 }
 
