@@ -74,7 +74,8 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     }
     let index = commit_or_fail(api, records).await?;
     wait_until_applied(api, index).await;
-    Response::json(&view(api.backend.ledger().settings()))
+    // Not read from the ledger, which may still be behind on a node that has just joined.
+    Response::json(&view(&settings))
 }
 
 fn check_channels(api: &Api, names: &[String]) -> Result<(), Problem> {
