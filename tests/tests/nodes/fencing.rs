@@ -78,7 +78,7 @@ fn a_dispatcher_without_a_majority_renews_no_lease() {
     cluster.until("a heartbeat of an external worker that is refused", |_| {
         node.ask("POST", &heartbeat, "{}").filter(|answer| answer.status == 503)
     });
-    cluster.until("the end of the job on the dispatcher's own node", |_| {
-        (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
+    cluster.until("the job on the dispatcher's own node to pause", |_| {
+        std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?.contains("State:\tT").then_some(())
     });
 }
