@@ -216,7 +216,13 @@ fn others() -> Vec<Object> {
     let queue = |at, wrong| Object { method: "PUT", target: "/v1/queues/bad", good: queue.clone(), at, wrong };
     let settings = ["name", "takeover", "takeover_after", "lease", "pair_lease", "voters", "replace_after", "drill"];
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
-    let settings = settings.chain(["max_lease", "idempotency_retention", "retry_elsewhere", "ephemeral_timeout"]);
+    let settings = settings.chain([
+        "reassign_after",
+        "max_lease",
+        "idempotency_retention",
+        "retry_elsewhere",
+        "ephemeral_timeout",
+    ]);
     let settings =
         settings.chain(["audit_retention", "audit_retention_count", "plain_http", "isolation", "service_slots"]);
     let settings = settings.chain(["retention_runs", "summary_retention", "summary_retention_count"]);
