@@ -3,7 +3,6 @@
 use super::harness::TestServer;
 use crate::backend::Backend;
 use relais_protocol::job::AttemptOutcome;
-use relais_protocol::record::Record;
 use serde_json::{Value, json};
 
 const PATH: &str = "/v1/schedules/bills";

@@ -1,7 +1,6 @@
 //! The settings of the cluster over HTTP.
 
 use super::harness::{TestResponse, TestServer};
-use relais_protocol::record::Record;
 use serde_json::json;
 
 async fn patch(server: &TestServer, body: &str) -> TestResponse {

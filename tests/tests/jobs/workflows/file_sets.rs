@@ -1,7 +1,7 @@
 //! Folders that travel as sets.
 
 use super::{one_node, relais, write};
-use relais_tests::cluster::{Cluster, Options};
+use relais_tests::cluster::Cluster;
 use relais_tests::tier;
 
 /// The first step changes two files of the shared folder, and keeps one of them.
