@@ -3,14 +3,20 @@
 
 mod alerts;
 mod carry_on;
+mod celery_tasks;
+mod cursors;
 mod deploys;
 mod history;
 mod pipelines;
+mod queue_admins;
 mod receiver;
 mod replay;
 mod requests;
+mod step_data;
 mod teams;
 mod timers;
+mod waiting_jobs;
+mod workers;
 
 use super::backup;
 use super::released::difference;
@@ -104,6 +110,16 @@ impl Opened {
         opened
     }
 
+    fn data_directory(archive: Archive) -> Self {
+        let data_dir = archive.path("data");
+        let clock_skew = archive.clock_skew();
+        Self::start(archive, data_dir, clock_skew)
+    }
+
+    fn is_restored(&self) -> bool {
+        self.cluster.nodes[0].data_dir != self.archive.path("data")
+    }
+
     fn await_ready(&self) {
         self.cluster.until("a node that serves", |cluster| {
             cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
@@ -164,11 +180,7 @@ impl Opened {
 }
 
 fn check_data_directory(version: &str) {
-    let archive = Archive::of(version);
-    let data_dir = archive.path("data");
-    let clock_skew = archive.clock_skew();
-
-    let mut opened = Opened::start(archive, data_dir, clock_skew);
+    let mut opened = Opened::data_directory(Archive::of(version));
     opened.assert_shows("reopened");
     assert!(!opened.cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
     opened.carry_on();
@@ -208,4 +220,14 @@ fn the_data_directory_of_0_7_0_opens_whole_and_its_work_ends() {
 #[test]
 fn the_backup_of_0_7_0_is_restored_whole_and_its_work_ends() {
     check_backup("0.7.0");
+}
+
+#[test]
+fn the_data_directory_of_0_8_0_opens_whole_and_its_work_ends() {
+    check_data_directory("0.8.0");
+}
+
+#[test]
+fn the_backup_of_0_8_0_is_restored_whole_and_its_work_ends() {
+    check_backup("0.8.0");
 }

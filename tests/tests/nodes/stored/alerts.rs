@@ -26,7 +26,7 @@ impl Opened {
         assert_eq!(alert, stored_alert);
 
         // A restored cluster has a new id.
-        if self.cluster.nodes[0].data_dir == self.archive.path("data") {
+        if !self.is_restored() {
             assert_eq!(cluster, stored_cluster);
         }
     }

@@ -8,12 +8,19 @@ impl Opened {
     pub(super) fn carry_on(&mut self) {
         self.unpause();
         self.end_the_work_of_0_6_0();
+        if self.archive.has(Feature::Cursors) {
+            self.end_the_work_of_0_8_0();
+        }
+        // This part ends with a jump of the clock, so it comes last.
         if self.archive.has(Feature::Pipelines) {
             self.end_the_work_of_0_7_0();
         }
+        if self.archive.has(Feature::EphemeralNodes) {
+            self.await_the_removal_of_ephemeral_nodes();
+        }
     }
 
-    fn unpause(&self) {
+    pub(super) fn unpause(&self) {
         // The receiver and the folder of the released program are gone, so they are replaced before anything starts.
         self.call("PUT", "/v1/secrets/receiver", &json!({"value": self.receiver.url}));
         self.call("PUT", "/v1/connections/disk", &json!({"type": "file", "path": self.archive.path("files")}));
@@ -25,6 +32,14 @@ impl Opened {
         }
 
         self.call("PATCH", "/v1/cluster/settings", &json!({"paused": false}));
+    }
+
+    fn end_the_work_of_0_8_0(&self) {
+        self.continue_from_cursors();
+        self.end_runs_with_step_data();
+        self.end_changed_jobs();
+        self.continue_as_a_queue_admin();
+        self.end_the_work_of_lost_workers();
     }
 
     fn end_the_work_of_0_7_0(&mut self) {

@@ -10,7 +10,8 @@ It writes VERSION.tar.gz beside this file. Run it once for each release, and nev
     files/          what the connections `disk` and `shop` read
     stored.json     the time, the tokens, the ids of the open work, and the answers of the API
 
-It needs `ip` and `openssl`, and takes two minutes. Each module that it calls has the objects of one subject.
+It needs `ip`, `openssl` and Celery, and takes three minutes. It uses the Python library of this source tree, so run it before that
+changes. Each module that it calls has the objects of one subject.
 """
 
 import json
@@ -24,11 +25,17 @@ from pathlib import Path
 from typing import Any
 
 import alerts
+import celery_tasks
+import cursors
 import deploys
 import history
 import objects
 import pipelines
+import queue_admins
+import step_data
 import teams
+import waiting_jobs
+import workers
 from released_node import ROOT, Node, Receiver, serve, until
 
 # These members of an answer change with the time alone.
@@ -36,7 +43,7 @@ MOVING = {"oldest_age_ms"}
 # The lists whose items are also read one by one, with the member that identifies an item.
 LISTS = {
     "jobs": "id", "runs": "id", "queues": "name", "schedules": "name", "workflows": "name", "services": "name",
-    "connections": "name", "channels": "name", "alerts": "id",
+    "connections": "name", "channels": "name", "alerts": "id", "cursors": "name",
 }
 OTHER_TARGETS = [
     "/v1/alerts", "/v1/secrets", "/v1/tokens", "/v1/cluster/settings", "/v1/export", "/v1/alerts?dismissed=true",
@@ -51,7 +58,7 @@ def targets(node: Node, ids: dict[str, str]) -> list[str]:
     """Returns the requests that together show all stored objects."""
     found = [*OTHER_TARGETS, f"/v1/groups/{ids['group']}", f"/v1/jobs/{ids['failed']}/logs"]
     for kind, member in LISTS.items():
-        query = "?limit=200" if member == "id" else ""
+        query = {"jobs": "?limit=500", "runs": "?limit=200", "alerts": "?limit=200"}.get(kind, "")
         found += [f"/v1/{kind}/{item[member]}" for item in node.get(f"/v1/{kind}{query}")[kind]]
     found += [f"{target}/firings" for target in found if target.startswith("/v1/schedules/")]
     found += [f"{target}/deploys" for target in found if target.startswith("/v1/services/")]
@@ -121,6 +128,16 @@ def create_and_pause(node: Node, url: str) -> tuple[objects.Ids, dict[str, str]]
     tokens |= teams.create_tokens(node)
     deploys.create_all(node)
 
+    ids |= cursors.create_all(node)
+    ids |= step_data.create_all(node)
+    ids |= waiting_jobs.create_all(node)
+    ids |= celery_tasks.create_all(node)
+    team_ids, team_tokens = queue_admins.create_all(node, url)
+    ids |= team_ids
+    tokens |= team_tokens
+    # The workers join last, so that the work above stays on the first node.
+    ids |= workers.create_all(node)
+
     history.await_retention(node, ids)
     alerts.await_late_work(node)
     node.call("PATCH", "/v1/cluster/settings", {"paused": True})
@@ -141,7 +158,7 @@ def make(program: Path, url: str) -> None:
     shown = {target: node.get(target) for target in targets(node, ids)}
     node.run("backup", str(ROOT / "cluster.backup"), *passphrase)
     version = node.get("/v1/version")["version"]
-    node.kill()
+    Node.kill_all()
     stored_at_ms = time.time_ns() // 1_000_000
     forget_machine(node.data)
 

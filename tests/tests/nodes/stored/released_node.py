@@ -53,6 +53,8 @@ class Node:
         command = [str(self.program), "start", "--name", self.name, "--data-dir", str(self.data), *more]
         command += ["--http", self.http, "--listen", self.quic, "--advertise", self.quic, "--slots", "8"]
         command += ["--resource", "gpu=0,1", "--images", "example/*"]
+        # No container starts, and the node must not use the machine's own engine.
+        command += ["--container-runtime", "/bin/true"]
         env = {"PATH": "/usr/bin:/bin", "RELAIS_ACCEPT_MOVED": "1", "RELAIS_TOLERATED_STALL_MS": "10000"}
         self.process = subprocess.Popen(command, env={**env, "RELAIS_LOG": "warn"}, stdout=subprocess.DEVNULL)
         Node.started.append(self)

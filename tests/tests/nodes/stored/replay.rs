@@ -14,6 +14,8 @@ use std::sync::Arc;
 const TABLES_OF_0_6_0: &str = "ACDNSabcdefghijkmnpqrstuvxyz";
 /// Of the new tables, only `X` is missing. It has a row only while a large run is being deleted.
 const TABLES_OF_0_7_0: &str = "ACDHKNRSYabcdefghijkmnpqrstuvxyz";
+/// `I` replaces `K`, `k` and `x`. Of the new tables, `M` and `P` are missing, because they need a merge.
+const TABLES_OF_0_8_0: &str = "ACDFHINRSYabcdefghijmnpqrstuvyz";
 
 fn all_of(rows: &dyn Rows) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = BTreeMap::new();
@@ -32,6 +34,11 @@ async fn the_entries_of_0_6_0_give_the_rows_that_it_has_stored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_entries_of_0_7_0_give_the_rows_that_it_has_stored() {
     assert_replays("0.7.0", TABLES_OF_0_7_0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_entries_of_0_8_0_give_the_rows_that_it_has_stored() {
+    assert_replays("0.8.0", TABLES_OF_0_8_0).await;
 }
 
 async fn assert_replays(version: &str, expected_tables: &str) {
