@@ -228,7 +228,7 @@ impl NodeRow {
             && self.facts.fields.unhealthy().is_none()
     }
 
-    /// Returns why the node judges itself unfit. A node of 0.7.0 reports only the failure of its health command.
+    /// Returns why the node judges itself unfit. Facts that 0.7.0 stored contain only the failure of the health command.
     #[must_use]
     pub fn why_unfit(&self) -> Option<&String> {
         let fields = &self.facts.fields;

@@ -64,9 +64,6 @@ def test_an_error_during_a_timeout_is_no_second_report(cluster):
         ({"retry": {"max_attempts": 3}, "failures": 2}, False),
         ({"retry": {"max_attempts": 3, "non_retryable": ["timeout"]}}, False),
         ({"retry": {"max_attempts": 3, "non_retryable": ["worker"]}}, True),
-        ({"retry": {"max_attempts": 2}, "attempts": [{"number": 1, "outcome": "timed_out"}]}, False),
-        ({"retry": {"max_attempts": 60}, "attempts": [{"number": 59, "outcome": "failed"}]}, False),
-        ({"retry": {"max_attempts": 2}, "attempts": [{"number": 59, "outcome": "released"}]}, True),
     ],
 )
 def test_a_timeout_is_retried_as_its_lease_says(lease, will_retry):

@@ -80,7 +80,7 @@ fn entry(api: &Api, caller: &Caller, action: Action, query: &Query) -> AuditEntr
         action: action.operation,
         target: target.chars().take(TARGET_CHARS_MAX).collect(),
         result: AuditResult::Done,
-        fields: scope::stored(api, caller.details.queues.clone()),
+        fields: scope::stored(caller.details.queues.clone()),
     }
 }
 
@@ -148,7 +148,7 @@ pub(crate) async fn propose(api: &Api, mut guard: Guard, records: Vec<Record>) -
         }
         let queues = scope::of_records(&api.backend.ledger(), &part);
         if let Some(queues) = queues {
-            entry.fields = scope::stored(api, queues);
+            entry.fields = scope::stored(queues);
         }
         part.push(new_record(api, entry, count as u32, 0));
         let committed = api.backend.propose(guard.clone(), part).await?;

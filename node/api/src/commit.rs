@@ -65,7 +65,7 @@ pub(crate) async fn commit_guarded(api: &Api, records: Vec<Record>) -> Result<Co
     queue_access::check_reach(api, &records)?;
 
     let own: Vec<Option<JobId>> = records.iter().map(own_id).collect();
-    let guard = premises::guard(api, queue_access::premises_of(&records));
+    let guard = premises::guard(queue_access::premises_of(&records));
     let mut committed = audit::propose(api, guard, records).await?;
     for (own, outcome) in own.into_iter().zip(&mut committed.outcomes.each) {
         // If this node had to send the records again, the ledger may already know the id. That is not a duplicate

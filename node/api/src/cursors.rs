@@ -10,7 +10,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, Freshness};
 use crate::{Api, premises, queue_access, schema};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::guard::Premise;
 use relais_protocol::ids::Index;
 use relais_protocol::record::{Record, Refusal};
@@ -83,12 +82,7 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
 async fn find_to_change(api: &Api, request: &Request) -> Result<Cursor, Problem> {
     let freshness = read::refresh(api, false).await;
     freshness.require_current()?;
-    let cursor = find(api, request, freshness).await?;
-
-    let now = api.backend.now();
-    let allowed = api.backend.ledger().check_feature(Feature::Cursors, now);
-    allowed.map_err(|why| Problem::new(ProblemKind::Conflict, why))?;
-    Ok(cursor)
+    find(api, request, freshness).await
 }
 
 /// Returns the premises that nobody else changes the documents of these records. For example, two people who set a cursor at

@@ -236,7 +236,7 @@ pub(crate) fn plan(api: &Api, caller: &Caller, id: &DocumentId, body: &[u8]) -> 
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (mut raw, nodes) = match id.kind {
         DocumentKind::Channel => (channels::read(body, &id.name)?, None),
-        _ => connections::read_for_cluster(api, body)?,
+        _ => connections::read(body)?,
     };
     let before = api.backend.ledger().document(id).map(|(_, before)| before.clone());
     if before.as_ref().is_some_and(|before| !before.is_visible_to(&caller.details.queues)) {

@@ -70,7 +70,7 @@ async fn check_ask(api: &Api, request: &Request, raw: RawLeaseRequest) -> Result
     let (mut ask, wait) = request::check(raw, api.backend.random())?;
     queue_access::limit_lease(&request.caller, &mut ask)?;
     request::check_kinds(api, &ask).await?;
-    ask.id = repeats::id(api, request, &ask).unwrap_or(ask.id);
+    ask.id = repeats::id(request, &ask).unwrap_or(ask.id);
     Ok((ask, wait))
 }
 

@@ -72,7 +72,6 @@ use crate::backend::Backend;
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use futures::FutureExt;
-use relais_protocol::feature::Feature;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -112,7 +111,6 @@ pub struct Api {
     config: HttpConfig,
     tokens: auth::TokenCache,
     catch_up: auth::CatchUp,
-    guard_support: premises::GuardSupport,
     policy: auth::logins::PolicyCache,
     provider: sign_on::ProviderAccess,
     local_access: parking_lot::Mutex<Option<auth::LocalAccess>>,
@@ -153,15 +151,6 @@ pub fn may_bind(addr: SocketAddr, tokens_exist: bool, insecure: bool) -> Result<
 }
 
 impl Api {
-    /// Returns whether all nodes know a feature. This is for data that a request can do without.
-    fn is_sure_to_have(&self, feature: Feature) -> bool {
-        let now = self.backend.now();
-        let ledger = self.backend.ledger();
-        // A node that has just joined knows of no older node, although the dispatcher may be one.
-        let knows_versions = ledger.nodes().any(|row| !row.facts.version.is_empty());
-        knows_versions && ledger.check_feature(feature, now).is_ok()
-    }
-
     /// Creates the API of the node behind `backend`. Must be called within a tokio runtime.
     #[must_use]
     pub fn new(config: HttpConfig, backend: Arc<dyn Backend>) -> Arc<Self> {
@@ -173,7 +162,6 @@ impl Api {
             config,
             tokens: auth::TokenCache::default(),
             catch_up: auth::CatchUp::new(),
-            guard_support: premises::GuardSupport::default(),
             policy: auth::logins::PolicyCache::default(),
             provider: sign_on::ProviderAccess::default(),
             local_access: parking_lot::Mutex::default(),

@@ -7,16 +7,12 @@ use crate::Api;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::route::Permission;
-use parking_lot::Mutex;
 use relais_host::failure::OperationFailed;
-use relais_protocol::feature::Feature;
 use relais_protocol::guard::{Guard, Premise};
 use std::time::Duration;
 use tokio::task::futures::TaskLocalFuture;
 use tokio::time::{Instant, sleep};
 
-/// How long an answer of [`GuardSupport`] is used.
-const CACHE_TIME: Duration = Duration::from_millis(100);
 /// How long [`confirm`] waits for the end of an election.
 const HOLD_TIME: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -24,23 +20,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 tokio::task_local! {
     /// The premises of the handler that runs.
     static CURRENT: Vec<Premise>;
-}
-
-/// Whether all nodes can read guards. It is cached, since each submit would otherwise lock the ledger and look at all nodes.
-#[derive(Default)]
-pub(crate) struct GuardSupport(Mutex<Option<(Instant, bool)>>);
-
-fn are_guards_supported(api: &Api) -> bool {
-    let cached = *api.guard_support.0.lock();
-    if let Some((read_at, is_supported)) = cached
-        && read_at.elapsed() < CACHE_TIME
-    {
-        return is_supported;
-    }
-
-    let is_supported = api.is_sure_to_have(Feature::ChecksAtCommit);
-    *api.guard_support.0.lock() = Some((Instant::now(), is_supported));
-    is_supported
 }
 
 /// Returns the premises on which the caller was let in.
@@ -71,11 +50,7 @@ pub(crate) fn without<F: Future>(work: F) -> TaskLocalFuture<Vec<Premise>, F> {
 }
 
 /// Returns the guard for records of the current request, which have `more` premises of their own.
-pub(crate) fn guard(api: &Api, more: Vec<Premise>) -> Guard {
-    if !are_guards_supported(api) {
-        return Guard::default();
-    }
-
+pub(crate) fn guard(more: Vec<Premise>) -> Guard {
     let mut premises = current();
     premises.extend(more);
     Guard { premises, request: None }

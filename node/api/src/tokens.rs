@@ -7,7 +7,7 @@ mod rights;
 use crate::auth::hash_of;
 use crate::auth::logins;
 use crate::backend::Backend;
-use crate::commit::{check_feature, commit, commit_and_wait};
+use crate::commit::{commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -18,7 +18,6 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use grants::GrantSpec;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
@@ -258,9 +257,6 @@ async fn create_api_token(
     grants: Vec<Grant>,
 ) -> HandlerResult {
     let secret = new_secret(&*api.backend);
-    if grants.iter().any(Grant::is_queue_admin) {
-        check_feature(api, Feature::QueueAdmins, "/queues")?;
-    }
     let mut token = token(api, caller, role, name, hash_of(&secret), ttl_ms);
     token.set_grants(grants);
     token.expires_at = rights::limit_end(&api.backend.ledger(), caller, token.expires_at)?;
@@ -303,7 +299,7 @@ fn token(api: &Api, caller: &Caller, role: TokenRole, name: String, hash: [u8; 3
     let id = api.backend.random() as u64;
     // The name is never empty, because jobs show it as `submitted_by`.
     let name = if name.is_empty() { format!("{}-{:08x}", role.as_str(), id >> 32) } else { name };
-    let names_creator = !caller.name.is_empty() && api.is_sure_to_have(Feature::People);
+    let names_creator = !caller.name.is_empty();
     Token {
         id,
         name,

@@ -10,7 +10,7 @@ pub(crate) mod start;
 pub(crate) mod trial;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
+use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -21,7 +21,6 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
@@ -92,7 +91,6 @@ pub(crate) fn check(
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
     let mut warnings: Vec<Warning> = Vec::new();
-    links::require_feature(api, &workflow)?;
     links::authorize(&api.backend.ledger(), caller, &workflow.definition, &mut workflow.schedule.job)?;
     let mut problems = Vec::new();
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
@@ -109,9 +107,6 @@ pub(crate) fn check(
                 continue;
             }
         };
-        if valid.spec.fields.unique_in_queue().is_some() {
-            check_feature(api, Feature::KeyScopes, &step.pointer("/unique/scope"))?;
-        }
         let has_worker = step.kind.needs_worker();
         let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
         let allowed =

@@ -250,20 +250,13 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
     let path = format!("{PATH}/{}", check_name(name)?);
     let changes = settings.iter().map(|text| parse_setting(text)).collect::<Result<Vec<_>, _>>()?;
 
-    let response = match client.send(&Request::patch(&path, with_changes(Map::new(), &changes))).await {
-        // A node of version 0.7.0 only replaces all settings at once.
-        Err(relais_client::Error::Refused(problem)) if problem.status == 405 => {
-            let queues = client.send(&Request::get(PATH)).await?.rows::<types::Queue>("queues")?;
-            let current = queues.iter().find(|queue| queue.name == name).map_or_else(Map::new, settings_of);
-            client.send(&Request::put(path, with_changes(current, &changes))).await?
-        }
-        response => response?,
-    };
+    let response = client.send(&Request::patch(&path, body_of(&changes))).await?;
     print_warnings(printer, &response)?;
     print_queue(printer, &response)
 }
 
-fn with_changes(mut body: Map<String, Value>, changes: &[(&str, Value)]) -> String {
+fn body_of(changes: &[(&str, Value)]) -> String {
+    let mut body = Map::new();
     for (key, value) in changes.iter().cloned() {
         match key.split_once('_') {
             Some(("share", field)) => body.entry("per_share").or_insert_with(|| json!({}))[field] = value,
@@ -274,35 +267,6 @@ fn with_changes(mut body: Map<String, Value>, changes: &[(&str, Value)]) -> Stri
         }
     }
     Value::Object(body).to_string()
-}
-
-/// Returns the settings of a queue as the API accepts them.
-fn settings_of(queue: &types::Queue) -> Map<String, Value> {
-    let retention = json!({"age": queue.retention.age, "count": queue.retention.count});
-    let mut body = json!({
-        "weight": queue.weight,
-        "concurrency": queue.concurrency,
-        "rate": queue.rate.as_ref().map(|rate| json!({ "count": rate.count, "per": rate.per })),
-        "retention": retention,
-    });
-    if let Some(limits) = &queue.per_share {
-        let rate = limits.rate.as_ref().map(|rate| json!({"count": rate.count, "per": rate.per}));
-        body["per_share"] = json!({"concurrency": limits.concurrency, "rate": rate});
-    }
-
-    // A node of an earlier version refuses these fields, even if they are null.
-    let of_team = [
-        ("user", json!(queue.user)),
-        ("trusted", json!(queue.trusted.then_some(true))),
-        ("service_slots", json!(queue.service_slots)),
-    ];
-    for (key, value) in of_team.into_iter().filter(|(_, value)| !value.is_null()) {
-        body[key] = value;
-    }
-    if let Some(rule) = &queue.alert {
-        body["alert"] = json!({"to": rule.to, "late": rule.late});
-    }
-    body.as_object().cloned().unwrap_or_default()
 }
 
 fn print_queue(printer: Printer, response: &Response) -> Result<(), Failure> {

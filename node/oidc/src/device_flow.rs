@@ -73,7 +73,7 @@ impl Provider {
         let mut fields = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
         match device_code.split_once('.').filter(|(verifier, _)| Verifier::parse(verifier).is_some()) {
             Some((verifier, code)) => fields.extend([("device_code", code), ("code_verifier", verifier)]),
-            // A node of version 0.7.0 has begun this login.
+            // No node issued this code, so the provider decides whether it is valid.
             None => fields.push(("device_code", device_code)),
         }
 

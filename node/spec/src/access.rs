@@ -4,12 +4,11 @@ use crate::channel::secrets_in;
 use crate::error::{Cause, SpecError};
 use crate::job::sql;
 use crate::spelling;
-use relais_copy_spec::{Connection, CopySpec, End, FileType, Invalid, Payload, ScanSpec, Service, WaitSpec};
+use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::confinement::named_user;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::kept::KeepIn;
 use relais_protocol::kind::JobKind;
@@ -187,21 +186,10 @@ impl Access<'_> {
             }
             Payload::Files(files) => {
                 let pointer = format!("/payload/{}/connection", files.action.name());
-                let allowed = self.ledger.check_feature(Feature::StepData, self.ledger.now());
-                allowed.map_err(|why| SpecError::field(Cause::Invalid, "/payload", why))?;
                 return files.check_connection(&self.connection(spec, &files.connection, &pointer)?).map_err(invalid);
             }
             Payload::Copy(copy) => copy,
         };
-        if copy.cursor.is_some() || copy.has_lookback() {
-            let pointer = if copy.cursor.is_some() { "/payload/cursor" } else { "/payload/from/since/lookback" };
-            let allowed = self.ledger.check_feature(Feature::Cursors, self.ledger.now());
-            allowed.map_err(|why| SpecError::field(Cause::Invalid, pointer, why))?;
-        }
-        if copy.table.as_ref().is_some_and(|table| table.format.kind == FileType::Xlsx) {
-            let allowed = self.ledger.check_feature(Feature::Workbooks, self.ledger.now());
-            allowed.map_err(|why| SpecError::field(Cause::Invalid, "/payload/from/format", why))?;
-        }
 
         self.check_databases_are_seen_together(&copy)?;
         let far = self.far_end(spec, &copy);

@@ -171,8 +171,7 @@ fn image_of(kind: JobKind, payload: &str) -> Option<String> {
 }
 
 /// Returns the field of a valid payload with an image for which a node of version 0.6.0 would refuse it.
-#[must_use]
-pub fn newer_container_field(payload: &str) -> Option<&'static str> {
+fn newer_container_field(payload: &str) -> Option<&'static str> {
     let fields = fields_of(payload)?;
     let given = |wanted: &str| fields.iter().rfind(|(name, _)| name == wanted).map(|(_, json)| *json);
 

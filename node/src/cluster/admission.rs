@@ -11,7 +11,7 @@ use relais_host::failure::OperationFailed::{self, Refused, Unavailable};
 use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, too_old};
+use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::record::{Join, Outcome, Record, Refusal};
@@ -157,7 +157,7 @@ impl Admission {
             return Err(Refused(format!("this node {why}")));
         }
 
-        let record = self.record_of(join)?;
+        let record = Self::record_of(join);
         let mut outcome = self.commit(record.clone()).await?;
         if outcome == Some(Outcome::Refused(Refusal::NameTaken)) {
             self.removal.clone().free_name(&join.name, join.fields.ephemeral().is_some()).await?;
@@ -169,24 +169,19 @@ impl Admission {
         self.sign(node, join)
     }
 
-    fn record_of(&self, request: &JoinRequest) -> Result<Record, OperationFailed> {
+    fn record_of(request: &JoinRequest) -> Record {
         let join = Box::new(Join {
             name: request.name.clone(),
             secret_hash: SecretHash::of(&request.secret).0,
             key_hash: sha256(&public_key(&request.signing_request)),
         });
         if request.fields.ephemeral().is_some() {
-            let allowed = self.node.ledger.read().check_feature(Feature::EphemeralNodes, self.node.clock.unix());
-            allowed.map_err(|why| Refused(format!("it can't have ephemeral nodes yet: {why}")))?;
-            return Ok(Record::JoinEphemeral(join));
+            Record::JoinEphemeral(join)
+        } else if request.fields.worker_only().is_some() {
+            Record::JoinWorkerOnly(join)
+        } else {
+            Record::Join(join)
         }
-        if request.fields.worker_only().is_none() {
-            return Ok(Record::Join(join));
-        }
-
-        let allowed = self.node.ledger.read().check_feature(Feature::WorkerOnlyNodes, self.node.clock.unix());
-        allowed.map_err(|why| Refused(format!("it can't have worker-only nodes yet: {why}")))?;
-        Ok(Record::JoinWorkerOnly(join))
     }
 
     async fn commit(&self, join: Record) -> Result<Option<Outcome>, OperationFailed> {

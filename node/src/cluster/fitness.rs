@@ -26,7 +26,6 @@ use parking_lot::Mutex;
 use relais_core::dispatcher::Space;
 use relais_core::election::Input;
 use relais_journal::Journal;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -103,12 +102,7 @@ impl FitnessWatch {
     }
 
     fn surroundings(&self) -> Surroundings {
-        let ledger = self.node.ledger.read();
-        Surroundings {
-            leaves_writing_to_others: self.shortages.leaves_writing_to_others.load(Ordering::Relaxed),
-            // An empty ledger allows all rules.
-            knows_fitness: ledger.node(self.node.id).is_some() && Feature::Fitness.is_in(ledger.rules()),
-        }
+        Surroundings { leaves_writing_to_others: self.shortages.leaves_writing_to_others.load(Ordering::Relaxed) }
     }
 
     /// Hands the role over whenever this dispatcher is unfit, or its disk is much slower than another voter's.

@@ -10,7 +10,6 @@ use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
@@ -173,8 +172,7 @@ pub(crate) async fn start_runs(
         }
     }
 
-    let notes_arrivals = Feature::AlertsByWork.is_in(node.ledger.read().rules());
-    if notes_arrivals && !found.files.is_empty() {
+    if !found.files.is_empty() {
         let owner = Owner::Schedule(watch.workflow.clone());
         let change = DocumentChange::put(arrival_id(&watch.workflow), String::new(), Some(owner));
         propose(Record::DocumentChanged(Box::new(change))).await?;

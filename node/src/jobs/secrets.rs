@@ -7,7 +7,6 @@ use relais_copy_spec::{Connection, TestTask};
 use relais_host::entropy;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{AuditId, NodeId};
 use relais_protocol::job::Job;
@@ -102,8 +101,7 @@ impl Secrets {
     fn scope_of(&self, name: &str) -> Option<field::Scope> {
         let ledger = self.node.ledger.read();
         let (_, secret) = ledger.document(&DocumentKind::Secret.named(name))?;
-        let has_scope = !secret.queues.is_empty() && Feature::QueueAdmins.is_in(ledger.rules());
-        has_scope.then(|| field::Scope(secret.queues.clone()))
+        (!secret.queues.is_empty()).then(|| field::Scope(secret.queues.clone()))
     }
 
     fn audit_record(&self, name: &str, submitter: &str) -> Record {

@@ -96,15 +96,12 @@ fn cancel_and_retry_print_each_result() {
 }
 
 #[test]
-fn queues_are_listed_and_settings_not_given_are_kept() {
+fn queues_are_listed_and_only_given_settings_are_changed() {
     let row = json!({"name": "mail", "weight": 2, "concurrency": 4, "rate": {"count": 100, "per": "1s", "started": 3},
         "retention": {"age": "7d", "count": null}, "paused": false, "held_by": "concurrency", "scheduled": 1,
         "queued": 12, "running": 4, "retrying": 2, "oldest_age_ms": 90_000});
     let node = FakeNode::new(move |_, request| match (request.method.as_str(), request.path.as_str()) {
         ("GET", _) => Reply::json(200, json!({"queues": [row]})),
-        ("PATCH", _) => {
-            Reply::json(405, json!({"status": 405, "title": "Method Not Allowed", "detail": "as in 0.7.0"}))
-        }
         ("POST", "/v1/queues/mail:purge") => Reply::json(200, json!({"cancelled": 12})),
         _ => Reply::json(200, &row),
     });
@@ -116,12 +113,7 @@ fn queues_are_listed_and_settings_not_given_are_kept() {
     assert_eq!(run(&[&node], &["queues", "set", "mail", "concurrency=none", "retention_count=5", "weight=3"]).code, 0);
     let changes = node.requests().into_iter().find(|request| request.method == "PATCH").unwrap();
     assert_eq!(changes.json(), json!({"weight": 3, "concurrency": null, "retention": {"count": 5}}));
-    let set = node.requests().into_iter().find(|request| request.method == "PUT").unwrap();
-    assert_eq!(set.path, "/v1/queues/mail");
-    assert_eq!(
-        set.json(),
-        json!({"weight": 3, "concurrency": null, "rate": {"count": 100, "per": "1s"}, "retention": {"age": "7d", "count": 5}})
-    );
+    assert_eq!(changes.path, "/v1/queues/mail");
     assert_eq!(run(&[&node], &["queues", "purge", "mail"]).out, "queue mail is purged, 12 jobs were cancelled\n");
     assert_eq!(run(&[&node], &["queues", "pause", "mail"]).out, "queue mail is paused\n");
     for wrong in ["concurrency", "depth=4", "rate=5", "weight=heavy"] {

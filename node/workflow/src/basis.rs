@@ -10,7 +10,6 @@
 use crate::definition::{Step, Workflow};
 use crate::state::{Progress, Source, StepState, each_job_of, each_success, groups_of};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
 use relais_protocol::workflow::Basis;
 use serde_json::json;
@@ -19,13 +18,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns whether steps note their basis. A split begins with a takeover, so other clusters are spared reading all items.
 pub(crate) fn is_needed(ledger: &Ledger) -> bool {
-    !ledger.lineage().is_empty() && Feature::StepBases.is_in(ledger.rules())
+    !ledger.lineage().is_empty()
 }
 
 /// The two ways in which a basis identifies a step that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hashes {
-    /// By the attempts that have ended its jobs. The rules of 0.7.0 know only this one.
+    /// By the attempts that have ended its jobs. Steps that 0.7.0 stored have this hash.
     of_attempts: u64,
     /// By the results and files of its jobs, and by their own bases.
     of_products: u64,
@@ -54,9 +53,7 @@ impl<S: Source> Executions<'_, S> {
             }
         }
 
-        let notes_products = Feature::MergeKeepsWork.is_in(self.source.ledger().rules());
-        let choose = |hashes: Hashes| if notes_products { hashes.of_products } else { hashes.of_attempts };
-        found.into_iter().map(|at| (self.workflow.steps[at].name.clone(), choose(self.hashes_of(at)))).collect()
+        found.into_iter().map(|at| (self.workflow.steps[at].name.clone(), self.hashes_of(at).of_products)).collect()
     }
 
     /// Returns whether a step has built on an execution that the ledger does not have any more.

@@ -21,14 +21,12 @@ mod reloads;
 mod scripts;
 mod shell_code;
 mod starts;
-mod step_data;
 mod steps;
 mod truth;
 mod variables;
 mod watch;
 
 pub use reloads::WatchedFolder;
-pub use step_data::place_that_needs_step_data;
 pub use steps::{possible_jobs, sample_job};
 pub use watch::check_scan;
 

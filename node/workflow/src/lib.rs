@@ -59,9 +59,7 @@ mod wait_job;
 mod waits;
 mod work;
 
-pub use check::{
-    ValidWorkflow, WatchedFolder, check, check_scan, place_that_needs_step_data, possible_jobs, sample_job,
-};
+pub use check::{ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
 pub use definition::links::Wait;
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, StepKind, Workflow};
 pub use driver::Driver;

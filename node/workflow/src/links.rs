@@ -97,24 +97,6 @@ pub fn followed_in_words(after: &Json) -> String {
     After::read(after).workflows.iter().map(in_words).collect::<Vec<_>>().join(" and ")
 }
 
-/// Returns a place in a new definition that needs [`FollowedWork`](relais_protocol::feature::Feature::FollowedWork).
-#[must_use]
-pub fn place_that_needs_followed_work(workflow: &Workflow, text: &str) -> Option<String> {
-    let is_new = |mention: &Mention<'_>| match mention.relation {
-        Relation::Calls(_) => false,
-        Relation::WaitsFor { step, .. } => step.written_job().payload.given("params").is_some(),
-        Relation::Follows(followed) => followed.shift.is_some() || !followed.params.is_null(),
-    };
-    if let Some(mention) = mentions(workflow).into_iter().find(is_new) {
-        return Some(mention.pointer);
-    }
-
-    // Only its text can tell that a script reads the variable.
-    let reads_last_success =
-        ["run.last_success_time", "RELAIS_LAST_SUCCESS_TIME"].into_iter().any(|name| text.contains(name));
-    reads_last_success.then(|| "/steps".to_owned())
-}
-
 /// Returns the links of a definition as the ledger stores them.
 pub(crate) fn of(workflow: &Workflow) -> Links {
     let mut links = Links::default();

@@ -8,7 +8,6 @@ use crate::definition::Step;
 use crate::rules::{Gate, gate};
 use crate::state::{Progress, Source, StepState};
 use relais_core::ledger::has_used_its_only_start;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::Generation;
 use relais_protocol::job::Job;
 use relais_protocol::workflow::{RunChange, Skip};
@@ -46,8 +45,7 @@ impl<S: Source> Executions<'_, S> {
             return false;
         }
 
-        let ledger = self.source.ledger();
-        let is_merged = Feature::MergeKeepsWork.is_in(ledger.rules()) && !ledger.is_half_merged(self.run.id);
+        let is_merged = !self.source.ledger().is_half_merged(self.run.id);
         let is_after_takeover = job.submit_stamp.0 > Generation(0);
         let is_of_this_round = self.run.round_of(&step.name) == self.run.rerun && self.run.cancel.is_none();
         let is_decided_by_person = job.is_marked_done() || job.is_cancelled_on_purpose();

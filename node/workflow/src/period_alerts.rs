@@ -8,7 +8,6 @@ use crate::state::Source;
 use crate::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_state::{AlertState, WorkKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{FiringLog, Schedule, ScheduleName, ScheduleRow};
@@ -64,10 +63,6 @@ fn late_ms_of(ledger: &Ledger, workflow: &Schedule) -> Option<u64> {
 
 fn next_round(ledger: &Ledger) -> BTreeSet<Look> {
     let mut round = BTreeSet::new();
-    if !Feature::FollowedWork.is_in(ledger.rules()) {
-        return round;
-    }
-
     for (row, log) in ledger.schedules().filter(|(row, _)| row.schedule.definition().version().is_some()) {
         if late_ms_of(ledger, &row.schedule).is_some() {
             round.insert(Look::Follower(log.name.clone()));

@@ -6,7 +6,6 @@
 use crate::state::item_of;
 use relais_copy_spec::ReceiptCheck;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::JobFile;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -43,9 +42,7 @@ pub fn of_job(
         let id = lasting_id(above, call.rounds.first, &call.step, &call.wait);
         JobId::v7(above.unix_ms(), xxh3_128(format!("{id} {}", call.workflow).as_bytes()))
     });
-    let lasting = lasting_id(lasting_run, rounds.first, &step.name, job);
-    // A worker of 0.7.0 would take the receipt of another job without comparing the work.
-    let id = if Feature::StepReceipts.is_in(ledger.rules()) { lasting } else { job.id };
+    let id = lasting_id(lasting_run, rounds.first, &step.name, job);
 
     let first = id_in_round(run.id, rounds.first, &step.name, job);
     let mut former = vec![first, job.id];

@@ -9,7 +9,6 @@ use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{Progress, Source, StepState, groups_of};
 use crate::turns::Claims;
 use receipts::NextReceipts;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Side;
 use relais_protocol::job::Job;
@@ -95,8 +94,8 @@ pub struct Plan {
     pub repeated: Vec<Repetition>,
     /// The ways in which the run could succeed without all of its work.
     pub warnings: Vec<String>,
-    /// The [receipts](crate::receipts) of all steps. During an upgrade there are none.
-    pub receipts: Option<Receipts>,
+    /// The [receipts](crate::receipts) of all steps.
+    pub receipts: Receipts,
     /// The cursors and targets for which the run takes a turn.
     pub claims: Claims,
     /// This round, if the data that earlier rounds have staged may be gone.
@@ -113,7 +112,7 @@ impl Plan {
     pub fn add_to(&self, fields: Fields<of::NextRound>) -> Fields<of::NextRound> {
         fields
             .with(field::Rounds(self.rounds.clone()))
-            .with_optional(self.receipts.clone().map(field::Receipts))
+            .with(field::Receipts(self.receipts.clone()))
             .with_optional(self.turn_since.map(field::TurnSince))
     }
 }
@@ -230,9 +229,8 @@ pub fn next(
         let progress = past.map_or(Progress::Pending, |past| past.progress);
         let succeeded_items = past.map_or(0, |past| past.succeeded_items);
         let has_nodes = || {
-            let is_known = Feature::NodeOutcomes.is_in(source.ledger().rules());
             let is_same = step.has_items && past.is_some_and(|past| past.has_same(step, "array"));
-            is_known && is_same && groups_of(source, run, step).iter().any(|group| !group.spec.nodes.is_empty())
+            is_same && groups_of(source, run, step).iter().any(|group| !group.spec.nodes.is_empty())
         };
         let can_keep_items = reason == Reason::Unfinished && (step.has_list() || has_nodes())
             || reason == Reason::Marked && step.has_items;
@@ -279,7 +277,7 @@ pub fn next(
         plan.repeated.push(repetition);
     }
     restart.finish(&mut plan, run, new, &is_repeated);
-    plan.receipts = receipts.finish(&source.ledger());
+    plan.receipts = receipts.finish();
 
     let has_succeeded = run.state.name() == StateName::Succeeded;
     if has_succeeded && plan.repeated.is_empty() { Err(PlanError::NothingToDo) } else { Ok(plan) }

@@ -44,7 +44,6 @@ impl Window {
 /// The schedules from which the runs of some workflows get their times. A follower has those of the workflows that it follows.
 pub(crate) struct Cadence<'a> {
     sources: Vec<&'a Schedule>,
-    has_long_periods: bool,
 }
 
 impl<'a> Cadence<'a> {
@@ -61,7 +60,7 @@ impl<'a> Cadence<'a> {
                 open.extend(followed.iter().filter_map(|other| catalog.ledger.workflow(&other.name)));
             }
         }
-        Self { sources, has_long_periods: catalog.compares_work() }
+        Self { sources }
     }
 
     pub(crate) fn timetables(&self) -> Vec<Timetable> {
@@ -102,7 +101,7 @@ impl<'a> Cadence<'a> {
         if period.is_shorter_than_a_day() {
             return Some(Window { period, begins: UnixMs(0) });
         }
-        if !period.is_longer_than_a_day() || !self.has_long_periods {
+        if !period.is_longer_than_a_day() {
             return None;
         }
 
@@ -240,7 +239,7 @@ impl<'a> RunsInPeriod<'a> {
 pub(crate) fn redone_by(catalog: Catalog<'_>, workflow: &Schedule, failed: JobId) -> Option<JobId> {
     let ledger = catalog.ledger;
     // Each delivery is work of its own.
-    if !catalog.compares_work() || ledger.job(failed).is_some_and(|run| same_work::is_delivery(&run)) {
+    if ledger.job(failed).is_some_and(|run| same_work::is_delivery(&run)) {
         return None;
     }
 

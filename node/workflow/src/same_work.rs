@@ -6,7 +6,6 @@ use crate::definition::links::Followed;
 use crate::params;
 use crate::versions::Versions;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::schedule::Schedule;
@@ -66,11 +65,6 @@ impl Catalog<'_> {
             None => links.follows.iter().map(|name| Followed::named(name)).collect(),
         }
     }
-
-    /// During an upgrade, the same runs must count under a dispatcher of either version.
-    pub(crate) fn compares_work(self) -> bool {
-        Feature::FollowedWork.is_in(self.ledger.rules())
-    }
 }
 
 /// Returns the parameters that `on.schedule` and `on.after` give to their runs.
@@ -111,7 +105,7 @@ impl<'a> Selection<'a> {
                 let values = Json::map(usual.members().chain(chosen.members()));
                 Rule::Chosen(definition, values)
             }
-            Some(definition) if chosen.is_null() && !definition.params.is_empty() && catalog.compares_work() => {
+            Some(definition) if chosen.is_null() && !definition.params.is_empty() => {
                 let usual = usual_params(workflow, &definition);
                 // Without a schedule, nothing tells the real parameters from those of a test.
                 if usual.is_empty() { Rule::Any } else { Rule::Usual(definition, usual) }

@@ -20,7 +20,6 @@ use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Submit;
 
-use relais_protocol::feature::Feature;
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
@@ -323,7 +322,7 @@ impl<S: Source> Decision<'_, S> {
         if let Some(Items { pieces, lines, are_distinct, .. }) = items {
             size = GroupSize::Inputs(lines);
             spec.fields.set(field::Pieces(pieces));
-            if are_distinct && Feature::StepReceipts.is_in(self.source.ledger().rules()) {
+            if are_distinct {
                 spec.fields.set(field::DistinctItems(()));
             }
         }
@@ -332,10 +331,6 @@ impl<S: Source> Decision<'_, S> {
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
-        // A merge mixes the items of both sides, and a driver of 0.7.0 does not check the basis of each.
-        let of_basis = self.basis.iter().flatten().fold(0, |all, (_, hash)| all ^ hash);
-        let checks_each_item = Feature::MergeKeepsWork.is_in(self.source.ledger().rules());
-        let body_hash = if checks_each_item { body_hash } else { (body_hash ^ (of_basis >> 1)) | 1 };
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
         let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))

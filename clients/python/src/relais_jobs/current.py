@@ -44,7 +44,6 @@ class CurrentJob:
         self.in_function = False
         self.polls_cancel = False
         self.has_seen_cancel = False
-        self.retries_are_estimated: bool = order.get("retries_are_estimated", False)
         # Whether the worker has stopped another coroutine of this process.
         self.follows_other_stop: Callable[[], bool] = lambda: False
 

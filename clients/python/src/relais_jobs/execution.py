@@ -43,7 +43,6 @@ def order_of(job: Json) -> Json:
     """Returns what the process of a task needs to know of a leased job."""
     payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
     retry = job.get("retry") or {}
-    failures, is_estimate = retries.earlier_failures(job)
     return {
         "task": job["requires"]["task"],
         "args": [job["array"]["input"]] if payload.get("map") and job.get("array") else payload.get("args", []),
@@ -55,8 +54,8 @@ def order_of(job: Json) -> Json:
         "queue": job.get("queue", "default"),
         "metadata": job.get("metadata") or {},
         "pause": pauses.of_lease(job),
-        "retries": failures,
-        "retries_are_estimated": is_estimate,
+        # A brief lease leaves out a count of 0.
+        "retries": job.get("failures", 0),
         "non_retryable": retry.get("non_retryable") or [],
         "max_retries": retry.get("max_attempts", 1) - 1,
         "at_most_once": retry.get("on_lost") == "fail",

@@ -131,7 +131,8 @@ class _LocalCluster:
         job["attempt"] = job["fence"] = len(job["attempts"]) + 1
         # No delay applies here.
         metadata = {key: value for key, value in (job.get("metadata") or {}).items() if key != pauses.METADATA_KEY}
-        return execution.order_of(job | {"metadata": metadata})
+        failures = sum(attempt["outcome"] == "failed" for attempt in job["attempts"])
+        return execution.order_of(job | {"metadata": metadata, "failures": failures})
 
     def attempt(self, job: Json, order: Json) -> execution.End:
         output = io.StringIO()

@@ -3,7 +3,6 @@
 
 use super::{DispatcherCore, Now};
 use crate::ledger::{Ledger, RetentionPass};
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Outcomes, Record};
 use relais_protocol::time::Mono;
 
@@ -51,12 +50,7 @@ impl DispatcherCore {
             return;
         }
 
-        if Feature::History.is_in(ledger.rules()) {
-            self.propose_cleanup(now, ledger);
-        } else {
-            // These rules are left over from an older upgrade, and would refuse the record.
-            self.retention.next_at = Some(now.mono.plus(PASS_EVERY_MIN_MS));
-        }
+        self.propose_cleanup(now, ledger);
     }
 
     fn propose_cleanup(&mut self, now: Now, ledger: &Ledger) {

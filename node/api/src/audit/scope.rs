@@ -1,9 +1,7 @@
 //! Says which queues an entry of the audit trail is about. An admin who has all of them can read it.
 
-use crate::Api;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::Subject;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::JobId;
 use relais_protocol::queue::QueuePattern;
@@ -20,8 +18,8 @@ const QUEUES_MAX: usize = 32;
 type Queues = Vec<QueuePattern>;
 
 /// Returns the fields of an entry about these queues.
-pub(super) fn stored(api: &Api, queues: Queues) -> Fields<of::AuditEntry> {
-    let has_scope = (1..=QUEUES_MAX).contains(&queues.len()) && api.is_sure_to_have(Feature::QueueAdmins);
+pub(super) fn stored(queues: Queues) -> Fields<of::AuditEntry> {
+    let has_scope = (1..=QUEUES_MAX).contains(&queues.len());
     has_scope.then_some(field::Scope(queues)).into_iter().collect()
 }
 

@@ -1,14 +1,12 @@
 //! `/v1/connections`: sets and lists the stores that copy jobs read and write.
 
 use super::{Change, RawSettings, SettingsView, check_nodes};
-use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_copy_spec::{Connection, Database, Service};
+use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::spec::Labels;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -39,22 +37,9 @@ fn parse(raw: &RawSettings) -> Result<Connection, Problem> {
     Connection::parse(&raw.settings.clone().into()).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))
 }
 
-/// Like [`read()`], but refuses the settings that some nodes don't know yet.
-pub(super) fn read_for_cluster(api: &Api, body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
-    let (raw, nodes) = read(body)?;
-    match parse(&raw)?.service {
-        Service::Database(Database::Mssql(_)) => check_feature(api, Feature::SqlServer, "/type")?,
-        Service::Database(database) if database.time_zone().is_some() => {
-            check_feature(api, Feature::SqlTimeZones, "/time_zone")?;
-        }
-        _ => {}
-    }
-    Ok((raw, nodes))
-}
-
 /// `PUT /v1/connections/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let (raw, nodes) = read_for_cluster(api, &request.body)?;
+    let (raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, &request.caller, DocumentKind::Connection.named(name)).await?;
     raw.store(api, change, nodes).await
 }

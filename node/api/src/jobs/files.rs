@@ -11,7 +11,6 @@ use relais_protocol::fields::field;
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
-use relais_spec::job::newer_container_field;
 use relais_spec::job::{NewFile, are_same_files};
 
 use std::collections::BTreeMap;
@@ -60,16 +59,10 @@ pub(crate) fn keep_list_if_same(stored: &JobSpec, new: &mut JobSpec) {
 pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Problem> {
     for spec in records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up) {
         for field in spec.fields.iter() {
-            let path = if field.name() == "unique_in_queue" { "unique/scope" } else { field.name() };
-            check_feature(api, field.feature(), &format!("/{path}"))?;
+            check_feature(api, field.feature(), &format!("/{}", field.name()))?;
         }
         for field in spec.options().requires.fields.iter() {
-            let pointer = match field.name() {
-                "image" => "/payload/image".to_owned(),
-                "container" => format!("/payload/{}", newer_container_field(&spec.payload).unwrap_or("image")),
-                name => format!("/requires/{name}"),
-            };
-            check_feature(api, field.feature(), &pointer)?;
+            check_feature(api, field.feature(), &format!("/requires/{}", field.name()))?;
         }
     }
     Ok(())

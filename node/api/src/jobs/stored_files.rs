@@ -3,7 +3,7 @@
 //! For a limited token, the contents of other queues count as missing. So no answer tells what those queues have.
 
 use super::foreign_files::{foreign_among, proof_of_upload};
-use crate::commit::{check_feature, commit_or_fail};
+use crate::commit::commit_or_fail;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -13,7 +13,6 @@ use crate::{Api, read};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::{FILES_BYTES_MAX, FileHash, cut};
 use relais_protocol::file_set;
 use relais_protocol::kind::JobKind;
@@ -91,7 +90,6 @@ fn strings(list: Option<&RawValue>, pointer: &str) -> Result<Vec<String>, Proble
 /// `POST /v1/files`.
 pub(crate) async fn store(api: &Api, request: &Request) -> HandlerResult {
     let body = json::read::<StoreFilesBody>(&request.body)?;
-    check_feature(api, Feature::FileSets, "")?;
     let mut contents: Vec<Bytes> = strings(body.texts.as_deref(), "/texts")?.into_iter().map(Bytes::from).collect();
     for (at, text) in strings(body.base64.as_deref(), "/base64")?.into_iter().enumerate() {
         let content = STANDARD
@@ -119,7 +117,6 @@ pub(crate) async fn store(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn find_missing(api: &Api, request: &Request) -> HandlerResult {
     let body = json::read::<MissingFilesBody>(&request.body)?;
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::FileSets, "")?;
 
     let mut missing = missing_among(api, body.files.unwrap_or_default()).await?;
     let of_sets = missing_in_sets(api, body.sets.unwrap_or_default()).await?;
@@ -230,7 +227,6 @@ pub(super) async fn check_sets(api: &Api, files: &[NewFile]) -> Result<(), Probl
     }
     // The files may have been sent to another node a moment ago.
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::FileSets, "/files")?;
 
     let all: BTreeSet<FileHash> = sizes.keys().copied().collect();
     sizes.retain(|set, _| !api.backend.ledger().holds_set(*set));

@@ -1,13 +1,12 @@
 //! Changes of a job that waits: its start and its priority.
 
 use super::job_response;
-use crate::commit::{check_feature, commit};
+use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::{Api, read};
 use actix_web::http::StatusCode;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::state::StateName;
 use relais_spec::json;
@@ -33,7 +32,6 @@ pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
         let detail = "this run, approval or wait has begun already. `relais explain` says what it waits for";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
-    check_feature(api, Feature::JobChanges, "")?;
 
     let (_, index) = commit(api, Record::StartNow(job.id)).await?;
     job_response(api, job.id, index, StatusCode::OK).await
@@ -52,7 +50,6 @@ pub(crate) async fn update(api: &Api, request: &Request) -> HandlerResult {
         let detail = "a run, an approval or a wait takes no slot, so it has no priority. Change the job of a step";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
-    check_feature(api, Feature::JobChanges, "/priority")?;
 
     let (_, index) = commit(api, Record::PrioritySet(job.id, priority)).await?;
     job_response(api, job.id, index, StatusCode::OK).await

@@ -1,10 +1,9 @@
 //! Commits the ends of many leases, in one record if it can.
 
 use crate::Api;
-use crate::commit::{check_feature, commit_all, only_outcome, unexpected_reply};
+use crate::commit::{commit_all, only_outcome, unexpected_reply};
 use crate::http::problem::Problem;
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
 
 /// Returns the outcome that each record would have on its own.
@@ -12,7 +11,7 @@ pub(super) async fn commit(api: &Api, records: Vec<Record>) -> Result<Vec<Outcom
     if records.is_empty() {
         return Ok(Vec::new());
     }
-    if !can_be_joined(api, &records) {
+    if !can_be_joined(&records) {
         return Ok(commit_all(api, records).await?.outcomes.each);
     }
 
@@ -31,10 +30,8 @@ pub(super) async fn commit(api: &Api, records: Vec<Record>) -> Result<Vec<Outcom
         .collect())
 }
 
-/// Workers must be able to report also under rules that are left over from an older upgrade.
-fn can_be_joined(api: &Api, records: &[Record]) -> bool {
+fn can_be_joined(records: &[Record]) -> bool {
     records.len() > 1
         && records.iter().all(|record| matches!(record, Record::LeaseEnd(_)))
         && codec::encoded_len(records) <= BATCH_BYTES_MAX
-        && check_feature(api, Feature::JointLeaseEnds, "/reports").is_ok()
 }

@@ -2,31 +2,18 @@
 //!
 //! The id of such a request follows from its key. The dispatcher answers a known id with the leases that still run.
 
-use crate::Api;
 use crate::http::request::Request;
-use relais_core::ledger::Ledger;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::lease::LeaseRequest;
 
 /// Returns the id that all repetitions of a request have. `ask` must already be limited to the queues of the caller.
-pub(super) fn id(api: &Api, request: &Request, ask: &LeaseRequest) -> Option<LeaseRequestId> {
+pub(super) fn id(request: &Request, ask: &LeaseRequest) -> Option<LeaseRequestId> {
     let key = request.key.as_ref()?;
-    if !is_known_to_all_nodes(&api.backend.ledger()) {
-        return None;
-    }
 
     // Two workers may choose the same key, and must not get each other's jobs. But `max` and `wait` may change between tries.
     let sender = (request.caller.details.token, &request.caller.name, &ask.worker);
     let wanted = (&ask.queues, &ask.kinds, &ask.labels, ask.lease_ms);
     let hash = ring::digest::digest(&ring::digest::SHA256, &codec::encode(codec::FORMAT, &(key, sender, wanted)));
     Some(LeaseRequestId::of_key(u128::from_be_bytes(*hash.as_ref().first_chunk()?)))
-}
-
-/// A dispatcher of 0.7.0 would release the jobs when the first connection closes, although the worker runs them by then.
-/// Nothing new is stored, so this need not wait for the end of the upgrade.
-fn is_known_to_all_nodes(ledger: &Ledger) -> bool {
-    let feature = Feature::RepeatedLeaseRequests;
-    feature.is_in(ledger.rules()) || ledger.nodes().all(|node| feature.is_in(rules_of(&node.facts.version)))
 }

@@ -4,12 +4,11 @@ use super::failure::RawError;
 use super::output::{Output, RawOutput};
 use super::{input, request};
 use crate::Api;
-use crate::commit::{check_feature, commit_all};
+use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{ErrorKind, JobError};
 use relais_protocol::lease::{
@@ -204,10 +203,7 @@ async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End,
     let error = JobError { kind, message };
 
     // A failure is never refused, so a result that can't be stored is left out.
-    let can_be_stored = |text: &String| {
-        text.len() <= RESULT_BYTES_MAX && check_feature(api, Feature::FailureResults, "/result").is_ok()
-    };
-    let result = raw.result.map(|result| result.get().to_owned()).filter(can_be_stored);
+    let result = raw.result.map(|result| result.get().to_owned()).filter(|text| text.len() <= RESULT_BYTES_MAX);
     let how = match input::masked(api, job, fence, result).await? {
         Some(result) => LeaseOutcome::FailedWithResult(error, result),
         None => LeaseOutcome::Failed(error),

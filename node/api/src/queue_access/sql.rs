@@ -6,18 +6,12 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::spec::JobSpec;
 use relais_spec::access::Planned;
 use relais_spec::job::sql;
 
 /// Checks an authorized job. Whoever manages a connection may send SQL, since they could change the connection anyway.
 pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec, planned: &Planned) -> Result<(), Problem> {
-    // The payload is stored as text, so no record tells that a worker of 0.7.0 would fail it.
-    if spec.with_follow_up().filter_map(sql::of).any(|sql| sql.time_zone.is_some()) {
-        let allowed = api.backend.ledger().check_feature(Feature::SqlTimeZones, api.backend.now());
-        allowed.map_err(|detail| Problem::of_field(ProblemKind::Conflict, "/payload/time_zone", detail))?;
-    }
     if caller.is_cluster_admin() {
         return Ok(());
     }

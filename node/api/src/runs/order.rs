@@ -21,13 +21,9 @@ impl Position {
         Self { created_at: run.created_at, origin: run.parent.as_ref().map_or(id, |parent| parent.wait) }
     }
 
-    /// Also takes the cursor of a node of 0.7.0, which is an id.
     pub(super) fn parse(text: &str) -> Result<Self, Problem> {
         let parsed = || {
-            let Some((created_at, origin)) = text.split_once('_') else {
-                let origin: JobId = text.parse().ok()?;
-                return Some(Self { created_at: UnixMs(origin.unix_ms()), origin });
-            };
+            let (created_at, origin) = text.split_once('_')?;
             Some(Self { created_at: UnixMs(created_at.parse().ok()?), origin: origin.parse().ok()? })
         };
         parsed().ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`cursor` must be a `next_cursor`"))

@@ -10,7 +10,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::Id;
 use crate::{Api, audit, queue_access};
 use actix_web::http::StatusCode;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
@@ -196,9 +195,7 @@ pub(super) fn plan(
             fields.set(field::Latest(body.keep_succeeded == Some(true)));
         }
     }
-    if Feature::Teams.is_in(api.backend.ledger().rules()) {
-        fields.set(field::ContinuedBy(request.caller.name.clone()));
-    }
+    fields.set(field::ContinuedBy(request.caller.name.clone()));
     let spec = run.spec_in(&fields);
     let version = version_of(&spec).unwrap_or_default();
     if body.version.as_ref().is_some_and(|previewed| *previewed != version) {

@@ -111,8 +111,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
 /// Refuses what some nodes don't know yet, and channels that the schedule may not use.
 fn check_fields(api: &Api, caller: &Caller, schedule: &Schedule) -> Result<(), Problem> {
     for field in schedule.fields.iter() {
-        let parent = if field.name() == "array" { "/job" } else { "" };
-        check_feature(api, field.feature(), &format!("{parent}/{}", field.name()))?;
+        check_feature(api, field.feature(), &format!("/{}", field.name()))?;
     }
     let Some(rule) = schedule.fields.alert() else { return Ok(()) };
     Ok(authorize_alert(&api.backend.ledger(), rule, &schedule.job.queue, caller.hints())?)

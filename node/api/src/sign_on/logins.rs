@@ -16,7 +16,6 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::CACHE_CONTROL;
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentChange;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::queue::covers;
 use relais_protocol::record::{Outcome, Record, Refusal};
@@ -165,15 +164,9 @@ async fn store(api: &Api, login: Token, secret: String) -> HandlerResult {
 
 /// Returns the records that make the provider's last answer count for all logins of a person.
 fn news_of(api: &Api, profile: &Profile) -> Vec<Record> {
-    let has_records = api.is_sure_to_have(Feature::People);
     let ledger = api.backend.ledger();
     let subject = &profile.person.subject;
 
-    if !has_records {
-        // A node of version 0.7.0 goes by the groups in each login.
-        let is_outdated = |login: &&Token| login.name != profile.name || person_of(login) != Some(&profile.person);
-        return logins_of(&ledger, subject).filter(is_outdated).map(revocation).collect();
-    }
     if Profile::stored(&ledger, subject).as_ref() == Some(profile) {
         return Vec::new();
     }

@@ -3,15 +3,14 @@
 use super::settings::{Settings, Stored};
 use super::{not_set_up, provider};
 use crate::auth::logins::is_login;
-use crate::commit::{check_feature, commit_all, wait_until_applied};
+use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::token::{Grant, SIGN_ON, Token, TokenRole};
+use relais_protocol::token::{SIGN_ON, Token, TokenRole};
 use relais_spec::access::missing;
 use relais_spec::json;
 use serde::Serialize;
@@ -38,7 +37,6 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let new = settings.check()?;
     read::refresh(api, false).await.require_current()?;
     check_secrets(&api.backend.ledger(), &new.settings)?;
-    check_features(api, &new)?;
 
     // The rules must stay changeable while the provider is down.
     let old = Stored::read(&api.backend.ledger()).map(|old| old.settings);
@@ -88,17 +86,6 @@ async fn store(api: &Api, text: String, mut records: Vec<Record>) -> Result<(), 
         return Err(refusal.into());
     }
     wait_until_applied(api, committed.index).await;
-    Ok(())
-}
-
-/// A node of version 0.7.0 would take the admin of some queues for that of the cluster, and can't read the newer setting.
-fn check_features(api: &Api, new: &Stored) -> Result<(), Problem> {
-    if new.policy.rules.iter().flat_map(|rule| &rule.grants).any(Grant::is_queue_admin) {
-        check_feature(api, Feature::QueueAdmins, "/rules")?;
-    }
-    if new.settings.trust_unverified_email.is_some() {
-        check_feature(api, Feature::People, "/trust_unverified_email")?;
-    }
     Ok(())
 }
 

@@ -149,17 +149,6 @@ async fn a_cursor_without_a_name_is_listed_until_it_gets_one() {
 }
 
 #[actix_web::test]
-async fn no_cursor_is_changed_while_an_old_node_would_ignore_that() {
-    let server = TestServer::with_slots(1);
-    server.node.add_outdated_nodes();
-    run_nightly(&server, copy_of_files()).await;
-
-    let path = format!("/v1/cursors/{}", names(&server, "", "").await[0]);
-    server.post(&format!("{path}:reset"), "{}").await.problem(409);
-    assert_eq!(server.get(&path).await.json()["value"], NEWEST_FILE);
-}
-
-#[actix_web::test]
 async fn a_team_knows_only_its_own_cursors_and_the_trail_has_its_changes() {
     let server = TestServer::current(1);
     add_cursor(&server, "orders", "etl").await;

@@ -91,29 +91,6 @@ async fn pruning_names_the_users_outside_of_the_project() {
 }
 
 #[actix_web::test]
-async fn sql_server_and_workbooks_wait_for_the_upgrade_of_all_nodes() {
-    let erp =
-        json!({"type": "mssql", "host": "127.0.0.1", "database": "erp", "user": "etl", "password": {"secret": "key"}});
-    let from = json!({"connection": "share", "path": "plan.xlsx", "format": "xlsx"});
-    let load = json!({"kind": "copy", "payload": {"from": from, "to": {"connection": "db", "table": "plan"}}});
-
-    for (others, is_allowed) in [(&[][..], true), (&["0.7.0", "0.8.0"], false)] {
-        let server = TestServer::current(0);
-        server.node.add_nodes_of(others);
-        server.send_json("PUT", "/v1/secrets/key", &json!({"value": "hush-hush"})).await;
-        server.send_json("PUT", "/v1/connections/share", &json!({"type": "file", "path": "/srv"})).await;
-        server.send_json("PUT", "/v1/connections/db", &json!({"type": "sqlite", "path": "/srv/a.db"})).await;
-
-        for (method, path, body) in [("PUT", "/v1/connections/erp", &erp), ("POST", "/v1/jobs", &load)] {
-            let answer = server.send_json(method, path, body).await;
-            let text = answer.json().to_string();
-            assert_eq!(answer.status < 300, is_allowed, "{text}");
-            assert_eq!(text.contains("0.7.0"), !is_allowed, "{text}");
-        }
-    }
-}
-
-#[actix_web::test]
 async fn a_copy_between_databases_that_no_node_sees_together_is_refused_with_the_way_out() {
     let server = TestServer::current(4);
     server.node.add_nodes_of(&[env!("CARGO_PKG_VERSION")]);

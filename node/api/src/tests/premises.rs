@@ -90,14 +90,6 @@ async fn a_request_that_changes_its_own_premise_can_be_proposed_twice() {
 }
 
 #[actix_web::test]
-async fn no_guard_is_sent_while_a_node_cannot_read_it() {
-    let server = TestServer::with_slots(0);
-    server.node.add_outdated_nodes();
-    server.node.before_commit.lock().push(Record::put_state(SIGN_ON, "{}".to_owned()));
-    assert_eq!(server.post("/v1/jobs", NOOP).await.status, 201);
-}
-
-#[actix_web::test]
 async fn simultaneous_backfills_start_each_day_once() {
     let server = with_workflow().await;
     start_second_day_elsewhere(&server);

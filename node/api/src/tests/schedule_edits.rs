@@ -107,20 +107,6 @@ async fn a_failing_schedule_shows_in_lists_and_metrics() {
 }
 
 #[actix_web::test]
-async fn fields_wait_until_all_nodes_know_them() {
-    let server = TestServer::with_slots(0);
-    let noop = json!({"kind": "noop", "payload": {}});
-    let moved = json!({"cron": "@daily", "skip_dates": ["12-25"], "move_skipped": "before", "job": noop});
-    assert_eq!(server.send_json("PUT", PATH, &moved).await.status, 201);
-
-    server.node.add_outdated_nodes();
-    let problem = server.send_json("PUT", PATH, &moved).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/move_skipped");
-    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.8.0"), "{problem}");
-    assert_eq!(server.send_json("PUT", PATH, &json!({"cron": "@daily", "job": noop})).await.status, 200);
-}
-
-#[actix_web::test]
 async fn a_holiday_is_a_warning_until_its_run_is_moved() {
     let server = TestServer::with_slots(0);
     let wages = json!({"cron": "0 18 LW * *", "skip_dates": ["2026-11-30"], "job": {"kind": "noop", "payload": {}}});

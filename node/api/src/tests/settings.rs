@@ -1,6 +1,8 @@
 //! The settings of the cluster over HTTP.
 
 use super::harness::{TestResponse, TestServer};
+use relais_protocol::feature::{OLDEST_PEER_RULES, version_of};
+use relais_protocol::settings::Settings;
 use serde_json::json;
 
 async fn patch(server: &TestServer, body: &str) -> TestResponse {
@@ -73,32 +75,14 @@ async fn settings_require_the_admin_role() {
 }
 
 #[actix_web::test]
-async fn new_settings_are_refused_until_the_upgrade_is_finished() {
-    for (has_outdated_nodes, status) in [(true, 409), (false, 200)] {
-        let server = TestServer::with_slots(0);
-        if has_outdated_nodes {
-            server.node.add_outdated_nodes();
-        }
-        for change in [r#"{"max_lease":"1m"}"#, r#"{"retry_elsewhere":"0s"}"#] {
-            let response = patch(&server, change).await;
-            assert_eq!(response.status, status, "{}", response.text);
-        }
+async fn only_new_settings_are_rejected_until_the_upgrade_is_finished() {
+    let server = TestServer::current(0);
+    server.node.add_nodes_of(&[&version_of(OLDEST_PEER_RULES)]);
+
+    let settings = server.get("/v1/cluster/settings").await.json();
+    for (key, value) in settings.as_object().unwrap() {
+        let is_new = Settings::feature_of(key).is_some_and(|feature| !feature.is_in(OLDEST_PEER_RULES));
+        let response = patch(&server, &json!({key: value}).to_string()).await;
+        assert_eq!(response.status, if is_new { 409 } else { 200 }, "{key}: {}", response.text);
     }
-}
-
-#[actix_web::test]
-async fn zones_of_databases_are_refused_until_the_upgrade_is_finished() {
-    let server = TestServer::with_slots(0);
-    let mut connection = json!({"type": "postgres", "host": "127.0.0.1", "database": "shop", "user": "relais"});
-    let send = async |method: &str, path: &str, body: &serde_json::Value| {
-        let request = server.request(method, path).header("content-type", "application/json");
-        server.send(request.body(body.to_string())).await
-    };
-    assert_eq!(send("PUT", "/v1/connections/plain", &connection).await.status, 201);
-
-    connection["time_zone"] = "Europe/Paris".into();
-    let job = json!({"kind": "sql", "payload": {"connection": "plain", "query": "select 1", "time_zone": "UTC"}});
-    server.node.add_outdated_nodes();
-    assert_eq!(send("PUT", "/v1/connections/zoned", &connection).await.status, 409);
-    assert_eq!(send("POST", "/v1/jobs", &job).await.status, 409);
 }

@@ -1,18 +1,16 @@
 //! Checks new definitions against the stored workflows that they call, follow or wait for, and against those that name them.
 
-use crate::commit::check_feature;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use crate::{Api, runs};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::link::Links;
 use relais_protocol::schedule::Schedule;
 use relais_protocol::spec::JobSpec;
 use relais_spec::Warning;
+use relais_workflow::Workflow;
 use relais_workflow::links::{self, mentions};
-use relais_workflow::{ValidWorkflow, Workflow};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -26,17 +24,6 @@ pub(crate) struct NewDefinition<'a> {
 fn set_author(run: &mut JobSpec, author_queues: &[relais_protocol::queue::QueuePattern]) {
     if let Some(links) = run.fields.links().cloned() {
         run.fields.set(field::Links(Box::new(Links { author_queues: author_queues.to_vec(), ..*links })));
-    }
-}
-
-/// Refuses options that a dispatcher of 0.7.0 would ignore.
-pub(super) fn require_feature(api: &Api, new: &ValidWorkflow) -> Result<(), Problem> {
-    if let Some(pointer) = relais_workflow::place_that_needs_step_data(&new.definition) {
-        check_feature(api, Feature::StepData, &pointer)?;
-    }
-    match links::place_that_needs_followed_work(&new.definition, &new.text) {
-        Some(pointer) => check_feature(api, Feature::FollowedWork, &pointer),
-        None => Ok(()),
     }
 }
 

@@ -2,14 +2,13 @@
 
 use super::links::{self, NewDefinition};
 use super::{check, start};
-use crate::commit::{check_feature, only_outcome};
+use crate::commit::only_outcome;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
 use crate::{Api, audit, read, runs, schema};
 use relais_protocol::document::check_name;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::queue::QueuePattern;
@@ -94,7 +93,7 @@ impl TryBody {
         self.environment.as_deref().filter(|name| *name != DEFAULT_ENVIRONMENT)
     }
 
-    fn check_options(&self, api: &Api) -> Result<(), Problem> {
+    fn check_options(&self) -> Result<(), Problem> {
         let children = self.children.as_ref().map_or(0, Vec::len);
         if children > CHILDREN_MAX {
             return Err(Problem::invalid_field("/children", "has more than 500 workflows; try a part of them"));
@@ -105,16 +104,7 @@ impl TryBody {
         if let Some(name) = self.environment() {
             check_name(name).map_err(|why| Problem::invalid_field("/environment", why.to_string()))?;
         }
-
-        self.newer_option().map_or(Ok(()), |pointer| check_feature(api, Feature::Trials, pointer))
-    }
-
-    /// Returns the pointer of an option that 0.7.0 lacks.
-    fn newer_option(&self) -> Option<&'static str> {
-        let has_children = self.children.as_ref().is_some_and(|children| !children.is_empty());
-        let newer =
-            [("/children", has_children), ("/continues", self.continues.is_some()), ("/step", self.step.is_some())];
-        newer.into_iter().find(|(_, is_given)| *is_given).map(|(pointer, _)| pointer)
+        Ok(())
     }
 
     fn check_definitions(&self, api: &Api, request: &Request) -> Result<Vec<ValidWorkflow>, Problem> {
@@ -199,7 +189,7 @@ impl TryBody {
 
     async fn prepare(&self, api: &Api, request: &Request) -> Result<Prepared, Problem> {
         read::refresh(api, false).await.require_current()?;
-        self.check_options(api)?;
+        self.check_options()?;
         let earlier = self.find_earlier(api, request).await?;
         let workflows = self.check_definitions(api, request)?;
 
@@ -244,10 +234,7 @@ pub(crate) async fn try_out(api: &Api, request: &Request) -> HandlerResult {
     let (body, wait) = (json::read::<TryBody>(&request.body)?, request.query.wait()?);
     let Prepared { workflows, plan, mut spec, body_hash, .. } = body.prepare(api, request).await?;
 
-    // During an upgrade, a plain trial is stored as 0.7.0 stores it. All other trials were refused.
-    if body.newer_option().is_some() || Feature::Trials.is_in(api.backend.ledger().rules()) {
-        spec.fields.set(field::Trial(Box::new(plan.trial)));
-    }
+    spec.fields.set(field::Trial(Box::new(plan.trial)));
     spec.options.get_or_insert_default().idempotency_key.clone_from(&request.key);
 
     let files: Vec<_> = workflows.into_iter().flat_map(|workflow| workflow.files).collect();

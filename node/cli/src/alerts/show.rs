@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 10;
 /// Says in one line what is wrong, and why.
 pub(crate) fn headline(alert: &Alert) -> String {
     let separator = if alert.error.is_empty() { "" } else { ": " };
-    one_line(&format!("{}{separator}{}", summary_of(alert), alert.error))
+    one_line(&format!("{}{separator}{}", alert.local_summary, alert.error))
 }
 
 /// Returns a line for each open alert of a workflow or a schedule.
@@ -32,11 +32,6 @@ pub(crate) async fn lines_about(client: &Client, kind: &str, name: &str) -> Resu
         lines.push(format!("and {} more; see `relais alerts list --{kind} {name}`", left_out(&page)));
     }
     Ok(lines)
-}
-
-/// A node of 0.7.0 has only the summary with the time in UTC.
-fn summary_of(alert: &Alert) -> &String {
-    if alert.local_summary.is_empty() { &alert.summary } else { &alert.local_summary }
 }
 
 fn left_out(page: &AlertPage) -> u64 {
@@ -77,7 +72,7 @@ fn print_open(printer: Printer, alerts: &[Alert], now: Option<UnixMs>) -> Result
         if alert.silenced_until.is_some() {
             channels += " (silenced)";
         }
-        table.wrapped_row([&alert.id, summary_of(alert), &since, &alert.count.to_string(), &channels, &alert.error]);
+        table.wrapped_row([&alert.id, &alert.local_summary, &since, &alert.count.to_string(), &channels, &alert.error]);
     }
     table.print()
 }
@@ -91,7 +86,7 @@ fn print_dismissed(printer: Printer, alerts: &[Alert], now: Option<UnixMs>) -> R
     let mut table = Table::new(printer, &["ID", "ALERT", "DISMISSED", "NOTE"]);
     for alert in alerts {
         let when = relative_time(alert.closed_at.as_deref(), now);
-        table.wrapped_row([&alert.id, summary_of(alert), &when, &alert.note.clone().unwrap_or_default()]);
+        table.wrapped_row([&alert.id, &alert.local_summary, &when, &alert.note.clone().unwrap_or_default()]);
     }
     table.print()
 }
@@ -106,7 +101,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
 
     let mut table = Table::key_values(printer);
     table.field("id", &alert.id);
-    table.field("alert", summary_of(&alert));
+    table.field("alert", &alert.local_summary);
     table.field("error", &alert.error);
     table.field("since", &alert.since);
     table.field("count", &alert.count.to_string());

@@ -31,7 +31,7 @@ fn rows(result: &Value) -> Option<String> {
     let mut text = format!("; rows: {} copied", result["rows"].as_u64()?);
     text.extend(result["bad_rows"].as_u64().filter(|count| *count > 0).map(|count| format!(", {count} bad")));
     text.extend(result["bad_rows_file"].as_str().map(|name| format!(" (in {name})")));
-    // A node of version 0.7.0 reports only the end of the range.
+    // Results that 0.7.0 stored contain only the end of the range.
     if result["range"].is_null() {
         text.extend(result["high_water_mark"].as_str().map(|mark| format!(", up to {mark}")));
     }
@@ -82,7 +82,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_summary_has_the_range_or_the_mark_of_an_old_node() {
+    fn a_summary_has_the_range_or_the_mark_of_an_old_result() {
         let old = json!({"rows": 2, "high_water_mark": "9"});
         assert_eq!(result(&[old]), "rows: 2 copied, up to 9");
 

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use relais_client::{Client, Error, Request, Response};
-use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, FileHash, JobFile};
+use relais_protocol::file::{FileHash, JobFile};
 use relais_protocol::file_set;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -28,8 +28,6 @@ pub(crate) enum Stock {
     Complete,
     /// Some are missing, because a dry run sends none.
     Incomplete,
-    /// The cluster has nodes of version 0.7.0, so each request must have its contents.
-    OnlyInline,
 }
 
 #[derive(Deserialize)]
@@ -95,11 +93,7 @@ pub(crate) async fn upload(
     let contents = contents_of(bundles);
 
     for _ in 0..ROUNDS_MAX {
-        let Missing { missing } = match post(client, "/v1/files:missing", &question).await {
-            // An old node has no such route, and a new one refuses it until the upgrade is finished.
-            Err(Error::Refused(problem)) if matches!(problem.status, 404 | 409) => return check_inline(bundles),
-            response => response?.json()?,
-        };
+        let Missing { missing } = post(client, "/v1/files:missing", &question).await?.json()?;
         if missing.is_empty() {
             return Ok(Stock::Complete);
         }
@@ -109,15 +103,6 @@ pub(crate) async fn upload(
         send(client, printer, missing.iter().filter_map(|hash| contents.get(hash).copied()).collect()).await?;
     }
     Err(Failure::Local("the cluster still lacks files that were sent to it; nothing was changed; try again".to_owned()))
-}
-
-fn check_inline(bundles: &[&Bundle]) -> Result<Stock, Failure> {
-    if bundles.iter().all(|bundle| bundle.files.len() <= FILES_MAX && bundle.bytes() <= FILES_BYTES_MAX) {
-        return Ok(Stock::OnlyInline);
-    }
-    let why = "a job has more than 1000 files or 16 MiB, which a cluster of version 0.7.0 can't take; upgrade all nodes, and \
-               finish the upgrade; nothing was changed";
-    Err(Failure::Usage(why.to_owned()))
 }
 
 async fn send(client: &Client, printer: Printer, files: Vec<&LocalFile>) -> Result<(), Failure> {
@@ -166,7 +151,8 @@ pub(crate) async fn send_as_set(
     let bundle = Bundle::new(files, Vec::new());
 
     let is_large = bundle.files.len() > INLINE_FILES_MAX || bundle.bytes() > BATCH_BYTES;
-    if is_large && upload(client, printer, &[&bundle], dry_run).await? != Stock::OnlyInline {
+    if is_large {
+        upload(client, printer, &[&bundle], dry_run).await?;
         job["files"] = bundle.named().iter().map(LocalFile::by_hash).collect();
     }
     Ok(())

@@ -20,11 +20,6 @@ pub(crate) fn relative_time(time: Option<&str>, now: Option<UnixMs>) -> String {
     }
 }
 
-/// Returns the time of a run as the page and alerts show it. A node of 0.7.0 tells only the time in UTC.
-pub(crate) fn run_time(local: &str, utc: &str) -> String {
-    if local.is_empty() { utc } else { local }.to_owned()
-}
-
 /// Formats the time from `start` to `end`, or to `now` if there is no end yet.
 pub(crate) fn elapsed(start: Option<&str>, end: Option<&str>, now: Option<UnixMs>) -> String {
     let parse = |text: Option<&str>| text.and_then(|text| UnixMs::parse_rfc3339(text).ok());

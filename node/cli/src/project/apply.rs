@@ -74,8 +74,8 @@ struct Files {
 impl Apply {
     pub(crate) async fn run(mut self) -> Result<u8, Failure> {
         self.files.check_cluster().await?;
-        let mut documents = self.files.read()?;
-        self.files.send_files(&mut documents, self.dry_run).await?;
+        let documents = self.files.read()?;
+        self.files.send_files(&documents, self.dry_run).await?;
         if !self.may_change_environment(&documents).await? {
             tell!("relais: nothing was changed");
             return Ok(1);
@@ -126,8 +126,8 @@ impl Diff {
     pub(crate) async fn run(mut self) -> Result<u8, Failure> {
         let compared = async {
             self.files.check_cluster().await?;
-            let mut documents = self.files.read()?;
-            self.files.send_files(&mut documents, true).await?;
+            let documents = self.files.read()?;
+            self.files.send_files(&documents, true).await?;
             self.files.send(&documents, true, false).await
         };
         match compared.await {
@@ -145,11 +145,11 @@ fn print_warnings(documents: &Documents, applied: &Applied) {
 }
 
 impl Files {
-    async fn send_files(&mut self, documents: &mut Documents, dry_run: bool) -> Result<(), Failure> {
+    async fn send_files(&mut self, documents: &Documents, dry_run: bool) -> Result<(), Failure> {
         // `--strict` is going to refuse these documents, perhaps because of a file that must not leave this machine.
         let dry_run = dry_run || self.strict && !documents.warnings.is_empty();
         let stock =
-            documents::send_files(&self.options.client()?, self.options.printer(), &mut documents.all, dry_run).await?;
+            documents::send_files(&self.options.client()?, self.options.printer(), &documents.all, dry_run).await?;
         self.has_unsent_files = stock == Stock::Incomplete;
         Ok(())
     }

@@ -77,23 +77,17 @@ pub(super) fn bundles_of(documents: &[Document]) -> Vec<&Bundle> {
     documents.iter().flat_map(|document| document.lists.bundles()).collect()
 }
 
-/// Stores the files of these documents that the cluster lacks. For a cluster of version 0.7.0, it puts them into the documents.
+/// Stores the files of these documents that the cluster lacks.
 ///
 /// # Errors
 /// If the cluster does not take them.
 pub(crate) async fn send_files(
     client: &Client,
     printer: Printer,
-    documents: &mut [Document],
+    documents: &[Document],
     dry_run: bool,
 ) -> Result<Stock, Failure> {
-    let stock = transfer::upload(client, printer, &bundles_of(documents), dry_run).await?;
-    if stock == Stock::OnlyInline {
-        for document in documents {
-            document.json = document.lists.inline(&document.json);
-        }
-    }
-    Ok(stock)
+    transfer::upload(client, printer, &bundles_of(documents), dry_run).await
 }
 
 impl File {

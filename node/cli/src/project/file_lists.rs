@@ -45,19 +45,6 @@ impl FileLists {
     pub(super) fn at<'a>(&'a self, pointer: &'a str) -> impl Iterator<Item = &'a Bundle> {
         self.0.iter().filter(move |(own, _)| own == pointer).map(|(_, bundle)| &**bundle)
     }
-
-    /// Puts the contents into the JSON text of the document. An entry has bare quotes, so no string can contain one.
-    pub(super) fn inline(&self, json: &str) -> String {
-        let mut json = json.to_owned();
-        for bundle in self.bundles() {
-            for named in bundle.named() {
-                let files = if named.file.is_set() { &bundle.files[..] } else { std::slice::from_ref(named) };
-                let entries: Vec<String> = files.iter().map(|local| local.inline().to_string()).collect();
-                json = json.replace(&named.by_hash().to_string(), &entries.join(","));
-            }
-        }
-        json
-    }
 }
 
 struct Reader<'a> {
@@ -150,7 +137,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_large_folder_is_one_entry_unless_the_cluster_is_old() {
+    fn a_large_folder_is_one_entry() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("src")).unwrap();
         for name in (0..10).map(|number| format!("src/{number}")).chain(["main".to_owned()]) {
@@ -165,10 +152,7 @@ mod tests {
         let text = document.to_json(None).unwrap();
         let new: Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&new["files"][0]["path"], &new["files"][1]["path"]), (&json!("."), &json!("main")));
-
-        let old: Value = serde_json::from_str(&lists.inline(&text)).unwrap();
-        assert_eq!(old["files"][0], json!({"path": "src/1", "mode": "0644", "content": "src/1"}));
-        assert_eq!(old["files"][9]["content"], "main");
+        assert_eq!(lists.bundles().next().unwrap().files.len(), 9, "one file is excluded");
         assert!(read("files: [main, '!.env']").is_err());
     }
 }

@@ -26,11 +26,12 @@ pub(super) struct Preview {
 
 impl Preview {
     pub(super) async fn run(&self, printer: Printer, client: &Client) -> Result<(), Failure> {
-        let mut body = json!({ "cron": self.cron, "time_zone": self.time_zone, "skip_dates": self.skip_dates });
-        // A node of 0.7.0 refuses this field even without a value.
-        if let Some(direction) = &self.move_skipped {
-            body["move_skipped"] = json!(direction);
-        }
+        let body = json!({
+            "cron": self.cron,
+            "time_zone": self.time_zone,
+            "skip_dates": self.skip_dates,
+            "move_skipped": self.move_skipped,
+        });
         let response = client.send(&Request::post("/v1/schedules:preview", body.to_string())).await?;
         let meaning: SchedulePreview = match printer.format {
             Format::Json | Format::Jsonl => return printer.json(&response),

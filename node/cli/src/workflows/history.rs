@@ -2,7 +2,7 @@
 
 use super::run_filter::RunFilter;
 use crate::failure::Failure;
-use crate::output::humanize::{format_ms, or_dash, run_time};
+use crate::output::humanize::{format_ms, or_dash};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::Client;
@@ -82,7 +82,7 @@ fn print_runs(printer: Printer, runs: &[RunSummary]) -> Result<(), Failure> {
         table.row([
             &printer.id(&run.id),
             &run.workflow,
-            &run_time(&run.local_time, &run.time),
+            &run.local_time,
             &run.state,
             &duration(run.duration_ms),
             &remarks(run),
@@ -104,7 +104,7 @@ fn print_step(printer: Printer, runs: &[RunSummary], name: &str) -> Result<(), F
         let state = if step.marked_done { "marked as done".to_owned() } else { step.state.clone() };
         table.row([
             printer.id(&run.id),
-            run_time(&run.local_time, &run.time),
+            run.local_time.clone(),
             state,
             step.attempts.to_string(),
             format_ms(step.waited_ms, true),

@@ -12,7 +12,7 @@ use crate::jobs::job_ref::JobRef;
 use crate::jobs::{delete, wait};
 use crate::logs::Logs;
 use crate::logs::steps::{in_order, summary};
-use crate::output::humanize::{elapsed, format_ms, or_dash, relative_time, run_time};
+use crate::output::humanize::{elapsed, format_ms, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::WorkflowRun;
@@ -174,7 +174,7 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
             let mut table = Table::new(printer, &["ID", "WORKFLOW", "STATE", "TIME", "TOOK", "AT STEP"]);
             for run in &runs {
                 let at = or_dash(notable_step(run));
-                let time = run_time(&run.local_time, &run.time);
+                let time = run.local_time.clone();
                 let took = took(run, listed.now);
                 let workflow = if run.trial { format!("{} (trial)", run.workflow) } else { run.workflow.clone() };
                 table.row([&printer.id(&run.id), &workflow, &run.state, &time, &took, &at]);
@@ -193,7 +193,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("goes on from", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);
     table.field("error", run.error.as_deref().unwrap_or_default());
-    table.field("time", &run_time(&run.local_time, &run.time));
+    table.field("time", &run.local_time);
     table.field("parameters", &Some(run.params.to_string()).filter(|text| text != "{}").unwrap_or_default());
     table.field("started", &relative_time(Some(&run.created_at), response.date));
     table.field("took", &took(&run, response.date));

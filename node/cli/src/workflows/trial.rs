@@ -49,8 +49,8 @@ impl TrialOptions {
     /// Reads the workflows, and stores the files of their steps that the cluster lacks.
     pub(super) async fn read(&self, path: &Path, options: &ClientOptions) -> Result<TrialFiles, Failure> {
         cluster::check(path, self.env.as_deref(), options).await?;
-        let mut files = TrialFiles::read(path, self.env.as_deref())?;
-        documents::send_files(&options.client()?, options.printer(), &mut files.documents.all, self.dry_run).await?;
+        let files = TrialFiles::read(path, self.env.as_deref())?;
+        documents::send_files(&options.client()?, options.printer(), &files.documents.all, self.dry_run).await?;
         Ok(files)
     }
 
@@ -72,26 +72,16 @@ impl TrialOptions {
 
         // The definitions stay text, which keeps the order of their steps.
         let texts: Vec<&str> = files.documents.all.iter().map(|document| document.json.as_str()).collect();
-        let definition = format!(r#""definition":{}"#, texts[0]);
-        let mut body = with_members(&options, &format!(r#"{definition},"children":[{}]"#, texts[1..].join(",")));
+        let definitions = format!(r#""definition":{},"children":[{}]"#, texts[0], texts[1..].join(","));
+        let body = with_members(&options, &definitions);
         let refused = |error: relais_client::Error| documents::refused(error, |pointer| files.place(pointer));
 
-        match client.send(&Request::post("/v1/runs:preview", body.clone()).harmless()).await {
-            Ok(response) if self.dry_run => return show(printer, &response).map(|()| None),
-            Ok(response) => announce(&response.json::<TrialPreview>()?),
-            // A node of 0.7.0 has no such route. With --continue, the same status can say that the run is unknown.
-            Err(relais_client::Error::Refused(problem))
-                if matches!(problem.status, 404 | 405) && self.continues.is_none() =>
-            {
-                if self.needs_preview() || texts.len() > 1 {
-                    let why =
-                        "this node is too old for --step, --dry-run and the children of a trial; upgrade the cluster";
-                    return Err(Failure::Local(why.to_owned()));
-                }
-                body = with_members(values, &definition);
-            }
-            Err(error) => return Err(refused(error)),
+        let preview = Request::post("/v1/runs:preview", body.clone()).harmless();
+        let preview = client.send(&preview).await.map_err(refused)?;
+        if self.dry_run {
+            return show(printer, &preview).map(|()| None);
         }
+        announce(&preview.json::<TrialPreview>()?);
 
         let request = Request::post("/v1/runs", body).idempotency_key(key);
         client.send(&request).await.map(Some).map_err(refused)

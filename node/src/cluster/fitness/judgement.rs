@@ -11,8 +11,6 @@ use relais_protocol::node::NodeFacts;
 pub(super) struct Surroundings {
     /// Whether the journal here is closed for lack of space, while another voter has enough.
     pub(super) leaves_writing_to_others: bool,
-    /// Whether all nodes can read the field [`field::Unfit`].
-    pub(super) knows_fitness: bool,
 }
 
 /// All that the consequences depend on. The descriptions are left out: their figures change all the time, and each change of the
@@ -45,12 +43,6 @@ impl Judgement {
         let Some(reason) = troubles.values().next() else { return };
         let failed_command = troubles.get(&Trouble::HealthCommand);
 
-        // The rules of 0.7.0 would stop the services of this node, whatever the trouble is.
-        if !self.surroundings.knows_fitness {
-            facts.fields.extend(failed_command.cloned().map(field::Unhealthy));
-            return;
-        }
-
         // With milder trouble, the node stays a last resort for jobs that no other node can run.
         if !self.troubles.iter().all(|trouble| trouble.lets_jobs_run()) {
             facts.fields.set(field::Unhealthy(reason.clone()));
@@ -68,7 +60,7 @@ impl Judgement {
 mod tests {
     use super::*;
 
-    const USUAL: Surroundings = Surroundings { leaves_writing_to_others: false, knows_fitness: true };
+    const USUAL: Surroundings = Surroundings { leaves_writing_to_others: false };
 
     fn facts(trouble: Trouble, surroundings: Surroundings) -> NodeFacts {
         let troubles = Troubles::from([(trouble, "it is ill".to_owned())]);
@@ -89,14 +81,5 @@ mod tests {
         let unfit = |trouble| facts(trouble, USUAL).fields.unfit().cloned().unwrap();
         assert!(unfit(Trouble::HealthCommand).stops_services && unfit(Trouble::HealthCommand).can_write);
         assert!(!unfit(Trouble::BrokenDisk).stops_services && !unfit(Trouble::BrokenDisk).can_write);
-    }
-
-    #[test]
-    fn during_an_upgrade_the_facts_are_those_of_the_last_release() {
-        let upgrading = Surroundings { knows_fitness: false, ..USUAL };
-        assert_eq!(facts(Trouble::LowSpace, upgrading), NodeFacts::default());
-
-        let fields = facts(Trouble::HealthCommand, upgrading).fields;
-        assert!(fields.unhealthy().is_some() && fields.unfit().is_none());
     }
 }

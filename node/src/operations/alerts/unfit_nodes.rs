@@ -3,7 +3,6 @@
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_state::WorkKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::record::Record;
@@ -49,9 +48,6 @@ impl UnfitNodes {
     /// Returns the records for the trouble that has begun or ended.
     pub(super) fn check(&mut self, ledger: &Ledger) -> Vec<Record> {
         let mut records = Vec::new();
-        if !Feature::Fitness.is_in(ledger.rules()) {
-            return records;
-        }
         self.0.retain(|node, _| ledger.node(*node).is_some());
 
         // Without a channel, the ledger opens no alert for a node.

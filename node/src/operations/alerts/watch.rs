@@ -12,7 +12,6 @@ use crate::base::node::Node;
 use crate::operations::backup;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_state::WorkKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
 use relais_worker::http_client::{HttpClient, error_text};
@@ -108,10 +107,6 @@ impl Watch {
     }
 
     async fn check_conditions(&mut self) {
-        if !Feature::AlertsByWork.is_in(self.node.ledger.read().rules()) {
-            return;
-        }
-
         let workers = self.client.live_workers();
         let mut records = self.workers.check(&self.node.ledger.read(), &workers, self.node.clock.mono());
         records.extend(self.files.check(&self.node));

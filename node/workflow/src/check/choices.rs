@@ -43,7 +43,7 @@ pub(super) fn is_one_choice(string: &str, step: &Step) -> bool {
 }
 
 /// Returns whether parameters with listed values decide all expressions in a value.
-pub(super) fn reads_only_choices(value: &Json, step: &Step) -> bool {
+fn reads_only_choices(value: &Json, step: &Step) -> bool {
     let mut are_listed = true;
     template::each_expression(value, &mut |expression| are_listed &= listed_params(expression, step).is_some());
     are_listed

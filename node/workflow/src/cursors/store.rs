@@ -1,4 +1,4 @@
-//! The documents of a cursor. All are of the kind `CopyMark`, and version 0.7.0 reads the second and the third.
+//! The documents of a cursor. All are of the kind `CopyMark`, and 0.7.0 wrote only the second and the third.
 //!
 //! ```text
 //!   cursor_NAME   what it is for, and its KEY

@@ -6,8 +6,6 @@ use super::{Reason, Repetition, Wish};
 use crate::definition::{Step, StepKind, Workflow};
 use crate::state::{JOBS_PER_READ, Progress, Source, unfinished_children};
 use relais_copy_spec::SQL_RECEIPT_DAYS;
-use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::state::StateName;
@@ -80,9 +78,8 @@ impl<'a> NextReceipts<'a> {
         })
     }
 
-    /// Returns `None` during an upgrade, when a run can't store them.
-    pub(super) fn finish(self, ledger: &Ledger) -> Option<Receipts> {
-        Feature::StepReceipts.is_in(ledger.rules()).then_some(self.receipts)
+    pub(super) fn finish(self) -> Receipts {
+        self.receipts
     }
 }
 

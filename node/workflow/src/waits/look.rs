@@ -9,7 +9,6 @@ use crate::versions::Versions;
 use crate::{children, dates, failure, params, run_clock, run_result, trials, wait_job};
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
@@ -337,7 +336,7 @@ impl<S: Source> OpenWait<'_, S> {
             timeout_ms: wait_job::timeout_ms(self.step),
             started_by: self.origin(),
         };
-        if self.run.is_trial() && Feature::Trials.is_in(self.source.ledger().rules()) {
+        if self.run.is_trial() {
             let submit = trials::children::start(self.source, self.versions, self.run, self.wait, spec, run)?;
             return Ok(Look::change(self.wait, WaitChange::StartTrial(Box::new(submit))));
         }

@@ -82,7 +82,7 @@ impl Lookback {
     }
 }
 
-/// The cursor of an attempt. The position itself is in the fields of the task that 0.7.0 knows, too.
+/// The cursor of an attempt. The position itself is in other fields of the task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CursorTask {
     /// The name or label.

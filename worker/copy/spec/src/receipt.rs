@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The receipts of jobs with SQL are deleted after so many days. Those of loads stay.
 pub const SQL_RECEIPT_DAYS: u64 = 30;
 
-/// The facts by which an attempt checks its receipt. A dispatcher of 0.7.0 sends none of them.
+/// The facts by which an attempt checks its receipt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptCheck {
     /// A hash of the job's work, which the receipt stores. It fits into a signed `bigint`.

@@ -79,7 +79,7 @@ pub struct SqlTask {
     /// How to check a receipt that exists.
     #[serde(default)]
     pub receipt_check: ReceiptCheck,
-    /// Whether there was an attempt before this one. An engine of 0.7.0 looks for the receipt only then.
+    /// Whether there was an attempt before this one. Nothing reads it, but an engine of 0.8.0 rejects a task without it.
     pub is_repeated: bool,
     /// Whether such an attempt has ended without saying how far it had come.
     pub follows_loss: bool,

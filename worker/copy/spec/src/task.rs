@@ -76,7 +76,7 @@ pub struct CopyTask {
     pub far: Option<FarEnd>,
     /// The id of the job.
     pub job_id: String,
-    /// The key of a load's receipt. A dispatcher of 0.7.0 does not say it.
+    /// The key of a load's receipt.
     pub receipt: Option<String>,
     /// How to check a receipt that exists.
     #[serde(default)]
@@ -104,7 +104,7 @@ pub struct CopyTask {
     pub schedule: Option<String>,
     /// The run of a schedule that the job belongs to.
     pub run: Option<Run>,
-    /// The cursor of an incremental copy. A dispatcher of 0.7.0 does not say it.
+    /// The cursor of an incremental copy.
     pub cursor: Option<Box<CursorTask>>,
     /// For a step: the files of its source that belong to its run.
     pub own_files: Option<Vec<OwnFiles>>,
@@ -195,6 +195,6 @@ pub struct WaitTask {
     pub store: TestTask,
     /// When the wait began.
     pub began_at: UnixMs,
-    /// How long ago that was, by the cluster's clock. A dispatcher of 0.7.0 does not say it.
+    /// How long ago that was, by the cluster's clock.
     pub waited_ms: Option<u64>,
 }

@@ -35,9 +35,7 @@ owner: ContextVar[Work | None] = ContextVar("owner", default=None)
 
 def runs_again(job: CurrentJob, end: End) -> bool:
     if end.action == "fail":
-        # After a wrong "no", two attempts could overlap.
-        may_have_retries = job.retries < job.max_retries or job.retries_are_estimated
-        return bool(end.body.get("retryable", True)) and may_have_retries
+        return bool(end.body.get("retryable", True)) and job.retries < job.max_retries
     return end.action == "release"
 
 

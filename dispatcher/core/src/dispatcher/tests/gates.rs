@@ -122,6 +122,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let records = new_records(&LAST_RELEASE);
+    assert!(!records.is_empty());
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;
@@ -144,30 +145,23 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
 }
 
 #[test]
-fn records_of_the_last_release_are_refused_while_it_lets_an_older_node_in() {
-    let second_node_runs = |version: &str| {
-        let facts = NodeFacts { name: "n2".into(), version: version.into(), ..NodeFacts::default() };
-        Record::NodeUp { node: NodeId(2), incarnation: Incarnation(1), facts: Box::new(facts) }
-    };
+fn records_of_the_last_release_are_accepted_before_older_nodes_report_their_new_version() {
     let token = serde_json::json!({"id": 1, "name": "join", "role": "Join", "hash": vec![9; 32], "created_at": 1});
     let join = serde_json::json!({"name": "n2", "secret_hash": vec![9; 32], "key_hash": vec![2; 32]});
+    let facts = NodeFacts { name: "n2".into(), version: "0.7.0".into(), ..NodeFacts::default() };
 
     let mut fixture = Fixture::new();
     assert!(fixture.lease_of_version("0.8.0").is_some());
     fixture.rejection_of(Record::TokenCreated(serde_json::from_value(token).unwrap()));
     fixture.rejection_of(Record::Join(serde_json::from_value(join).unwrap()));
-    fixture.rejection_of(second_node_runs("0.7.0"));
-    assert_eq!(fixture.ledger.rules(), 7);
+    fixture.rejection_of(Record::NodeUp { node: NodeId(2), incarnation: Incarnation(1), facts: Box::new(facts) });
+    assert_eq!(fixture.ledger.node(NodeId(2)).unwrap().facts.version, "0.7.0");
 
     let records = new_records(&RELEASE_BEFORE_LAST);
+    let of_last_release = |record: &Record| record.feature().is_some_and(|feature| feature.rules() == 8);
+    let records: Vec<Record> = records.into_iter().filter(of_last_release).collect();
     assert!(!records.is_empty());
-    let index = fixture.index;
-    for record in &records {
-        assert_eq!(fixture.rejection_of(record.clone()), Some(Rejection::TooNew), "{record:?}");
+    for record in records {
+        assert_eq!(fixture.rejection_of(record.clone()), None, "{record:?}");
     }
-    assert_eq!(fixture.index, index);
-
-    fixture.rejection_of(second_node_runs(env!("CARGO_PKG_VERSION")));
-    fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
-    assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
 }

@@ -75,11 +75,7 @@ impl Ledger {
         let incident = self.alerts.due_incidents.first().map(|(at, _)| *at);
         let job = self.alerts.late_jobs.first().map(|(at, _)| *at);
         let schedule = self.schedules.next_late().map(|(at, _)| *at);
-        let mut group = self.alerts.due_groups.first().map(|(at, _)| *at);
-        if group.is_some() && !Feature::AlertsByWork.is_in(self.rules()) {
-            // No entry could make that message now.
-            group = None;
-        }
+        let group = self.alerts.due_groups.first().map(|(at, _)| *at);
         [incident, job, schedule, group].into_iter().flatten().min()
     }
 

@@ -65,12 +65,8 @@ impl Ledger {
     }
 
     /// Returns whether an entry with these rules may have this record.
-    ///
-    /// Rules before [`OLDEST_PEER_RULES`] are left over from an upgrade that was not completed. Only the nodes' reports of their
-    /// new version end them, so those may have all that the oldest peer reads.
     #[must_use]
     pub fn allows(rules: u16, record: &Record) -> bool {
-        let rules = if matches!(record, Record::NodeUp { .. }) { rules.max(OLDEST_PEER_RULES) } else { rules };
         record.feature().is_none_or(|feature| feature.is_in(rules))
     }
 
@@ -130,13 +126,11 @@ impl Ledger {
 
     /// Returns the nodes that are there at `now` or may return with their journal, and the rules that each of them knows.
     ///
-    /// This version refuses nodes before [`OLDEST_PEER_RULES`]. Such a node can only return with a later version, unless a
-    /// node of the version in between lets it in.
+    /// A node that is older than [`OLDEST_PEER_RULES`] is rejected, and can only return with a later version. So the cluster
+    /// never uses older rules, even before such a node has reported its new version after an upgrade with all nodes stopped.
     fn expected_rules(&self, now: UnixMs) -> impl Iterator<Item = (&NodeRow, u16)> {
-        let expected = move || self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS);
-        let is_let_in = expected().any(|row| rules_of(&row.facts.version) == OLDEST_PEER_RULES);
-        let oldest = if is_let_in { OLDEST_PEER_RULES - 1 } else { OLDEST_PEER_RULES };
-        expected().map(move |row| (row, rules_of(&row.facts.version).max(oldest)))
+        let expected = self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS);
+        expected.map(|row| (row, rules_of(&row.facts.version).max(OLDEST_PEER_RULES)))
     }
 
     /// Checks that version `rules` may be used. This works on a node without a replica, too, which knows no ledger time:

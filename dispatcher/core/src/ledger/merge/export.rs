@@ -4,7 +4,6 @@ use super::tombstones;
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::AuditId;
 use relais_protocol::merge::{MERGE_BYTES_MAX, MERGE_ROWS_MAX, MergeChunk, MergeCursor, MergeRow};
@@ -77,7 +76,7 @@ impl Ledger {
 
     /// Returns whether open work is exported although it has not changed. The other side may have failed it.
     pub(in crate::ledger) fn exports_open_work(&self, since: Stamp) -> bool {
-        self.dispatcher_term().generation > since.0 && Feature::MergeKeepsWork.is_in(self.rules())
+        self.dispatcher_term().generation > since.0
     }
 
     /// Like [`Ledger::export_since`], with a maximum number of rows.

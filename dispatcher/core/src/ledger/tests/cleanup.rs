@@ -151,7 +151,7 @@ fn the_last_runs_stay_and_so_do_failed_ones_until_they_are_dismissed() {
 }
 
 #[test]
-fn keys_of_the_last_release_hold_after_the_upgrade_and_new_ones_obey_the_setting() {
+fn keys_of_0_7_0_hold_after_the_upgrade_and_new_ones_obey_the_setting() {
     let keyed = |key: &str| JobOptions { idempotency_key: Some(key.into()), ..JobOptions::default() };
     let is_repeat = |outcome: Outcome| matches!(outcome, Outcome::Submitted { deduplicated: true, .. });
     let mut fixture = Fixture::keeping("retention", "1s");

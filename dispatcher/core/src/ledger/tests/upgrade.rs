@@ -1,7 +1,6 @@
 //! New rules are used only when the upgrade is finished.
 
 use super::*;
-use relais_protocol::fields::{Fields, field, of};
 
 const HOUR: u64 = 3_600_000;
 
@@ -58,33 +57,18 @@ fn a_late_step_does_not_undo_the_end_of_an_upgrade() {
 }
 
 #[test]
-fn a_node_that_is_too_old_counts_only_beside_one_that_lets_it_in() {
+fn a_cluster_that_was_stopped_during_an_earlier_upgrade_uses_the_rules_of_the_last_release() {
     for too_old in ["0.1.0", "0.5.0", "0.6.0", "0.7.0"] {
         let mut fixture = removed_nodes::with_n2();
         run_version_on(&mut fixture, 2, too_old);
-        assert_eq!(fixture.ledger.rules(), 8);
-
         run_version(&mut fixture, "0.8.0");
-        assert_eq!(fixture.ledger.rules(), 7);
-        fixture.apply(fixture.ledger.begin_upgrade().unwrap());
+        fixture.apply(Record::Setting { key: "upgrade_rules".into(), value: "7".into() });
+        assert_eq!(fixture.ledger.rules(), 8, "no node has reported its new version yet");
+        assert_eq!(fixture.ledger.check_rules(8, UnixMs(0)), Ok(()));
 
-        run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
-        assert_eq!(fixture.ledger.rules(), 8, "this version does not go back that far");
         fixture.apply(fixture.ledger.begin_upgrade().unwrap());
         assert_eq!(fixture.ledger.begin_upgrade(), None);
+        run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
+        assert_eq!(fixture.ledger.rules(), 8);
     }
-}
-
-#[test]
-fn a_node_with_resources_can_report_its_version_under_the_rules_of_an_older_upgrade() {
-    let report = |fields: Fields<of::NodeFacts>| {
-        let Record::NodeUp { node, incarnation, mut facts } = up(1, 1, 1) else { unreachable!() };
-        facts.fields = fields;
-        Record::NodeUp { node, incarnation, facts }
-    };
-    assert!(Ledger::allows(5, &report(Fields::of(field::Units(Default::default())))));
-    // Any field of the rules 8 will do.
-    assert!(Ledger::allows(7, &report(serde_json::from_str(r#"[{"ephemeral":null}]"#).unwrap())));
-    assert!(!Ledger::allows(6, &Record::LeaseEnds(Vec::new())));
-    assert!(!Ledger::allows(5, &Record::MajorityWasLost(1)));
 }

@@ -14,7 +14,7 @@ use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::MemoryRows;
 use relais_host::failure::{DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_protocol::authority::RotationStep;
-use relais_protocol::feature::{OLDEST_PEER_RULES, RULES, version_of};
+use relais_protocol::feature::RULES;
 use relais_protocol::guard::Guard;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
@@ -146,12 +146,6 @@ impl TestNode {
             let facts = Box::new(NodeFacts { name, version: (*version).to_owned(), ..NodeFacts::default() });
             self.apply(vec![Record::NodeUp { node, incarnation: Incarnation(1), facts }]);
         }
-    }
-
-    /// Limits the cluster to the rules before the last release. That happens if it was stopped in the middle of an earlier
-    /// upgrade, until the nodes report their new version.
-    pub(crate) fn add_outdated_nodes(&self) {
-        self.add_nodes_of(&[&version_of(OLDEST_PEER_RULES), &version_of(OLDEST_PEER_RULES - 1)]);
     }
 
     pub(crate) fn stored_bytes(&self) -> usize {

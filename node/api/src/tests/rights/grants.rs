@@ -62,13 +62,3 @@ async fn the_role_run_in_one_queue_and_submit_in_another_cancel_no_job_of_the_fi
     add_token(&server, "mixed", json!([{"role": "run", "queues": ["shop"]}, {"role": "submit", "queues": ["lab"]}]));
     ask(&server, "mixed", &format!("POST jobs/{id}:cancel"), json!({})).await.problem(403);
 }
-
-#[actix_web::test]
-async fn a_new_field_is_rejected_until_all_nodes_know_it() {
-    let server = TestServer::with_slots(0);
-    server.node.add_outdated_nodes();
-
-    let job = json!({"kind": "noop", "payload": {}, "unique": {"key": "a", "scope": "queue"}});
-    let problem = ask(&server, "", "POST jobs", job).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/unique/scope");
-}
