@@ -4,10 +4,13 @@ import json
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from conftest import HERE, is_alive, until
 from shop import add, hang
+
+from relais_jobs.worker.guard import Deadlines, Guard
 
 
 def started(job):
@@ -25,24 +28,66 @@ def test_sigterm_lets_a_running_task_finish(cluster, worker):
     later.cancel()
 
 
-@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
-def test_a_task_is_dead_before_its_next_attempt(worker, fault):
+def is_paused(pid):
+    return "State:\tT" in Path(f"/proc/{pid}/status").read_text()
+
+
+def test_the_task_of_a_killed_worker_is_dead_before_its_next_attempt(worker):
     process, job = worker("shop:app", "--concurrency", "1", "--lease", "5"), hang.submit("never")
     pids = started(job)
-    process.send_signal(fault)
+    process.kill()
     until("the end of the lease", lambda: job.state() == "queued")
     assert not any(is_alive(pid) for pid in pids)
     job.cancel()
 
 
-def test_a_worker_that_cannot_renew_its_lease_stops_the_task(cluster, worker):
-    worker("shop:app", "--concurrency", "1", "--lease", "5")
-    job = hang.submit("never")
+def test_the_task_of_a_frozen_worker_is_paused_before_its_next_attempt_and_never_resumes(cluster, worker, name):
+    process, job = worker("shop:app", "--concurrency", "1", "--lease", "5"), hang.submit(name)
+    pids = started(job)
+    process.send_signal(signal.SIGSTOP)
+    until("the end of the lease", lambda: job.state() == "queued")
+    assert all(is_paused(pid) for pid in pids)
+
+    # If the first attempt resumed, it would return "done".
+    (cluster.folder / name).touch()
+    process.send_signal(signal.SIGCONT)
+    assert job.result(60) == "again"
+    assert not any(is_alive(pid) for pid in pids)
+
+
+@pytest.mark.parametrize("mode", ["--preload", "--no-preload"])
+def test_a_task_pauses_during_an_outage_and_resumes_afterwards(cluster, worker, name, mode):
+    worker("shop:app", "--concurrency", "1", "--lease", "5", mode)
+    job = hang.submit(name)
     pids = started(job)
     cluster.nodes["n1"].send_signal(signal.SIGSTOP)
-    until("the end of the task", lambda: not any(is_alive(pid) for pid in pids))
+    until("the pause", lambda: all(is_paused(pid) for pid in pids))
+
+    (cluster.folder / name).touch()
     cluster.nodes["n1"].send_signal(signal.SIGCONT)
-    assert job.result(60) == "again"
+    assert job.result(60) == "done"
+
+
+def test_after_a_node_has_paused_the_whole_worker_only_leased_tasks_resume():
+    leased, unleased = tasks = [subprocess.Popen(["sleep", "600"], start_new_session=True) for _ in range(2)]
+    guard = Guard()
+    try:
+        guard.update({leased.pid: Deadlines(), unleased.pid: Deadlines(pause_at=0)})
+        until("the pause", lambda: is_paused(unleased.pid))
+        for process in (guard.process, leased):
+            process.send_signal(signal.SIGSTOP)
+        until("the node's pause", lambda: is_paused(guard.process.pid) and is_paused(leased.pid))
+
+        guard.process.send_signal(signal.SIGCONT)
+        until("the leased task to resume", lambda: not is_paused(leased.pid))
+        assert is_paused(unleased.pid)
+
+        guard.update({leased.pid: Deadlines(), unleased.pid: Deadlines(pause_at=0, kill_at=0)})
+        assert unleased.wait(60) == -signal.SIGKILL
+    finally:
+        guard.close()
+        for process in tasks:
+            process.wait(60)
 
 
 def test_heartbeats_do_not_depend_on_the_task(worker):

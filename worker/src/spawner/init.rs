@@ -168,7 +168,7 @@ fn pause_with_spawner() -> io::Result<()> {
                 while paused.add(Children::open().direct()) {}
             } else if lifeline.try_lock_shared().is_err() {
                 // The spawner still holds its first lock. If it let go of both, the container is about to end.
-                paused.release(Signal::CONT);
+                paused.resume();
             }
             std::thread::sleep(PAUSE_CHECK_INTERVAL);
         }

@@ -22,8 +22,20 @@ impl PausedProcesses {
         self.0.len() > known
     }
 
-    /// Sends SIGCONT or SIGKILL to all of them, and forgets them.
-    pub(super) fn release(&mut self, signal: Signal) {
+    /// Resumes all of them, except those that have their own leases, such as the tasks of a Python worker. Those leases may have
+    /// expired during the pause, so their worker decides.
+    pub(super) fn resume(&mut self) {
+        let marked = self.0.keys().copied().filter(|pid| processes::is_marked_to_stay_paused(*pid));
+        let left_paused = processes::with_descendants(marked.collect());
+        self.0.retain(|pid, _| !left_paused.contains(pid));
+        self.release(Signal::CONT);
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.release(Signal::KILL);
+    }
+
+    fn release(&mut self, signal: Signal) {
         // Children usually have higher ids. They go first, so that a shell or `sudo` doesn't see them stopped.
         for (pid, start_time) in std::mem::take(&mut self.0).into_iter().rev() {
             let is_same_process = start_time.is_none() || processes::start_time(pid) == start_time;

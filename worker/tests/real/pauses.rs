@@ -81,3 +81,23 @@ async fn a_paused_job_gets_no_grace_period() {
     stop.send_replace(Some(StopReason::Shutdown));
     assert_eq!(ended.await.unwrap().signal, Some(9));
 }
+
+#[tokio::test]
+async fn processes_with_their_own_leases_stay_paused() {
+    let node = Node::start();
+    let (job_file, task_file) = (node.path("job"), node.path("task"));
+    let script = format!(
+        "RELAIS_SIGCONT=spare setsid sh -c 'echo $$ > {}; exec sleep 600' & echo $$ > {}; exec sleep 600",
+        task_file.display(),
+        job_file.display()
+    );
+    let (_ended, _stop) = node.begin(Task { leased: true, ..node.shell(&script) });
+    until("both processes run", || pids(&job_file).len() + pids(&task_file).len() == 2).await;
+    let (job, task) = (pids(&job_file)[0], pids(&task_file)[0]);
+    pause(&node, HOUR_MS, &[job, task]).await;
+
+    // The job's own process group is resumed last.
+    node.lease(HOUR_MS);
+    until("the job resumes", || !is_suspended(job)).await;
+    assert!(is_suspended(task));
+}

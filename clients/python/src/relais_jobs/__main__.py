@@ -67,9 +67,9 @@ def _arguments() -> argparse.Namespace:
     add(
         "--lease",
         type=_number(3, 3600),
-        default=15,
+        default=30,
         metavar="SECONDS",
-        help="if this worker is silent for so long, others get its tasks (default: 15)",
+        help="if this worker is unreachable for this long, its tasks are reassigned (default: 30)",
     )
     add(
         "--grace",

@@ -10,7 +10,6 @@ use super::Supervisor;
 use crate::spawner::clock::boot_ms;
 use crate::spawner::paused::PausedProcesses;
 use crate::spawner::processes::AttemptTag;
-use rustix::process::Signal;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -81,7 +80,7 @@ impl Supervisor {
         for running in self.running.values_mut() {
             if attempt.map_or(running.leased, |tag| running.tag.as_ref() == Some(tag)) {
                 running.fence();
-                self.lease.unattributed.release(Signal::KILL);
+                self.lease.unattributed.kill();
             }
         }
     }
@@ -116,7 +115,7 @@ impl Supervisor {
     }
 
     fn resume_jobs(&mut self) {
-        self.lease.unattributed.release(Signal::CONT);
+        self.lease.unattributed.resume();
         self.running.values_mut().filter(|running| running.leased).for_each(|running| running.set_paused(false));
     }
 }

@@ -53,7 +53,7 @@ impl Running {
             self.killed_at_ms.get_or_insert_with(boot_ms);
             self.grace = None;
             self.lifeline = None;
-            self.paused.release(Signal::KILL);
+            self.paused.kill();
         }
     }
 
@@ -75,7 +75,7 @@ impl Running {
             Some(_) => self.fence(),
             None if is_paused => self.signal(Signal::STOP),
             None => {
-                self.paused.release(Signal::CONT);
+                self.paused.resume();
                 self.signal(Signal::CONT);
             }
         }

@@ -50,7 +50,7 @@ REASONS: dict[str, str | None] = {
     "worker_lost_wait": NO_POOL,
     "worker_proc_alive_timeout": NO_POOL,
     "worker_detect_quorum_queues": NO_BROKER,
-    "worker_cancel_long_running_tasks_on_connection_loss": "a task is stopped when its lease can't be renewed",
+    "worker_cancel_long_running_tasks_on_connection_loss": "a task is paused while its lease can't be renewed",
     "worker_*soft_shutdown*": "after SIGTERM, running tasks may finish; a second SIGTERM stops them",
     "beat_schedule": None,
     "beat_scheduler": "`relais-jobs apply --celery` reads only beat_schedule; keep `celery beat` for other entries",

@@ -1,7 +1,7 @@
 """Runs the tasks of an app.
 
     cluster ◄─► feed ◄─► pool ◄─► process ◄─► child: the code of the tasks, below a keeper that adopts their orphans
-                           └────► guard: kills the children if this process can't
+                           └────► guard: pauses the children while they have no lease, and kills them if this process dies
 
 With `preload`, the keepers are forks of a template that has the loaded app.
 

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import functools
 import math
 from collections import deque
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ..execution import RELEASE, End, failure
 from ..values import Json
+from .guard import Deadlines
 
 # The limits of one report, and of the output that waits. If a task writes faster than it is sent, the oldest is dropped.
 REPORT_BYTES_MAX, REPORT_PIECES_MAX, WAITING_BYTES_MAX = 256 << 10, 1000, 8 << 20
 PIECE_CHARS_MAX = 2000
 # The time between two heartbeats, and the same while there is news, in seconds.
 HEARTBEAT_EVERY, NEWS_EVERY = 1.0, 0.25
-# The worker stops a task when this share of its lease has passed without a renewal.
+# The worker pauses a task when this share of its lease has passed without a renewal.
 LEASE_SHARE = 0.8
+# A task that has been paused for this many seconds is killed, so that it can't hold locks forever.
+PAUSE_LIMIT = 120.0
 # The cluster ends an attempt one second after its time limit. Its process is dead so many seconds after that limit.
 TIMEOUT_MARGIN = 0.8
 # The end of an attempt that has timed out. The cluster notes that itself, so the worker only sends the rest of the output.
@@ -47,6 +52,7 @@ class Attempt:
         self.has_begun = False
         self.has_used_programs = False
         self.is_cancelled = False
+        self.is_paused = False
 
         # Once it was told to stop: the end that it gets unless it succeeds, and why.
         self.stop: End | None = None
@@ -86,9 +92,9 @@ class Attempt:
         return self.renewed_at + self.lease_seconds * LEASE_SHARE
 
     @property
-    def deadline(self) -> float:
-        """After this time, another attempt may soon begin."""
-        return min(self.renewed_at + self.lease_seconds, self.timeout_at + TIMEOUT_MARGIN)
+    def deadlines(self) -> Deadlines:
+        """Another attempt may begin soon after the lease or the timeout ends, so the task must not be running by then."""
+        return Deadlines(self.lease_ends_at, min(self.lease_ends_at + PAUSE_LIMIT, self.timeout_at + TIMEOUT_MARGIN))
 
     def write(self, stream: str, text: str) -> None:
         for start in range(0, len(text), PIECE_CHARS_MAX):
@@ -133,6 +139,10 @@ class Attempt:
         self.news = {field: text for field, text in self.news.items() if report.body.get(field) != text}
         while self.pieces and self.pieces[0].stop <= report.sent:
             self.pieces.popleft()
+
+
+def earliest_deadlines(attempts: Iterable[Attempt]) -> Deadlines:
+    return functools.reduce(Deadlines.earliest, [attempt.deadlines for attempt in attempts], Deadlines())
 
 
 class Report(NamedTuple):

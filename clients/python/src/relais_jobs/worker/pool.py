@@ -14,9 +14,9 @@ from typing import Any
 from ..errors import RelaisError
 from ..execution import RELEASE, End, fails_for_good, failure
 from . import line, signals, tree
-from .attempt import TIMED_OUT, Attempt
+from .attempt import TIMED_OUT, Attempt, earliest_deadlines
 from .config import Config
-from .guard import Guard
+from .guard import Deadlines, Guard
 from .preload import Template
 from .process import Process
 
@@ -26,7 +26,7 @@ log = logging.getLogger("relais_jobs")
 # they have waited for the second.
 AHEAD, WAIT_MAX = 0.02, 0.25
 AHEAD_MAX = 100
-# The time that a task has to end after its time limit, and when its lease runs out.
+# The time that a task has to end after its time limit.
 SHORT_GRACE = 0.3
 # The time that a task has after its grace, for the `finally` blocks of a function that has polled in vain.
 LAST_CALL = 0.3
@@ -90,7 +90,7 @@ class Pool:
                 log.warning("can't start a process for tasks: %s", error)
                 self._note_failed_start()
                 return
-            self.guard.limit(process.pid, math.inf)
+            self.guard.limit(process.pid, Deadlines())
             self.processes.append(process)
 
     def _note_failed_start(self) -> None:
@@ -138,7 +138,7 @@ class Pool:
 
     def _start(self, process: Process, attempt: Attempt) -> None:
         now = time.monotonic()
-        if now >= min(attempt.lease_ends_at, attempt.deadline):
+        if now >= min(attempt.deadlines):
             self._end(attempt, RELEASE)
             return
 
@@ -150,7 +150,7 @@ class Pool:
             process.line.offer(followers)
             order = order | {"line": [(one.id, one.order) for one in followers]}
 
-        self.guard.limit(process.pid, min([one.deadline for one in (attempt, *followers)]))
+        self.guard.limit(process.pid, earliest_deadlines([attempt, *followers]))
         process.begin(attempt, now)
         process.send(attempt.id, order)
 
@@ -241,6 +241,7 @@ class Pool:
 
         for attempt in process.attempts.values():
             self._check_times(process, attempt, now)
+            _log_pause(attempt, now)
         if self.is_stopping:
             process.takes_tasks = False
             self._check_programs(process)
@@ -262,9 +263,6 @@ class Pool:
         elif now >= attempt.limit_at:
             message = f"not done within its time limit of {attempt.order['time_limit']:g}s"
             self._stop_at_limit(process, attempt, failure("TimeLimitExceeded", message))
-        elif now >= attempt.lease_ends_at:
-            log.warning("stopping %s, because its lease could not be renewed", attempt)
-            self.stop(attempt, "the worker could not renew its lease", SHORT_GRACE)
 
     def _stop_at_limit(self, process: Process, attempt: Attempt, end: End) -> None:
         attempt.write("stderr", "relais: the task is stopped at its time limit\n")
@@ -291,8 +289,8 @@ class Pool:
         if (process.is_retired or self.is_stopping) and all(one.held_end for one in process.attempts.values()):
             process.close()
 
-    def deadlines(self) -> dict[int, float]:
-        return {process.pid: process.deadline for process in self.processes}
+    def deadlines(self) -> dict[int, Deadlines]:
+        return {process.pid: process.deadlines for process in self.processes}
 
     def _end(self, attempt: Attempt, end: End) -> None:
         end = attempt.finish(end)
@@ -386,7 +384,7 @@ class Pool:
         now = time.monotonic()
         attempts = process.attempts.values()
         # Other coroutines die with one that does not stop. That is no failure of theirs.
-        was_stopped = any(now >= min(one.kill_at, one.deadline) for one in attempts)
+        was_stopped = any(now >= min(one.kill_at, one.deadlines.kill_at) for one in attempts)
         self._take_back(process)
         code = process.kill()
         self.processes.remove(process)
@@ -409,6 +407,15 @@ class Pool:
         elif has_obeyed:
             # After a crash the next tick does this, which limits how fast processes can crash in a row.
             self._fill()
+
+
+def _log_pause(attempt: Attempt, now: float) -> None:
+    was_paused = attempt.is_paused
+    attempt.is_paused = now >= attempt.lease_ends_at
+    if attempt.is_paused and not was_paused:
+        log.warning("pausing %s, because its lease could not be renewed", attempt)
+    elif was_paused and not attempt.is_paused:
+        log.info("resuming %s", attempt)
 
 
 def _write_own(stream: str, text: str) -> None:

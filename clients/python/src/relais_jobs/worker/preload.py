@@ -6,7 +6,7 @@ The worker has threads once it runs, and a fork would inherit their locks. So it
 template forks each keeper on request. A keeper tells the worker its id and its exit code through a socket of its own, so
 running tasks don't depend on the template.
 
-The anchor only waits. A node spares the processes below one that has RELAIS_SIGTERM=spare in /proc/PID/environ. That file
+The anchor only waits. A node spares the processes below one that has `MANAGED_BY_WORKER` in /proc/PID/environ. That file
 shows the environment at the start of a program, so no fork can carry the mark itself.
 """
 
@@ -33,6 +33,7 @@ from ..application import Application
 from ..connection import Connection
 from ..errors import RelaisError
 from . import keeper, tree
+from .guard import MANAGED_BY_WORKER
 
 # All requests have this size, so that one read gets one request with its descriptors.
 REQUEST_BYTES = 32
@@ -192,7 +193,7 @@ def _exit_after(call: Callable[[], object]) -> NoReturn:
 
 def _become_anchor(app: Application, requests: socket.socket) -> None:
     os.setsid()
-    os.environ["RELAIS_SIGTERM"] = "spare"
+    os.environ.update(MANAGED_BY_WORKER)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     nothing = os.open(os.devnull, os.O_RDWR)
     os.dup2(nothing, 0)
@@ -233,7 +234,9 @@ def _serve(app: Application, requests: socket.socket) -> None:
             os.close(descriptor)
 
 
-def _fork_keeper(app: Application, requests: socket.socket, files: list[Any], kind: str, descriptors: list[int]) -> None:
+def _fork_keeper(
+    app: Application, requests: socket.socket, files: list[Any], kind: str, descriptors: list[int]
+) -> None:
     channel, tickets, stdout, stderr, status = descriptors
     try:
         if os.fork():

@@ -20,8 +20,9 @@ from typing import IO, Any
 
 from ..values import encode
 from . import tree
-from .attempt import Attempt
+from .attempt import Attempt, earliest_deadlines
 from .config import Config
+from .guard import MANAGED_BY_WORKER, Deadlines
 from .line import Line
 from .preload import Fork, Template
 
@@ -38,8 +39,7 @@ def _start_python(config: Config, kind: str, channel: int, tickets: int) -> subp
     return subprocess.Popen(
         [sys.executable, "-m", "relais_jobs.worker.child", *arguments],
         cwd=config.folder,
-        # A node that stops this worker then sends no SIGTERM to the programs of its tasks.
-        env={**os.environ, "RELAIS_SIGTERM": "spare"},
+        env={**os.environ, **MANAGED_BY_WORKER},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -99,9 +99,8 @@ class Process:
         return self.runner is not None and not self.takes_tasks
 
     @property
-    def deadline(self) -> float:
-        attempts = [*self.attempts.values(), *self.line.attempts]
-        return min((attempt.deadline for attempt in attempts), default=math.inf)
+    def deadlines(self) -> Deadlines:
+        return earliest_deadlines([*self.attempts.values(), *self.line.attempts])
 
     def begin(self, attempt: Attempt, now: float) -> None:
         attempt.started_at = now
