@@ -33,6 +33,10 @@ def is_alive(pid):
         return False
 
 
+def is_paused(pid):
+    return "State:\tT" in Path(f"/proc/{pid}/status").read_text()
+
+
 class Cluster:
     def __init__(self, folder, count):
         self.folder, self.nodes, self.workers, self.join = folder, {}, [], []

@@ -5,7 +5,7 @@ import signal
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from conftest import IS_LONG, is_alive, until
+from conftest import IS_LONG, is_alive, is_paused, until
 from shop import charge, file, hang, square
 
 from relais_jobs import JobFailed
@@ -53,12 +53,14 @@ def test_no_task_that_runs_at_most_once_begins_twice(cluster, worker):
         process.send_signal(signal.SIGINT)
         process.wait(90)
 
-    def kill_all_nodes(_process, task):
+    def kill_all_nodes(process, task):
         for name in cluster.hosts:
             cluster.kill(name)
-        until("the end of the task", lambda: not is_alive(task))
+        until("the task to pause", lambda: is_paused(task))
         for name in cluster.hosts:
             cluster.start(name)
+        until("the task to resume", lambda: not is_paused(task))
+        stop_twice(process, task)
 
     def kill_worker(process, _task):
         process.kill()
@@ -66,8 +68,10 @@ def test_no_task_that_runs_at_most_once_begins_twice(cluster, worker):
 
     def freeze_worker(process, task):
         process.send_signal(signal.SIGSTOP)
-        until("the end of the task", lambda: not is_alive(task))
+        until("the task to pause", lambda: is_paused(task))
+        until("the loss of the task", lambda: jobs[held].state() == "failed")
         process.send_signal(signal.SIGCONT)
+        until("the end of the task", lambda: not is_alive(task))
 
     def stop_dispatcher_and_worker(process, task):
         name = cluster.await_whole()

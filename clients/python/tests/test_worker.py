@@ -4,10 +4,9 @@ import json
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from conftest import HERE, is_alive, until
+from conftest import HERE, is_alive, is_paused, until
 from shop import add, hang
 
 from relais_jobs.worker.guard import Deadlines, Guard
@@ -26,10 +25,6 @@ def test_sigterm_lets_a_running_task_finish(cluster, worker):
     (cluster.folder / "gate").touch()
     assert (process.wait(60), job.result(60)) == (0, "done")
     later.cancel()
-
-
-def is_paused(pid):
-    return "State:\tT" in Path(f"/proc/{pid}/status").read_text()
 
 
 def test_the_task_of_a_killed_worker_is_dead_before_its_next_attempt(worker):
