@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A node that is not trusted gets only single jobs of the queue, called *probes*. Probation exists because a broken node can fail
-//! a thousand jobs before a healthy one has finished its first. It proves nothing yet, so nobody is alerted.
+//! a thousand jobs before a healthy one has finished its first. It proves nothing yet, so nobody is alerted, and it
+//! delays jobs only for a [limited time](crate::probation).
 //!
 //! A node that lacks one program still runs the others. So while all failures are those of one program, the successes of other
 //! programs don't interrupt the streak.

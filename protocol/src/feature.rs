@@ -152,6 +152,9 @@ pub enum Feature {
     /// A node that goes offline keeps its attempts until the dispatcher reassigns them one by one. After a failover, a node gets
     /// jobs only once it has reported to the new dispatcher.
     PausedAttempts,
+    /// Without evidence against a node, probation and the wait for another node delay a job by 30 seconds at most. A poll for a
+    /// file is no failure.
+    BoundedDelays,
 }
 
 impl Feature {
@@ -226,7 +229,7 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
-            Self::PausedAttempts => 9,
+            Self::PausedAttempts | Self::BoundedDelays => 9,
         }
     }
 

@@ -48,6 +48,13 @@ impl Job {
         self.attempts.iter().rev().find_map(|attempt| attempt.fields.failed_on()).map(Vec::as_slice)
     }
 
+    /// Returns how much longer its retries may wait for another node without evidence, in ms. While the job is queued, this
+    /// counts from `queued_at`. Returns `None` before its first retry.
+    #[must_use]
+    pub fn allowance_ms(&self) -> Option<u64> {
+        self.attempts.iter().rev().find_map(|attempt| attempt.fields.allowance()).copied()
+    }
+
     /// Returns when an instance became healthy.
     #[must_use]
     pub fn healthy_at(&self) -> Option<UnixMs> {

@@ -47,6 +47,7 @@ pub mod node;
 pub mod old_form;
 pub mod pace;
 pub mod patience;
+pub mod probation;
 pub mod queue;
 mod queue_name;
 pub mod record;

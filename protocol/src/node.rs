@@ -6,6 +6,7 @@ use crate::feature::{Feature, rules_of};
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Incarnation, NodeId};
+use crate::probation::{Grounds, Probation};
 use crate::queue_name::QueueName;
 use crate::spec::Labels;
 use crate::time::UnixMs;
@@ -251,6 +252,22 @@ impl NodeRow {
     #[must_use]
     pub fn failure_streak(&self, queue: &QueueName) -> Option<&FailureStreak> {
         self.fields.failure_streaks()?.get(queue)
+    }
+
+    /// Returns its latest probation for a queue, which may have expired.
+    #[must_use]
+    pub fn probation(&self, queue: &QueueName) -> Option<Probation> {
+        self.fields.probations()?.get(queue).copied()
+    }
+
+    /// Returns what justifies delaying the jobs of a queue because of this node's streak.
+    #[must_use]
+    pub fn grounds_against(&self, queue: &QueueName) -> Grounds {
+        match self.failure_streak(queue) {
+            Some(streak) if streak.verdict == Verdict::Suspended => Grounds::Evidence,
+            Some(_) => self.probation(queue).map_or(Grounds::Expired, |probation| probation.grounds),
+            None => Grounds::Expired,
+        }
     }
 
     /// Returns the queues for which the node is suspended.

@@ -210,7 +210,7 @@ fn setting(key: &str) -> (Value, &'static str) {
             "How long a job can stay paused. A long job is reassigned only after a twentieth of its age, up to this: 0s to 10m.",
         ),
         "retry_elsewhere" => {
-            (duration(), "How long a retry waits for a node on which its job has not failed: 0s (off) to 1d.")
+            (duration(), "The longest that a retry waits for a node on which its job has not failed: 0s (off) to 1d.")
         }
         "voters" => {
             (json!({"type": "integer", "enum": [1, 3, 5, 7]}), "The number of voters, if the cluster has enough nodes.")

@@ -19,7 +19,9 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{deploy, failure_streak, grant, limits, link, pace, run, service, step, trial, units, usage, watch};
+use crate::{
+    deploy, failure_streak, grant, limits, link, pace, probation, run, service, step, trial, units, usage, watch,
+};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -309,4 +311,8 @@ fields! {
     pub Creator(String) as creator, since People, of [Token];
     /// Of a node: it hasn't reported to the current dispatcher yet, so it may be dead.
     pub Unheard(()) as unheard, since PausedAttempts, of [NodeRow];
+    /// Of an attempt: how much longer its job's retries may wait for another node without evidence, in ms.
+    pub Allowance(u64) as allowance, since BoundedDelays, of [Attempt];
+    /// Of a node: how long its failure streaks keep jobs away from it.
+    pub Probations(probation::Probations) as probations, since BoundedDelays, of [NodeRow];
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at failed_on grown_lease usage"),
+    ("Attempt", "units output_at failed_on grown_lease usage allowance"),
     ("AttemptInput", "limits waits_for confined"),
     ("AuditEntry", "scope"),
     ("DocumentChange", "owner project"),
@@ -30,7 +30,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
-    ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard"),
+    ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard probations"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots ceiling"),
     ("QueueRow", "set_at paused_by_queue_admin"),
     ("Requires", "resources image task container confined failed_on excluded_nodes"),

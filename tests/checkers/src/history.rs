@@ -226,6 +226,8 @@ pub struct NodeCapacity {
     pub takes_jobs: bool,
     /// The queues for which it is on probation or suspended.
     pub held_back: BTreeMap<QueueName, Verdict>,
+    /// Those of these queues for which there is no evidence against the node.
+    pub only_suspected: BTreeSet<QueueName>,
 }
 
 /// The placement of an attempt.

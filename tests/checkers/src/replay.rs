@@ -4,6 +4,7 @@ use crate::history::{History, JobRequirements, NodeCapacity, RetentionEventKind,
 use crate::placement::room_at;
 use relais_protocol::ids::{Index, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
+use relais_protocol::probation::RETRY_ALLOWANCE_MS;
 use relais_protocol::spec::Requires;
 use relais_protocol::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,8 @@ pub(crate) struct Replay<'a> {
     started: BTreeMap<(Index, JobId), NodeId>,
     running: BTreeMap<JobId, NodeId>,
     queued_in: BTreeMap<JobId, Index>,
+    /// The entry that first queued a job for a retry.
+    first_requeued_in: BTreeMap<JobId, Index>,
 }
 
 impl<'a> Replay<'a> {
@@ -48,6 +51,7 @@ impl<'a> Replay<'a> {
             started: history.started.iter().map(|one| ((one.index, one.job), one.node)).collect(),
             running: BTreeMap::new(),
             queued_in: BTreeMap::new(),
+            first_requeued_in: BTreeMap::new(),
         }
     }
 
@@ -57,7 +61,10 @@ impl<'a> Replay<'a> {
             self.running.insert(step.job, node);
         }
         if step.state == StateName::Queued {
-            self.queued_in.insert(step.job, step.index);
+            let is_retry = self.queued_in.insert(step.job, step.index).is_some();
+            if is_retry {
+                self.first_requeued_in.entry(step.job).or_insert(step.index);
+            }
         }
     }
 
@@ -109,7 +116,15 @@ impl<'a> Replay<'a> {
         }
 
         let untried = prefer(&trusted, |room| !failed_on.contains(&room.node));
-        let at_most = if self.is_within_retry_wait(asked.job, index) { untried.clone() } else { trusted };
+        let at_most = if self.is_within_retry_wait(asked.job, index) {
+            untried.clone()
+        } else {
+            let is_only_suspected =
+                |room: &NodeCapacity| facts.is_some_and(|facts| room.only_suspected.contains(&facts.queue));
+            let is_open =
+                |room: &&NodeCapacity| is_only_suspected(room) || trusted.iter().any(|one| one.node == room.node);
+            suitable.into_iter().filter(is_open).collect()
+        };
 
         // Rather than go to a node that is held back, a retry may wait for one that is away.
         let at_least = untried.into_iter().filter(|room| is_trusted(room) || !is_any_away).collect();
@@ -132,8 +147,15 @@ impl<'a> Replay<'a> {
         let history = self.history;
         let Some(queued_in) = self.queued_in.get(&job).copied() else { return false };
 
+        // All retries of a job share its allowance. This counts their run time as well, so it errs on the lenient side.
+        let first_requeued_in = self.first_requeued_in.get(&job).copied().unwrap_or(queued_in);
+        if history.stamp_at(index).since(history.stamp_at(first_requeued_in)) >= RETRY_ALLOWANCE_MS {
+            return false;
+        }
+
         // A clock that was ahead may have ended the wait.
-        let mut events = history.retention_events.iter().filter(|event| (queued_in..=index).contains(&event.index));
+        let mut events =
+            history.retention_events.iter().filter(|event| (first_requeued_in..=index).contains(&event.index));
         if events.any(|event| matches!(event.what, RetentionEventKind::ClockCorrected(_))) {
             return false;
         }

@@ -13,7 +13,7 @@ const AGE_PER_LEASE: u64 = 23;
 /// the cut must time out, and a worker kills a little before the end.
 const CUT_OVERHEAD_MS: u64 = 3_500;
 
-/// For the time `retry_elsewhere`, no retry returns to a node on which its job has failed, while an untried node suits the job.
+/// While its allowance and `retry_elsewhere` last, no retry returns to a node on which its job has failed, while an untried node suits the job.
 /// And no retry starts on a node that is held back, while a trusted node suits the job.
 #[must_use]
 pub fn retries_go_elsewhere(history: &History) -> Vec<String> {

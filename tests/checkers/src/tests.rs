@@ -180,6 +180,7 @@ fn exceeded_capacity_is_found() {
                 NodeCapacity {
                     takes_jobs: true,
                     held_back: Default::default(),
+                    only_suspected: Default::default(),
                     index: Index(1),
                     node,
                     slots: 2,
@@ -190,6 +191,7 @@ fn exceeded_capacity_is_found() {
                 NodeCapacity {
                     takes_jobs: true,
                     held_back: Default::default(),
+                    only_suspected: Default::default(),
                     index: Index(99),
                     node,
                     slots: 0,

@@ -74,7 +74,7 @@ fn description(key: &str) -> &'static str {
         "pair_lease" => "the same for a cluster of two nodes",
         "reassign_after" => "how long a node can be silent before its jobs are reassigned",
         "max_lease" => "how long a job can stay paused, and the longest wait for a long job",
-        "retry_elsewhere" => "how long a retry waits for a node on which its job has not failed",
+        "retry_elsewhere" => "the longest that a retry waits for a node on which its job has not failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "ephemeral_timeout" => "how long an ephemeral node must be lost before it is removed",

@@ -152,6 +152,7 @@ fn wrong_labels_and_retries_after_a_fatal_failure_are_found() {
             h.capacities = vec![NodeCapacity {
                 takes_jobs: true,
                 held_back: Default::default(),
+                only_suspected: Default::default(),
                 index: Index(1),
                 node,
                 slots,

@@ -19,6 +19,7 @@ fn room(node: NodeId) -> NodeCapacity {
         labels: Labels::new(),
         takes_jobs: true,
         held_back: BTreeMap::new(),
+        only_suspected: Default::default(),
     }
 }
 
@@ -72,6 +73,10 @@ fn a_retry_may_return_only_after_its_wait_or_without_a_choice() {
 
     assert!(may_start(FIRST, |history| history.stamps[1].1 = UnixMs(1_000)));
     assert!(may_start(FIRST, |history| history.retry_waits.push((Index(6), 0))));
+    assert!(may_start(FIRST, |history| {
+        history.retry_waits[0].1 = 300_000;
+        history.stamps[1].1 = UnixMs(15_000);
+    }));
     assert!(may_start(FIRST, |history| history.ended[0].outcome = AttemptOutcome::Lost));
     assert!(may_start(FIRST, |history| history.capacities[1].takes_jobs = false));
     assert!(may_start(FIRST, |history| history.capacities[1].slots = 1));

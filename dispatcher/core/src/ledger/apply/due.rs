@@ -58,6 +58,7 @@ impl Ledger {
             self.next_alert_due(),
             self.next_retry_wait_end(),
             self.next_probe_due(),
+            self.next_probation_end(),
             self.next_review_due(),
             self.next_turn_due(),
         ];
@@ -106,6 +107,7 @@ impl Ledger {
             }
         }
         self.time_out_leases();
+        self.review_probations();
         self.end_retry_waits();
     }
 
@@ -133,6 +135,7 @@ impl Ledger {
         self.remove_unused_files();
         self.remove_old_audit_entries();
         self.remove_old_streaks();
+        self.remove_old_probations();
         Outcome::Done
     }
 }

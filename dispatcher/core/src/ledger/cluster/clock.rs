@@ -159,6 +159,7 @@ impl ClockError {
             MergeRow::Node(node) => {
                 node.since = node.since.min(now);
                 node.fields.remove::<field::FailureStreaks>();
+                node.fields.remove::<field::Probations>();
             }
             MergeRow::RemovedNode(node) => node.at = node.at.min(now),
             MergeRow::Tombstone(tombstone) => tombstone.at = tombstone.at.min(now),
@@ -276,6 +277,7 @@ impl Ledger {
         self.cluster.head.now = to;
         self.nodes.correct_times(error, by);
         self.correct_streak_times(error);
+        self.correct_probation_times();
         self.groups.correct_times(error, by);
         self.queues.correct_times(error.ms, to);
         self.metrics.correct_since(from, to);

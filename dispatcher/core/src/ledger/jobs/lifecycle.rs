@@ -313,6 +313,7 @@ impl Ledger {
         let state = self.start_without_slot(&mut job, state);
         job.changed = self.stamp();
         job.state_stamp = job.changed;
+        self.use_up_allowance(&mut job);
         job.state = state;
         if job.state == JobState::Queued {
             job.queued_at = Some(self.now());

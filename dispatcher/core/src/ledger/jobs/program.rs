@@ -22,3 +22,19 @@ pub(in crate::ledger) fn program_hash(spec: &JobSpec) -> ProgramHash {
     }
     ProgramHash(xxh3_64(spec.kind.as_bytes()))
 }
+
+/// Returns whether the result of one job says something about the other: both have the same payload, or run the same program.
+pub(in crate::ledger) fn is_same_work(one: &JobSpec, other: &JobSpec) -> bool {
+    let program = |spec: &JobSpec| {
+        let payload: Value = serde_json::from_str(&spec.payload).ok().filter(|_| spec.kind().runs_program())?;
+        Some((program_name(&payload), inline_script(&payload).cloned()))
+    };
+    let runs_same_program = || program(one).is_some_and(|program_of_one| Some(program_of_one) == program(other));
+    one.kind == other.kind && (one.payload == other.payload || runs_same_program())
+}
+
+/// Returns the script of a command like `sh -c SCRIPT` or `bash -euc SCRIPT`. The interpreter says nothing about the work.
+fn inline_script(payload: &Value) -> Option<&Value> {
+    let is_flag = |word: &str| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
+    payload["command"].as_array()?.iter().skip_while(|word| !word.as_str().is_some_and(is_flag)).nth(1)
+}

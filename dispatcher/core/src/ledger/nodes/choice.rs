@@ -3,10 +3,12 @@
 use super::{Resources, is_match};
 use crate::ledger::Ledger;
 use relais_protocol::failure_streak::FailureStreak;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::node::NodeRow;
+use relais_protocol::probation::Grounds;
 use relais_protocol::spec::{Placement, QueueName, Requires};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,7 +34,7 @@ enum Trust {
     HeldBack,
 }
 
-fn is_held_back(row: &NodeRow, queue: &QueueName) -> bool {
+fn is_distrusted(row: &NodeRow, queue: &QueueName) -> bool {
     row.failure_streak(queue).is_some_and(FailureStreak::holds_back)
 }
 
@@ -55,6 +57,14 @@ fn last_failed_node(job: &Job) -> Option<NodeId> {
 }
 
 impl Ledger {
+    /// Returns whether jobs would rather wait than start on this node. Without grounds for that, a distrusted node is merely the
+    /// last choice.
+    #[must_use]
+    pub fn is_held_back(&self, row: &NodeRow, queue: &QueueName) -> bool {
+        let has_grounds = || !self.entry_has(Feature::BoundedDelays) || row.grounds_against(queue) != Grounds::Expired;
+        is_distrusted(row, queue) && has_grounds()
+    }
+
     /// Returns the suitable nodes that a queued job may not use now.
     #[must_use]
     pub fn excluded_nodes(&self, job: &Job) -> Vec<NodeId> {
@@ -70,7 +80,7 @@ impl Ledger {
     /// `avoided` is set for a retry. Each rule applies only if it leaves the job a node, or one to wait for.
     fn nodes_to_exclude(&self, queue: &QueueName, requires: &Requires, avoided: Option<&[NodeId]>) -> Vec<NodeId> {
         let is_retry = avoided.is_some();
-        let is_sound = |row: &NodeRow| !is_unfit(row) && !is_held_back(row, queue);
+        let is_sound = |row: &NodeRow| !is_unfit(row) && !self.is_held_back(row, queue);
         if !is_retry && self.nodes.rows().all(is_sound) {
             return Vec::new();
         }
@@ -84,10 +94,15 @@ impl Ledger {
 
         // While the good node is patched or restarted, the broken one would use up all retries within seconds.
         let may_wait = avoided.is_some_and(|avoided| !avoided.is_empty());
-        let has_trusted_node = remaining.iter().any(|row| !is_held_back(row, queue));
+        let has_trusted_node = remaining.iter().any(|row| !self.is_held_back(row, queue));
         if has_trusted_node || (may_wait && self.is_trusted_node_away(queue, requires)) {
             // A retry is never a probe, because it may be the last chance of its job.
-            let is_closed = |row: &NodeRow| is_held_back(row, queue) && (is_retry || !self.is_probe_due(row, queue));
+            let is_closed = |row: &NodeRow| match avoided {
+                None => self.is_held_back(row, queue) && !self.is_probe_due(row, queue),
+                // The retry has waited long enough, so mere suspicion no longer delays it.
+                Some([]) if row.grounds_against(queue) == Grounds::Suspicion => false,
+                Some(_) => self.is_held_back(row, queue),
+            };
             excluded.extend(remaining.extract_if(.., |row| is_closed(row)).map(|row| row.id));
         }
 
@@ -101,7 +116,7 @@ impl Ledger {
 
     fn is_trusted_node_away(&self, queue: &QueueName, requires: &Requires) -> bool {
         let mut away = self.nodes.rows().filter(|row| !row.accepts_work() && !row.facts.witness && !row.is_ephemeral());
-        away.any(|row| is_match(row, requires) && !is_held_back(row, queue))
+        away.any(|row| is_match(row, requires) && !self.is_held_back(row, queue))
     }
 
     /// Returns the best node that has room for a job.
@@ -114,9 +129,9 @@ impl Ledger {
 
     fn rank_for_job(&self, row: &NodeRow, job: &Job, spared_voters: &[NodeId]) -> Rank {
         let queue = &job.spec.queue;
-        let trust = if !is_held_back(row, queue) {
+        let trust = if !is_distrusted(row, queue) {
             Trust::Trusted
-        } else if self.is_probe_due(row, queue) && volunteers_as_probe(job) {
+        } else if self.is_probe_due(row, queue) && volunteers_as_probe(job) && !self.is_poll(job) {
             Trust::ToBeProbed
         } else {
             Trust::HeldBack

@@ -9,6 +9,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::probation::Grounds;
 use relais_protocol::size::{cores_text, rough_bytes_text};
 use relais_protocol::spec::Requires;
 
@@ -190,17 +191,24 @@ impl Ledger {
         }
 
         let queue = &job.spec.queue;
-        let Some(streak) = row.failure_streak(queue).filter(|streak| streak.holds_back()) else {
-            let until = self.end_of_retry_wait(job.queued_at?);
+        let Some(streak) = row.failure_streak(queue).filter(|_| self.is_held_back(row, queue)) else {
+            let until = self.retry_waits_until(job)?;
             return Some(format!(
                 "it has failed on node {name}, so it waits for room on a node that it has not tried, at most until {until}"
             ));
         };
 
         let verdict = if streak.verdict == Verdict::Suspended { "suspended" } else { "on probation" };
+        let detail = match (row.grounds_against(queue), row.probation(queue)) {
+            (Grounds::Suspicion, Some(probation)) => {
+                format!(", until {} unless the same work succeeds on another node", probation.until)
+            }
+            (Grounds::Evidence, _) => ", while the same work does well on other nodes".to_owned(),
+            (Grounds::Suspicion | Grounds::Expired, _) => String::new(),
+        };
         Some(format!(
-            "node {name} has room, but is {verdict} for queue `{queue}` after {} failures in a row. Single jobs test it \
-             again, and `relais node undrain {name}` brings it back at once",
+            "node {name} has room, but is {verdict} for queue `{queue}` after {} failures in a row{detail}. Single jobs test \
+             it again, and `relais node undrain {name}` brings it back at once",
             streak.failures
         ))
     }

@@ -4,6 +4,7 @@ mod choice;
 mod explain;
 mod join;
 mod merge;
+mod probation;
 mod recovery;
 mod removed;
 mod resources;

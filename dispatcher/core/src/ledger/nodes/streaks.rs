@@ -10,12 +10,13 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
+use relais_protocol::kind::JobKind;
 use relais_protocol::node::NodeRow;
 use relais_protocol::spec::QueueName;
 use relais_protocol::time::UnixMs;
 
 /// The most streaks in the row of a node. Every node gets these rows, so they must stay small.
-const STREAKS_MAX: usize = 64;
+pub(super) const STREAKS_MAX: usize = 64;
 /// A streak ends after eight days without a failure, in ms. So it lasts from one weekly run to the next.
 const KEPT_MS: u64 = 8 * 24 * 3_600_000;
 
@@ -55,6 +56,7 @@ impl Ledger {
             self.note_success_on_node(queue, program, attempt);
         } else if self.suits_another_node(job, attempt.node) {
             self.note_failure_on_node(job, program, attempt.node);
+            self.suspect(attempt.node, queue);
         }
 
         let requires = self.needs_of(&job.spec);
@@ -62,7 +64,9 @@ impl Ledger {
             |row: &&NodeRow| row.id != attempt.node && row.failure_streak(queue).is_some() && is_match(row, &requires);
         let compared: Vec<NodeId> = self.nodes.rows().filter(is_compared).map(|row| row.id).collect();
         for node in compared {
-            self.change_streak(node, queue, |streak| streak.note_result_elsewhere(program, has_succeeded));
+            if !has_succeeded || self.weigh_success_elsewhere(node, job, attempt) {
+                self.change_streak(node, queue, |streak| streak.note_result_elsewhere(program, has_succeeded));
+            }
         }
     }
 
@@ -71,7 +75,12 @@ impl Ledger {
         let requires = &job.spec.options().requires;
         let is_shared_work = job.role().judges_nodes() && requires.node.is_none() && !requires.is_external();
         let judges = self.entry_has(Feature::Fitness) && !is_planted("retry-returns-to-failed-node");
-        judges && is_shared_work && job.cancel.is_none()
+        judges && is_shared_work && job.cancel.is_none() && !self.is_poll(job)
+    }
+
+    /// A poll's attempts end as failures while its file is missing, which says nothing about their nodes.
+    pub(in crate::ledger) fn is_poll(&self, job: &Job) -> bool {
+        self.entry_has(Feature::BoundedDelays) && job.spec.kind() == JobKind::FileWait
     }
 
     fn suits_another_node(&self, job: &Job, node: NodeId) -> bool {

@@ -74,6 +74,8 @@ pub(in crate::ledger) struct ReadyQueues {
     expirations: BTreeSet<(UnixMs, JobId)>,
     /// The retries that avoid nodes, by the time at which they were queued.
     waiting_retries: BTreeSet<(UnixMs, JobId)>,
+    /// Those that wait without evidence, by the time at which their allowance runs out.
+    allowance_ends: BTreeSet<(UnixMs, JobId)>,
     aging_ms: u64,
     /// The queues whose flow must be written.
     changed_flows: BTreeSet<QueueName>,
@@ -94,6 +96,11 @@ fn expiry(job: &Job) -> Option<UnixMs> {
 fn as_waiting_retry(job: &Job) -> Option<(UnixMs, JobId)> {
     let avoids_nodes = !job.avoided_nodes()?.is_empty();
     avoids_nodes.then_some((job.queued_at?, job.id))
+}
+
+fn allowance_end(job: &Job) -> Option<(UnixMs, JobId)> {
+    let (queued_at, id) = as_waiting_retry(job)?;
+    job.allowance_ms().filter(|ms| *ms > 0).map(|ms| (queued_at.plus(ms), id))
 }
 
 fn has_wildcard(patterns: &[QueuePattern]) -> bool {
@@ -164,6 +171,7 @@ impl ReadyQueues {
             self.by_class.entry(class_of(job).into_owned()).or_default().insert(name.clone());
         }
         self.waiting_retries.extend(as_waiting_retry(job));
+        self.allowance_ends.extend(allowance_end(job));
         if let (Some(key), Some(class)) = (key, new_group) {
             self.concurrency_keys.add_group(key, (name.clone(), class, LaneId::of(job)));
         }
@@ -190,6 +198,9 @@ impl ReadyQueues {
         }
         if let Some(retry) = as_waiting_retry(job) {
             self.waiting_retries.remove(&retry);
+        }
+        if let Some(retry) = allowance_end(job) {
+            self.allowance_ends.remove(&retry);
         }
         self.forget_idle_turns(job);
         self.refresh(name);
@@ -467,6 +478,16 @@ impl ReadyQueues {
     /// Returns the retry that has avoided nodes for the longest time, and when it was queued.
     pub(in crate::ledger) fn oldest_waiting_retry(&self) -> Option<(UnixMs, JobId)> {
         self.waiting_retries.first().copied()
+    }
+
+    /// Returns the retry whose allowance runs out first, and when it does.
+    pub(in crate::ledger) fn next_allowance_end(&self) -> Option<(UnixMs, JobId)> {
+        self.allowance_ends.first().copied()
+    }
+
+    /// Returns whether a queue has a job that has been waiting for its first attempt since before `time`.
+    pub(in crate::ledger) fn has_job_from_before(&self, name: &QueueName, time: UnixMs) -> bool {
+        self.queues.get(name).is_some_and(|queue| queue.has_new_job_from_before(time))
     }
 
     /// Returns the next time at which a job becomes due or expires.

@@ -33,6 +33,7 @@ mod files;
 mod fleet;
 mod groups;
 mod guards;
+mod healthy_nodes;
 mod index;
 mod isolation;
 mod job_checkpoints;

@@ -6,10 +6,11 @@ use crate::simulator::Simulation;
 use crate::simulator::node::worker::work_ms;
 use crate::simulator::node::{SLOT_BYTES, ZONE, zone};
 use relais_checkers::history::{At, Ended, JobLimits, JobRequirements, NodeCapacity, Started};
-use relais_core::ledger::{Effects, Event as LedgerEvent};
+use relais_core::ledger::{Effects, Event as LedgerEvent, Ledger};
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::job::AttemptOutcome;
 use relais_protocol::node::{NodeChange, NodeRow, NodeState};
+use relais_protocol::probation::Grounds;
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
 use relais_protocol::record::{Outcome, Record, Submit};
 use relais_protocol::spec::{
@@ -167,7 +168,7 @@ impl Simulation {
         for event in &applied.events {
             match *event {
                 LedgerEvent::Node(node) => {
-                    self.history.capacities.extend(ledger.node(node).map(|row| capacity_of(row, index)));
+                    self.history.capacities.extend(ledger.node(node).map(|row| capacity_of(ledger, row, index)));
                 }
                 LedgerEvent::NodeRemoved(node) => {
                     let last = self.history.capacities.iter().rfind(|room| room.node == node).cloned();
@@ -211,8 +212,9 @@ impl Simulation {
     }
 }
 
-fn capacity_of(row: &NodeRow, index: Index) -> NodeCapacity {
-    let holding = row.failure_streaks().filter(|(_, streak)| streak.holds_back());
+fn capacity_of(ledger: &Ledger, row: &NodeRow, index: Index) -> NodeCapacity {
+    let holding = || row.failure_streaks().filter(|(queue, _)| ledger.is_held_back(row, queue));
+    let suspected = holding().filter(|(queue, _)| row.grounds_against(queue) == Grounds::Suspicion);
     NodeCapacity {
         index,
         node: row.id,
@@ -221,6 +223,7 @@ fn capacity_of(row: &NodeRow, index: Index) -> NodeCapacity {
         memory_bytes: row.facts.memory_bytes,
         labels: row.labels(),
         takes_jobs: row.node_state == NodeState::Online && !row.draining && row.facts.fields.unhealthy().is_none(),
-        held_back: holding.map(|(queue, streak)| (queue.clone(), streak.verdict)).collect(),
+        held_back: holding().map(|(queue, streak)| (queue.clone(), streak.verdict)).collect(),
+        only_suspected: suspected.map(|(queue, _)| queue.clone()).collect(),
     }
 }

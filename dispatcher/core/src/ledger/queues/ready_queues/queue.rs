@@ -255,6 +255,12 @@ impl Queue {
         self.classes.values().filter_map(ResourceClass::oldest).min()
     }
 
+    /// Returns whether a job other than a retry could have started before `time`.
+    pub(super) fn has_new_job_from_before(&self, time: UnixMs) -> bool {
+        let mut new_jobs = self.classes.iter().filter(|(requires, _)| requires.fields.failed_on().is_none());
+        new_jobs.any(|(_, class)| class.has_job_from_before(time))
+    }
+
     /// Returns the number of queued jobs of the same share that come before `job`.
     pub(super) fn count_before(&self, job: &Job, aging_ms: u64) -> usize {
         self.classes.values().map(|class| class.count_before(job, aging_ms)).sum()

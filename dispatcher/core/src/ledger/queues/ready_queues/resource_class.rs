@@ -78,6 +78,10 @@ impl ResourceClass {
         self.sets().filter_map(CompactSet::first).map(|(at, ..)| at).min()
     }
 
+    pub(super) fn has_job_from_before(&self, time: UnixMs) -> bool {
+        self.sets().filter_map(CompactSet::first).any(|(at, ..)| at < time)
+    }
+
     /// Returns the number of jobs of the same share that come before `job`.
     pub(super) fn count_before(&self, job: &Job, aging_ms: u64) -> usize {
         let own_lane = LaneId::of(job);
