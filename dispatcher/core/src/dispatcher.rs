@@ -514,7 +514,7 @@ impl DispatcherCore {
         }
         let has_room = self.batches.is_open() && self.batches.space() == Space::Enough;
         if has_room && self.trusts_clock(now) && !ledger.settings().paused {
-            for records in self.schedules.due(stamp) {
+            for records in self.schedules.due(ledger, stamp) {
                 self.batches.add_own(records);
             }
         }

@@ -76,7 +76,7 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     put(
         &cluster,
         "schedules/missed",
-        &json!({"cron": cron, "alert": {"late": "1s"}, "job": {"kind": "noop", "payload": {}}}),
+        &json!({"cron": cron, "start_deadline": "2s", "alert": {"late": "1s"}, "job": {"kind": "noop", "payload": {}}}),
     );
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.until("the missed time to pass", |cluster| (cluster.now() > missed_at.plus(2_500)).then_some(()));

@@ -115,7 +115,7 @@ fn missed_runs_follow_their_setting_after_an_outage() {
     for node in &mut cluster.nodes {
         node.kill();
     }
-    let (off, time) = (Instant::now(), Duration::from_secs(6));
+    let (off, time) = (Instant::now(), Duration::from_secs(10));
     until("an outage", time * 2, || (off.elapsed() > time).then_some(()));
     for node in &mut cluster.nodes {
         node.start();
@@ -124,7 +124,7 @@ fn missed_runs_follow_their_setting_after_an_outage() {
     let node = &cluster.nodes[0];
     let missed = |name: &str| node.schedule_count(name, "missed");
     until("what was missed to be counted", SEEN, || (missed("skip") > 0 && missed("once") > 0).then_some(()));
-    until("slots after it", SEEN, || (node.slots("all").len() > 12).then_some(()));
+    until("slots after it", SEEN, || (node.slots("all").len() > 16).then_some(()));
     for name in kinds {
         node.pause_schedule(name, true);
     }
@@ -134,7 +134,8 @@ fn missed_runs_follow_their_setting_after_an_outage() {
     assert_eq!((left_out.len() as u64, twice.len()), (missed("skip"), 0));
     let (left_out, twice) = missing_and_repeated_slots(&node.slots("once"));
     assert_eq!((left_out.len() as u64, twice.len()), (missed("once"), 0));
-    assert!(missed("skip") > missed("once"), "{} and {}", missed("skip"), missed("once"));
+    // `skip` runs five of the late times, and `once` only one.
+    assert!(missed("skip") < missed("once"), "{} and {}", missed("skip"), missed("once"));
     stays("a paused schedule", Duration::from_secs(2), || {
         let due = node.schedule("all")["next"].as_array().is_some_and(|next| !next.is_empty());
         due.then(|| "it is due".to_owned())

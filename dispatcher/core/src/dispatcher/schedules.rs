@@ -7,9 +7,10 @@
 //!                                             └ late ──► ScheduleMissed(n), and ScheduleFired for those to make up for
 //! ```
 //!
-//! A scheduled time is late if more than [`GRACE_MS`] have passed: then no dispatcher could fire it in time. Late times
+//! A scheduled time is late if more than [`ON_TIME_MS`] have passed: then no dispatcher could fire it in time. Late times
 //! are processed a limited number at a time, so that the dispatcher is not blocked after a long outage. When it has
-//! caught up, it proposes the number of missed times, and fires those that the schedule wants to make up for.
+//! caught up, it proposes the number of missed times, and fires those that the schedule wants to make up for. Even
+//! `missed: skip` makes up for the last minute, so that a takeover or a restart doesn't cost a nightly run.
 
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
@@ -17,12 +18,16 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, ScheduleName, ScheduleRow};
+use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Older times count as missed.
-const GRACE_MS: u64 = 2_000;
+/// Older times are late.
+const ON_TIME_MS: u64 = 2_000;
+/// With `missed: skip`, a time that is less late than this still runs.
+const GRACE_MS: u64 = 60_000;
+/// The most late times that run because of the grace period. A schedule that fires every second must not start sixty runs at once.
+const GRACE_RUNS_MAX: usize = 5;
 /// The most scheduled times that are processed in one step, for all schedules together.
 const TIMES_PER_STEP: usize = 4_000;
 /// The most records that are proposed together.
@@ -42,6 +47,10 @@ struct ActiveSchedule {
     tells_first: bool,
     of: Stamp,
     missed: Missed,
+    /// Whether a run is skipped or cancelled if two are due at once.
+    is_exclusive: bool,
+    /// The grace period. It ends at the `start_deadline`, since a later run would only expire and raise an alert.
+    grace_ms: u64,
     next: Option<UnixMs>,
     late: MissedTimes,
 }
@@ -57,14 +66,13 @@ struct MissedTimes {
 }
 
 impl MissedTimes {
-    fn add(&mut self, scheduled_at: UnixMs, missed: Missed) {
-        let kept_max = match missed {
-            Missed::Skip => 0,
-            Missed::Once => 1,
-            Missed::All => CATCH_UP_MAX,
-        };
+    fn add(&mut self, scheduled_at: UnixMs, kept_max: usize) {
         self.first.get_or_insert(scheduled_at);
         self.kept.push_back(scheduled_at);
+        self.keep_newest(kept_max);
+    }
+
+    fn keep_newest(&mut self, kept_max: usize) {
         while self.kept.len() > kept_max
             && let Some(dropped) = self.kept.pop_front()
         {
@@ -80,20 +88,45 @@ impl ActiveSchedule {
             .inspect_err(|error| tracing::error!(schedule = %schedule.name, %error, "a stored schedule has an invalid cron expression or time zone and will not run"))
             .ok()?;
         let next = times.next_after(log.settled);
-        Some(Self { times, tells_first, of: row.defined, missed: schedule.missed, next, late: MissedTimes::default() })
+        Some(Self {
+            times,
+            tells_first,
+            of: row.defined,
+            missed: schedule.missed,
+            is_exclusive: matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace),
+            grace_ms: schedule.fields.start_deadline().map_or(GRACE_MS, |ms| GRACE_MS.min(*ms)),
+            next,
+            late: MissedTimes::default(),
+        })
+    }
+
+    /// Returns how many late times run, counting back from this one.
+    fn late_runs_max(&self, scheduled_at: UnixMs, now: UnixMs, resumed_at: UnixMs) -> usize {
+        // Whoever paused the cluster did not want the run.
+        let has_grace = now.since(scheduled_at) < self.grace_ms && scheduled_at >= resumed_at;
+        match self.missed {
+            Missed::Skip if !has_grace => 0,
+            Missed::Skip if !self.is_exclusive => GRACE_RUNS_MAX,
+            Missed::Skip | Missed::Once => 1,
+            Missed::All => CATCH_UP_MAX,
+        }
     }
 
     /// Processes at most `budget` times up to `now`, and returns the records to propose.
-    fn due(&mut self, name: &ScheduleName, now: UnixMs, budget: &mut usize) -> Vec<Record> {
+    fn due(&mut self, name: &ScheduleName, now: UnixMs, resumed_at: UnixMs, budget: &mut usize) -> Vec<Record> {
         let mut records = Vec::new();
         while let Some(scheduled_at) = self.next.filter(|scheduled_at| *scheduled_at <= now) {
             if *budget == 0 {
                 return records;
             }
             *budget -= 1;
-            if now.since(scheduled_at) > GRACE_MS {
-                self.late.add(scheduled_at, self.missed);
+            if now.since(scheduled_at) > ON_TIME_MS {
+                self.late.add(scheduled_at, self.late_runs_max(scheduled_at, now, resumed_at));
             } else {
+                if self.missed == Missed::Skip && self.is_exclusive {
+                    // A late run would take the place of this one, or be cancelled by it.
+                    self.late.keep_newest(0);
+                }
                 self.finish_missed(name, &mut records);
                 records.push(self.fire_record(name, scheduled_at));
             }
@@ -120,6 +153,11 @@ impl ActiveSchedule {
     fn fire(&self, name: &ScheduleName, scheduled_at: UnixMs) -> DueSchedule {
         DueSchedule { name: name.clone(), of: self.of, scheduled_at, fields: Default::default() }
     }
+}
+
+/// Returns when the last pause of the cluster ended.
+fn resumed_at(ledger: &Ledger) -> UnixMs {
+    ledger.setting_row("paused").and_then(|row| row.fields.set_at().copied()).unwrap_or(UnixMs(0))
 }
 
 impl Schedules {
@@ -159,14 +197,14 @@ impl Schedules {
 
     /// Returns the records for all schedules that are due at `now`, in chunks of limited size. It is cheap if none is
     /// due.
-    pub(super) fn due(&mut self, now: UnixMs) -> Vec<Vec<Record>> {
+    pub(super) fn due(&mut self, ledger: &Ledger, now: UnixMs) -> Vec<Vec<Record>> {
         let (mut records, mut budget) = (Vec::new(), TIMES_PER_STEP);
         while budget > 0
             && let Some((_, name)) = self.next.first().filter(|(next, _)| *next <= now).cloned()
         {
             self.next.pop_first();
             let Some(schedule) = self.active.get_mut(&name) else { continue };
-            records.extend(schedule.due(&name, now, &mut budget));
+            records.extend(schedule.due(&name, now, resumed_at(ledger), &mut budget));
             self.next.extend(schedule.next.map(|next| (next, name)));
         }
         let mut chunks = Vec::new();

@@ -5,6 +5,7 @@ use super::*;
 use crate::cron::Cron;
 use crate::ledger::JobFilter;
 use proptest::prelude::*;
+use relais_protocol::fields::field;
 use relais_protocol::schedule::{
     CATCH_UP_MAX, DueSchedule, FiringCounts, FiringOutcome, Missed, Overlap, Schedule, ScheduleName, ScheduleSet,
 };
@@ -200,9 +201,63 @@ fn missed_times_follow_the_policy_of_the_schedule() {
     world.advance(100);
     let counts = |fired, missed| FiringCounts { fired, missed, ..FiringCounts::default() };
     // The schedule was due at seconds 4 to 13. The last two are not late.
-    assert_eq!(world.counts("skip"), counts(3 + 2, 8));
+    assert_eq!(world.counts("skip"), counts(3 + 2 + 5, 3));
     assert_eq!(world.counts("once"), counts(3 + 2 + 1, 7));
     assert_eq!(world.counts("all"), counts(13, 0));
+}
+
+/// Returns how many times are fired and missed when a schedule with `missed: skip` sits out an outage.
+fn after_outage(cron: &str, outage_ms: u64, change: impl FnOnce(&mut Schedule)) -> (u64, u64) {
+    let Record::ScheduleSet(mut set) = set("a", cron, Missed::Skip) else { unreachable!() };
+    change(&mut set.schedule);
+
+    let mut world = World::new();
+    world.commit_record(Record::ScheduleSet(set));
+    world.restart_after(outage_ms);
+    world.advance(100);
+    let counts = world.counts("a");
+    assert_eq!(counts.skipped, 0);
+    (counts.fired, counts.missed)
+}
+
+/// A daily schedule that is due 20 s after [`START`].
+const DAILY: &str = "0 7 11 * * *";
+
+#[test]
+fn a_time_that_is_less_than_a_minute_late_still_runs() {
+    assert_eq!(after_outage(DAILY, 20_000 + 59_000, |_| {}), (1, 0));
+    assert_eq!(after_outage(DAILY, 20_000 + 61_000, |_| {}), (0, 1));
+}
+
+#[test]
+fn a_time_past_its_start_deadline_is_missed() {
+    let with_deadline = |schedule: &mut Schedule| schedule.fields.set(field::StartDeadline(10_000));
+    assert_eq!(after_outage(DAILY, 20_000 + 9_000, with_deadline), (1, 0));
+    assert_eq!(after_outage(DAILY, 20_000 + 11_000, with_deadline), (0, 1));
+}
+
+#[test]
+fn late_times_cause_no_burst() {
+    let every_five_seconds = "*/5 * * * * *";
+    assert_eq!(after_outage(every_five_seconds, 53_000, |_| {}), (5, 5));
+
+    for overlap in [Overlap::Forbid, Overlap::Replace] {
+        // Only the newest time runs, whether it is late or not.
+        for outage_ms in [51_000, 53_000] {
+            assert_eq!(after_outage(every_five_seconds, outage_ms, |schedule| schedule.overlap = overlap), (1, 9));
+        }
+    }
+}
+
+#[test]
+fn a_time_during_a_pause_of_the_cluster_is_missed() {
+    let mut world = World::new();
+    world.commit_record(set("a", DAILY, Missed::Skip));
+    for (paused, ms) in [("true", 30_000), ("false", 100)] {
+        world.commit_record(Record::Setting { key: "paused".into(), value: paused.into() });
+        world.advance(ms);
+    }
+    assert_eq!(world.counts("a"), FiringCounts { missed: 1, ..FiringCounts::default() });
 }
 
 #[test]
@@ -219,7 +274,7 @@ fn after_a_long_outage_only_the_newest_thousand_times_are_fired() {
     assert!(jobs_by_time.values().all(|jobs| *jobs == 1));
     let counts = world.counts("skip");
     assert_eq!(counts.fired + counts.missed, 20_000);
-    assert!(counts.fired <= 5);
+    assert!(counts.fired <= 5 + 5);
 }
 
 #[test]
