@@ -3,6 +3,7 @@
 
 pub(crate) mod client;
 pub(crate) mod clocks;
+pub(crate) mod disk_reserve;
 pub(crate) mod election;
 pub(crate) mod exit;
 pub(crate) mod fitness;

@@ -16,8 +16,8 @@ mod pause;
 pub mod payload;
 
 pub use exec::{
-    ContainerSettings, Containers, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers, KeptFiles,
-    NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
+    ContainerSettings, Containers, DiskSpace, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers,
+    KeptFiles, NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};

@@ -46,7 +46,7 @@ pub mod power;
 
 pub use checkpoints::meta::Checkpoint;
 pub use disk::ballast::{keep as keep_ballast, release as release_ballast};
-pub use disk::syncer::{Counters, Disk, OnFatal, PlantedBug, SyncMode, Synced};
+pub use disk::syncer::{AwaitSpace, Counters, Disk, OnFatal, PlantedBug, SyncMode, Synced, is_disk_full};
 pub use log::state::ForkPoint;
 pub use raft::status::{JournalStatus, Role};
 pub use raft::{RaftJournal, StartError};

@@ -19,7 +19,7 @@ pub(crate) mod writers;
 use crate::checkpoints::writer::{CheckpointWriter, CheckpointWriterHandle};
 use crate::checkpoints::{CheckpointStore, StoreStatus, database};
 use crate::disk::double_buffered_file::DoubleBufferedFile;
-use crate::disk::syncer::{Disk, OnFatal, SyncMode, Synced, Syncer};
+use crate::disk::syncer::{AwaitSpace, Disk, OnFatal, SyncMode, Synced, Syncer};
 use crate::disk::{self, StoreError, ballast};
 use crate::log::memory_index::{Append, MemoryIndex};
 use crate::log::state::{HighWaterMark, VoteState};
@@ -56,6 +56,8 @@ pub struct StoreOptions {
     pub open_limit: Duration,
     /// Called once when a write or a sync fails.
     pub on_fatal: OnFatal,
+    /// Called when the disk may be full. Without it, a write to a full disk fails.
+    pub await_space: Option<AwaitSpace>,
     /// The number of log entries to keep although a checkpoint includes them, for followers that are behind.
     pub kept_entries: u64,
     /// A database that has never held this many bytes keeps its free space.
@@ -72,7 +74,18 @@ impl StoreOptions {
     pub fn new(dir: impl Into<PathBuf>, id: RaftId, on_fatal: OnFatal) -> Self {
         let (sync, open_limit) = (SyncMode::default(), Duration::from_secs(120));
         let (kept_entries, compact_from_bytes, disk, status) = (KEPT_ENTRIES, COMPACT_FROM_BYTES, None, Arc::default());
-        Self { dir: dir.into(), id, sync, open_limit, on_fatal, kept_entries, compact_from_bytes, disk, status }
+        Self {
+            dir: dir.into(),
+            id,
+            sync,
+            open_limit,
+            on_fatal,
+            await_space: None,
+            kept_entries,
+            compact_from_bytes,
+            disk,
+            status,
+        }
     }
 }
 
@@ -275,7 +288,8 @@ fn open_once(options: &StoreOptions) -> Result<Store, OpenOnceError> {
     }
     let counters = options.status.counters.clone();
     let disk = options.disk.clone();
-    let syncer = Arc::new(Syncer::new(options.sync, disk, dir.clone(), options.on_fatal.clone(), counters));
+    let syncer = Syncer::new(options.sync, disk, dir.clone(), options.on_fatal.clone(), counters);
+    let syncer = Arc::new(syncer.with_await_space(options.await_space.clone()));
     match format::read(dir)? {
         // Only the format file is missing.
         StoredFormat::Missing if !upgrade::is_due(dir) => format::write(dir)?,

@@ -1,10 +1,12 @@
 //! The ways in which a running node ends its process.
 
 use crate::base::logging::print_error;
+use crate::base::restart;
 use relais_host::data_dir;
 use relais_protocol::node::EXIT_REMOVED;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Exit code of a start that is refused.
 const EXIT_FAILURE: i32 = 1;
@@ -12,6 +14,9 @@ const EXIT_FAILURE: i32 = 1;
 const EXIT_STORAGE: i32 = 74;
 /// Exit code when an actor can't be kept running.
 const EXIT_SOFTWARE: i32 = 70;
+/// The pause before a restart on a full disk. It lets the worker fail the job that filled the disk, so that the job isn't
+/// counted as lost and repeated on the next node.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a node ends in order.
 #[derive(Clone, Debug)]
@@ -53,6 +58,19 @@ pub(crate) fn storage_failed(reason: &str) -> ! {
     tracing::error!(reason, "stops: stable storage failed");
     print_error(&format!("stops because stable storage failed: {reason}; repair the disk and start again"));
     std::process::exit(EXIT_STORAGE);
+}
+
+/// Starts the node again because a write failed on a full disk and can't be repeated. Unlike a broken disk, a full one usually
+/// recovers: the restart stops all jobs and deletes their private directories.
+pub(crate) fn restart_after_full_disk(reason: &str, is_stopping: bool) -> ! {
+    print_error(&format!("the disk is full: {reason}; free some space in the file system of the data directory"));
+    if !is_stopping {
+        tracing::error!(reason, "restarts: the disk is full");
+        std::thread::sleep(FULL_DISK_PAUSE);
+        let _ = restart::start_again(std::env::args_os().skip(1));
+    }
+    // A service manager restarts the node after this code, but not after `EXIT_STORAGE`.
+    std::process::exit(EXIT_FAILURE);
 }
 
 /// Ends the process because its data directory is a copy and the original still runs.

@@ -4,13 +4,14 @@ use crate::base::membership::LimitStatus;
 use relais_core::dispatcher::Space;
 use relais_host::metrics::RESERVED_FILE_DESCRIPTORS;
 use relais_protocol::record::Record;
+use relais_worker::executor::DiskSpace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// With less free space than this, a journal accepts no entries at all, in bytes. All nodes use the same value, because
 /// they know only how much space each other one has.
-const LAST_FREE: u64 = 16 << 20;
+pub(crate) const LAST_FREE: u64 = 16 << 20;
 
 /// The resources that this node lacks, as last checked.
 #[derive(Default)]
@@ -23,6 +24,8 @@ pub(crate) struct Shortages {
     /// Whether this journal is closed for lack of space, while another voter has enough.
     pub(crate) leaves_writing_to_others: AtomicBool,
     pub(crate) space: watch::Sender<Space>,
+    /// This node's own disk. It is full if the journal takes no entries at all.
+    pub(crate) own_disk: watch::Sender<DiskSpace>,
 }
 
 impl Shortages {
@@ -64,6 +67,10 @@ impl Shortages {
         let is_low = self.space_low.load(Ordering::Relaxed);
         let limit = if is_low { self.min_free + self.min_free / 8 } else { self.min_free };
         self.space_low.store(free < limit, Ordering::Release);
+
+        let is_full = space_of(&self.reported()) == Space::Out;
+        let now = DiskSpace { free_bytes: free, is_full };
+        self.own_disk.send_if_modified(|before| std::mem::replace(before, now).is_full != is_full);
     }
 }
 

@@ -8,16 +8,24 @@
 //! ```
 //!
 //! The process ends if the highest dispatcher term can't be written: a worker that forgot it could obey an older one.
+//! On a full disk, writes wait for space instead.
 
+use crate::base::disk_reserve::DiskReserve;
 use crate::base::vital;
 use parking_lot::{Condvar, Mutex};
-use relais_host::data_dir::{DataDir, Folders, NodeFile, write_atomically};
+use relais_host::data_dir::{DataDir, DataDirError, Folders, NodeFile, write_atomically};
 use relais_protocol::ids::DispatcherTerm;
 use relais_protocol::network::NodeAddress;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// The disk space for replacing a small file, with its directory entry.
+const SMALL_FILE_BYTES: u64 = 64 << 10;
+/// The pause before a write to a full disk is repeated.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(20);
 
 /// State that is not written yet.
 #[derive(Default)]
@@ -57,12 +65,13 @@ impl StateWriter {
     pub(crate) fn open(
         dir: Arc<Mutex<DataDir>>,
         folders: Folders,
+        reserve: Arc<DiskReserve>,
         dispatcher_term: DispatcherTerm,
     ) -> io::Result<Self> {
         let (written, _) = watch::channel(Written { version: 0, dispatcher_term });
         let pending = Mutex::default();
         let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, required_rules: AtomicU16::new(0) });
-        let writer = Writer { shared: shared.clone(), dir, folders };
+        let writer = Writer { shared: shared.clone(), dir, folders, reserve };
         vital::spawn_thread("relais-state", move || writer.run())?;
         Ok(Self(shared))
     }
@@ -132,6 +141,7 @@ struct Writer {
     shared: Arc<Shared>,
     dir: Arc<Mutex<DataDir>>,
     folders: Folders,
+    reserve: Arc<DiskReserve>,
 }
 
 impl Writer {
@@ -166,30 +176,53 @@ impl Writer {
             // The peers are in the same file, so write both at once.
             let saved = self.update(|node| {
                 node.dispatcher_term = node.dispatcher_term.max(dispatcher_term);
-                if let Some(peers) = peers {
-                    node.peers = peers;
+                if let Some(peers) = &peers {
+                    node.peers.clone_from(peers);
                 }
             });
             if let Err(error) = saved {
-                crate::base::exit::storage_failed(&format!("cannot save the highest dispatcher term: {error}"));
+                self.reserve.write_failed(&format!("cannot save the highest dispatcher term: {error}"));
             }
             self.shared
                 .written
                 .send_modify(|written| written.dispatcher_term = written.dispatcher_term.max(dispatcher_term));
         } else if let Some(peers) = peers
-            && let Err(error) = self.update(|node| node.peers = peers)
+            && let Err(error) = self.update(|node| node.peers.clone_from(&peers))
         {
             tracing::warn!(error, "could not save the addresses of the other nodes");
         }
         if let Some(bytes) = unsettled
-            && let Err(error) = write_atomically(&self.folders.unsettled(), &bytes, 0o600)
+            && let Err(error) = self.save_unsettled(&bytes)
         {
             tracing::warn!(%error, "could not save the results that are not committed yet");
         }
     }
 
-    fn update(&self, change: impl FnOnce(&mut NodeFile)) -> Result<(), String> {
-        self.dir.lock().update(change).map_err(|error| error.to_string())
+    fn update(&self, change: impl Fn(&mut NodeFile)) -> Result<(), String> {
+        let update = || self.dir.lock().update(&change);
+        self.when_there_is_space(0, update, DataDirError::is_full_disk).map_err(|error| error.to_string())
+    }
+
+    fn save_unsettled(&self, bytes: &[u8]) -> io::Result<()> {
+        let write = || write_atomically(&self.folders.unsettled(), bytes, 0o600);
+        self.when_there_is_space(bytes.len() as u64, write, relais_journal::is_disk_full)
+    }
+
+    /// Repeats a write while the disk is full. That is safe even after a failed sync, because each try writes a new file.
+    fn when_there_is_space<E>(
+        &self,
+        bytes: u64,
+        write: impl Fn() -> Result<(), E>,
+        is_disk_full: impl Fn(&E) -> bool,
+    ) -> Result<(), E> {
+        loop {
+            match write() {
+                Err(error) if is_disk_full(&error) && self.reserve.await_space(bytes + SMALL_FILE_BYTES) => {
+                    std::thread::sleep(FULL_DISK_PAUSE);
+                }
+                written => return written,
+            }
+        }
     }
 }
 
@@ -207,7 +240,8 @@ mod tests {
         let dir = DataDir::open(path).unwrap();
         let (folders, dispatcher_term) = (dir.folders().clone(), dir.node().dispatcher_term);
         let dir = Arc::new(Mutex::new(dir));
-        (dir.clone(), StateWriter::open(dir, folders, dispatcher_term).unwrap())
+        let reserve = Arc::new(DiskReserve::new(path.to_owned(), 0));
+        (dir.clone(), StateWriter::open(dir, folders, reserve, dispatcher_term).unwrap())
     }
 
     #[tokio::test]

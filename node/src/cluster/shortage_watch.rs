@@ -8,7 +8,7 @@
 //!   free ≥ limit + 1/8 ──► the journal is open again and catches up; the ballast file is created again
 //! ```
 //!
-//! The limit keeps the disk from filling up: a failed write ends the process with exit code 74.
+//! A job can fill the disk between two checks. The node's writes then draw on a [reserve](crate::base::disk_reserve), or wait.
 
 use crate::base::fitness::Trouble;
 use crate::base::gossip::Gossip;

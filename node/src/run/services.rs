@@ -2,6 +2,7 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::clocks::Clocks;
+use crate::base::disk_reserve::DiskReserve;
 use crate::base::gossip::Gossip;
 use crate::base::lost_journals::LostJournals;
 use crate::base::node::Node;
@@ -50,6 +51,8 @@ pub(crate) struct Services {
     pub node: Arc<Node>,
     /// What this node lacks, such as disk space.
     pub shortages: Arc<Shortages>,
+    /// The disk space that is set aside for a full disk.
+    pub reserve: Arc<DiskReserve>,
     /// Watches what it lacks.
     pub shortage_watch: Arc<ShortageWatch>,
     /// Publishes whether it is fit.
@@ -112,6 +115,8 @@ pub(crate) struct ServicesParts {
     pub seed: u64,
     /// Bytes of disk space below which the journal is closed.
     pub min_free: u64,
+    /// The disk space that is set aside for a full disk.
+    pub reserve: Arc<DiskReserve>,
     /// The names in the certificate of the HTTP API.
     pub http_names: BTreeSet<String>,
 }
@@ -171,6 +176,7 @@ impl Services {
             certificates,
             node,
             shortages,
+            reserve: parts.reserve,
             replica,
             gossip,
             clocks,
@@ -190,7 +196,7 @@ impl Services {
         let runtime = &self.node.runtime;
         vital::spawn(runtime, "fitness", self.fitness_watch.clone().run());
         vital::spawn(runtime, "handover", self.fitness_watch.clone().hand_over_when_due());
-        vital::spawn(runtime, "disk check", fitness::disk::watch(self.node.clone()));
+        vital::spawn(runtime, "disk check", fitness::disk::watch(self.node.clone(), self.reserve.clone()));
         vital::spawn(runtime, "journal status", self.replica.clone().watch_journal());
         vital::spawn(runtime, "replica", self.replica.clone().run());
         vital::spawn(runtime, "addresses", Addresses::new(self.node.clone(), self.replica.clone()).run());

@@ -1,7 +1,7 @@
 //! Starts a node: creates its parts in the order in which they need each other.
 
 use super::{addresses, identity, own_address};
-use crate::base::exit::storage_failed;
+use crate::base::disk_reserve::DiskReserve;
 use crate::base::journal_link::JournalLink;
 use crate::base::logging::print_line;
 use crate::base::node::{Node, NodeParts};
@@ -129,14 +129,17 @@ pub(super) async fn start(
             return Err(failed);
         }
     };
-    let store = open_store(&mut dir, identity.node).await?;
+    // These may have filled the disk, and opening the journal needs space.
+    if let Err(error) = clear_work_folder(&dir.folders().work()) {
+        tracing::warn!(%error, "could not remove the work folders of the last run");
+    }
+    let reserve = Arc::new(DiskReserve::new(dir.folders().path().to_owned(), config.min_free));
+    let store = open_store(&mut dir, identity.node, &reserve).await?;
+    reserve.maintain();
     let (id, name, incarnation) = (identity.node, dir.node().name.clone(), dir.node().incarnation);
     let output = super::worker::open_output(&config, dir.folders().output(), name.to_string())?;
     let output_clock = clock.clone();
     let output = output.with_clock(move || output_clock.unix());
-    if let Err(error) = clear_work_folder(&dir.folders().work()) {
-        tracing::warn!(%error, "could not remove the work folders of the last run");
-    }
     let mut facts = facts(&config, &name);
     note_isolation(&mut facts, &config, &users, spawner.as_ref()).await;
     if !config.witness {
@@ -153,7 +156,7 @@ pub(super) async fn start(
     let is_ephemeral = dir.node().ephemeral;
     let gateway_url = dir.node().gateway_url.clone();
     let dir = Arc::new(Mutex::new(dir));
-    let state_file = StateWriter::open(dir.clone(), folders.clone(), dispatcher_term)
+    let state_file = StateWriter::open(dir.clone(), folders.clone(), reserve.clone(), dispatcher_term)
         .map_err(|e| StartFailed(format!("cannot start the thread that writes the node's state: {e}")))?;
     let node = Node::new(NodeParts {
         id,
@@ -171,7 +174,7 @@ pub(super) async fn start(
     });
     let seed = entropy::random_u64();
     let http_names = http_names(&config, &node.name);
-    let parts = ServicesParts { dir, is_moved, output, seed, min_free: config.min_free, http_names };
+    let parts = ServicesParts { dir, is_moved, output, seed, min_free: config.min_free, reserve, http_names };
     let services = Services::new(node.clone(), parts);
     if node.identity.read().ca.can_sign() {
         // The other nodes would refuse an expired certificate.
@@ -253,15 +256,21 @@ fn spawner() -> Result<Spawner, StartFailed> {
 }
 
 /// Opens the journal. A damaged one is moved aside, and the node continues with an empty one under its next raft id.
-async fn open_store(dir: &mut DataDir, node: relais_protocol::ids::NodeId) -> Result<Store, StartFailed> {
+async fn open_store(
+    dir: &mut DataDir,
+    node: relais_protocol::ids::NodeId,
+    reserve: &Arc<DiskReserve>,
+) -> Result<Store, StartFailed> {
     loop {
         let raft = RaftId::new(node, dir.node().journal);
+        let (on_failure, on_full_disk) = (reserve.clone(), reserve.clone());
         let mut options = StoreOptions::new(
             dir.folders().journal().join("current"),
             raft,
-            Arc::new(|reason| storage_failed(&reason)),
+            Arc::new(move |reason| on_failure.write_failed(&reason)),
         );
         options.sync = sync_mode();
+        options.await_space = Some(Arc::new(move |bytes| on_full_disk.await_space(bytes)));
         match relais_journal::open(options).await.map_err(|error| open_failed(&error))? {
             Opened::Clean(store) => {
                 tracing::info!(raft = %store.id(), last = store.last_index(), "the journal is open");

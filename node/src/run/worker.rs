@@ -78,6 +78,7 @@ pub(super) fn start_worker(
             let messages = Arc::new(MessageExecutor::new(clock.clone(), files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock))
                 .with_files(files)
+                .with_disk_watch(services.shortages.own_disk.subscribe())
                 .with_file_cache(node.folders.file_cache())
                 .with_spare_folders(node.folders.spare());
             let exec = exec.with_control_groups(setup.groups).with_users(setup.users).with_address(setup.api);

@@ -148,6 +148,8 @@ fn majority(run: &mut Run) {
     let over = list.and_then(|list| Some(list["jobs"][0]["id"].as_str()?.to_owned())).expect("a job that is over");
     for number in 0..3 {
         let answer = until("a change that is answered 507", DETECTION_LIMIT, || {
+            // After a while, the nodes release their reserves.
+            full.iter().for_each(|disk| disks[*disk].fill(FREE_BYTES));
             let answer = scenario.cluster.nodes[number].ask("POST", &format!("/v1/jobs/{over}:cancel"), "{}");
             answer.filter(|answer| answer.status == 507)
         });
@@ -183,14 +185,10 @@ fn last_byte(run: &mut Run) {
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let full = scenario.cluster.others(dispatcher)[run.number % 2];
     let fault = scenario.inject(full, |_| disks[full].fill(0));
-    // It may have failed to write before it checked the free space.
+    await_limited(&scenario.cluster, full, true);
     let node = &mut scenario.cluster.nodes[full];
-    if node.runs() {
-        node.kill();
-    } else {
-        let ended = node.reap(Duration::from_secs(10));
-        assert_eq!(ended.code(), Some(74), "its end");
-    }
+    assert!(node.runs(), "a full disk does not end a node");
+    node.kill();
     disks[full].fill(0);
     scenario.cluster.nodes[full].start();
     await_limited(&scenario.cluster, full, true);

@@ -71,8 +71,9 @@ fn a_full_node_refuses_jobs_but_ends_and_deletes_them() {
     gate.open();
     cluster.await_state(&running, "succeeded");
     assert_eq!(status(&cluster, "POST", &format!("/v1/jobs/{}:cancel", waiting[0]), &json!({})), 200);
-    // A node that starts on a full disk behaves the same.
+    // A node that starts on a full disk behaves the same. Its reserve ends with its process.
     cluster.nodes[0].kill();
+    disk.fill(26 << 20);
     cluster.nodes[0].start();
     cluster.retry_until_accepted("DELETE", &format!("/v1/jobs/{ended}"), &Value::Null);
     refuses(&cluster, "POST", "/v1/jobs", &late);
@@ -84,9 +85,41 @@ fn a_full_node_refuses_jobs_but_ends_and_deletes_them() {
         cluster.nodes[0].ask("GET", &format!("/v1/jobs/{running}"), "").filter(|answer| answer.status == 404)
     });
     // With hardly any space left, the node writes nothing.
-    disk.fill(8 << 20);
-    refuses(&cluster, "PATCH", "/v1/cluster/settings", &json!({"retention": "1h"}));
+    cluster.until("a refused setting", |cluster| {
+        // After a while, the node releases its reserve.
+        disk.fill(8 << 20);
+        (status(cluster, "PATCH", "/v1/cluster/settings", &json!({"retention": "1h"})) == 507).then_some(())
+    });
     disk.empty();
     cluster.retry_until_accepted("POST", &format!("/v1/jobs/{}:cancel", waiting[1]), &json!({}));
     cluster.retry_until_accepted("POST", "/v1/jobs", &late);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_job_that_fills_the_disk_fails_and_its_node_carries_on() {
+    let (disk, cluster) = start_on_disks();
+    let submit =
+        |payload: Value| cluster.retry_until_accepted("POST", "/v1/jobs", &json!({"kind": "exec", "payload": payload}));
+    let id_of = |job: Value| job["id"].as_str().expect("an id").to_owned();
+    let gate = cluster.gate("end");
+    let bystander = id_of(submit(gate.payload("true")));
+    cluster.await_state(&bystander, "running");
+
+    let outside = disk.path().join("dump");
+    let has_space = |cluster: &Cluster| (cluster.nodes[0].ask("GET", "/readyz", "")?.status == 200).then_some(());
+    for script in
+        ["cat /dev/zero > dump; sleep 1000".to_owned(), format!("cat /dev/zero > '{}'; sleep 1000", outside.display())]
+    {
+        cluster.until("free space", has_space);
+        let dump = id_of(submit(json!({"command": ["sh", "-c", script]})));
+        cluster.await_state(&dump, "failed");
+        let job = cluster.retry_until_accepted("GET", &format!("/v1/jobs/{dump}"), &Value::Null);
+        assert!(job["error"].to_string().contains("was full"), "{job}");
+    }
+
+    std::fs::remove_file(outside).unwrap();
+    gate.open();
+    cluster.await_state(&bystander, "succeeded");
+    cluster.await_state(&id_of(submit(json!({"command": ["true"]}))), "succeeded");
 }

@@ -12,6 +12,7 @@ mod blocking;
 mod container;
 mod diagnosis;
 mod files;
+mod full_disk;
 mod health;
 mod isolation;
 mod job_files;
@@ -26,6 +27,7 @@ mod users;
 
 pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
+pub use full_disk::DiskSpace;
 pub use health::{HealthyInstance, HealthyInstances};
 pub use isolation::{NotIsolated, check_isolation};
 pub use job_files::FileStore;
@@ -42,6 +44,7 @@ use blocking::Unclaimed;
 use container::{Container, NeverRan, ReportFile};
 use diagnosis::{Command, Failure};
 use files::{AttemptFiles, SpareFolders};
+use full_disk::DiskWatch;
 use futures::future::{BoxFuture, Fuse, FutureExt};
 use health::{HealthWatch, Sensors, Surroundings};
 use job_files::{FileCache, PlaceError, Target};
@@ -57,6 +60,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::unix::pipe;
+use tokio::sync::watch;
 
 /// How long to wait for remaining output after the process has ended. Only a process that escaped its group could still
 /// write.
@@ -91,6 +95,7 @@ pub struct Exec {
     users: Arc<JobUsers>,
     healthy: HealthyInstances,
     spare: Option<Arc<SpareFolders>>,
+    disk_space: Option<watch::Receiver<DiskSpace>>,
 }
 
 impl Exec {
@@ -109,6 +114,7 @@ impl Exec {
             users: Arc::default(),
             healthy: HealthyInstances::default(),
             spare: None,
+            disk_space: None,
         }
     }
 
@@ -138,6 +144,12 @@ impl Exec {
     #[must_use]
     pub fn with_spare_folders(self, place: std::path::PathBuf) -> Self {
         Self { spare: SpareFolders::open(place).map(Arc::new), ..self }
+    }
+
+    /// Tells it when the disk of the work folder is full, so that it can stop the job that fills it.
+    #[must_use]
+    pub fn with_disk_watch(self, disk_space: watch::Receiver<DiskSpace>) -> Self {
+        Self { disk_space: Some(disk_space), ..self }
     }
 
     /// Changes the grace period.
@@ -291,6 +303,7 @@ impl Exec {
         };
         let is_contained = inside.is_some();
         let health = self.health_watch(task, &sensors, &start, inside);
+        let disk = DiskWatch::begin(self.disk_space.clone());
         let mut process = self.spawner.run(start);
         let (mut exit, cause) = {
             let mut pump = pin!(task.output.pump(stdout, stderr));
@@ -340,6 +353,7 @@ impl Exec {
         } else {
             status_of(exit, cause, &command, &task.node_name)
         };
+        disk.explain(task, &mut status).await;
         if matches!(status.outcome, Outcome::Failed | Outcome::TimedOut) {
             passing::keep_after_failure(self.store.as_deref(), task, &files, stop.clone()).boxed().await;
         } else if status.outcome == Outcome::Succeeded
@@ -391,7 +405,7 @@ impl Exec {
         tokio::time::timeout(STOP_NOTICE_TIMEOUT, noticed).await.is_ok()
     }
 
-    /// Waits for the end of the process, and ends it on a time-out, a stop request, or when it is unhealthy.
+    /// Waits for the end of the process, and ends it on a time-out, a stop request, or when it is unhealthy or fills the disk.
     async fn watch(
         &self,
         process: &mut Process,
@@ -407,6 +421,9 @@ impl Exec {
         let mut timeout = pin!(task.pause.timeout(task.timeout_ms));
         let mut signal_timer = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
+        let disk = DiskWatch::begin(self.disk_space.clone());
+        let written = self.spawner.write_counter(process);
+        let mut fills_disk = pin!(disk.until_filled(written, files.folder.as_deref(), &task.work_dir, &self.clock));
         let mut unhealthy = health
             .map_or_else(Fuse::terminated, |health| once_started(report, health.until_unhealthy()).boxed().fuse());
         loop {
@@ -419,6 +436,7 @@ impl Exec {
                     Cause::StopRequest(reason)
                 }
                 ms = &mut timeout, if cause.is_none() => Cause::Timeout(ms),
+                bytes = &mut fills_disk, if cause.is_none() => Cause::FilledDisk(bytes),
                 why = &mut unhealthy => Cause::Unhealthy(why),
                 () = &mut signal_timer, if next_signal.is_some() => {
                     if next_signal.take() == Some(Signal::SIGTERM) {

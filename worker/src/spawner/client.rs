@@ -142,6 +142,15 @@ impl Spawner {
         Process { token, exit, ended: false, queue: self.queue.clone() }
     }
 
+    /// Returns a function that counts the bytes that a running process and its descendants have written. That function can block.
+    pub(crate) fn write_counter(&self, process: &Process) -> impl Fn() -> Option<u64> + Send + use<> {
+        let (shared, token) = (Arc::clone(&self.shared), process.token);
+        move || {
+            let pid = shared.pending.lock().get(&token)?.pid?;
+            Some(processes::bytes_written(pid))
+        }
+    }
+
     /// Sets the lease, and resumes paused processes. At `until_ms` by [`boot_ms`](super::boot_ms), every `leased` process is
     /// paused, and after `pause_limit_ms` more it is killed. The spawner keeps the time itself, so this also happens if the
     /// node hangs.

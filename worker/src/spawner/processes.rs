@@ -284,6 +284,16 @@ pub(super) fn with_descendants(mut unvisited: Vec<i32>) -> BTreeSet<i32> {
     found
 }
 
+/// Returns the bytes that a process and its descendants have written to any file or pipe. The kernel adds those of a child that
+/// has ended to its parent.
+pub(super) fn bytes_written(pid: i32) -> u64 {
+    let of_process = |pid: i32| {
+        let counters = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok())
+    };
+    with_descendants(vec![pid]).into_iter().filter_map(of_process).sum()
+}
+
 /// Returns when a process was started, in clock ticks, or `None` if it is gone or hangs.
 pub(super) fn start_time(pid: i32) -> Option<u64> {
     proc_files::unless_hung(pid, "stat", move || stat_field(pid, STAT_START_TIME))?

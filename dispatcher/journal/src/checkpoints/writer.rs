@@ -31,6 +31,8 @@ const BACKUP_PAUSE: Duration = Duration::from_millis(1);
 const SHRINK_FACTOR: u64 = 4;
 /// The most bytes of such a copy. The next checkpoint waits for it, and the ledger waits for that one.
 const COMPACT_BYTES_MAX: u64 = 32 << 20;
+/// The disk space that sled may need besides the rows: it allocates whole segments.
+const SLED_OVERHEAD_BYTES: u64 = 1 << 20;
 
 /// The content of a new checkpoint.
 pub(crate) struct CheckpointDraft {
@@ -310,6 +312,10 @@ impl CheckpointWriter {
         if let Some((key, _)) = draft.changes.iter().find(|(key, _)| key.len() > KEY_BYTES_MAX) {
             return Err(StoreError::Damaged(format!("a key of {} bytes is too long", key.len())));
         }
+        // Sled can't repeat a failed write, so wait for the space first. The spare database also gets the previous changes.
+        let bytes: usize = draft.changes.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
+        self.syncer().await_space(2 * bytes as u64 + SLED_OVERHEAD_BYTES);
+
         let (database, mut meta) = self.take_spare()?;
         meta.applied = draft.applied;
         meta.membership = draft.membership;

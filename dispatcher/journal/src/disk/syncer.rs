@@ -36,9 +36,21 @@ pub struct Counters {
     pub votes_granted: AtomicU64,
 }
 
-/// Called once, with the reason, when a write or a sync has failed. The process must then exit (with code 74). Nothing
+/// Called once, with the reason, when a write or a sync has failed. The process must then exit or restart. Nothing
 /// is acknowledged after the failure.
 pub type OnFatal = Arc<dyn Fn(String) + Send + Sync>;
+
+/// Blocks until the disk has this many free bytes. Returns `false` if the store should stop waiting.
+pub type AwaitSpace = Arc<dyn Fn(u64) -> bool + Send + Sync>;
+
+/// The pause before a write to a full disk is repeated. A disk without free inodes seems to have space all along.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns whether an error means that the disk or the user's quota is full.
+#[must_use]
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
 
 /// How the store syncs. Only tests change the default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -113,6 +125,7 @@ pub(crate) struct Syncer {
     is_full: AtomicBool,
     steps: AtomicU32,
     on_fatal: OnFatal,
+    await_space: Option<AwaitSpace>,
 }
 
 impl Syncer {
@@ -126,7 +139,32 @@ impl Syncer {
     ) -> Self {
         let (failed, is_full) = (AtomicBool::new(false), AtomicBool::new(false));
         let (flush_progress, steps) = (FlushProgress::default(), AtomicU32::new(0));
-        Self { counters, flush_progress, mode, disk, dir, failed, is_full, steps, on_fatal }
+        Self { counters, flush_progress, mode, disk, dir, failed, is_full, steps, on_fatal, await_space: None }
+    }
+
+    /// Makes writes wait for space instead of failing.
+    pub(crate) fn with_await_space(self, await_space: Option<AwaitSpace>) -> Self {
+        Self { await_space, ..self }
+    }
+
+    /// Waits until the disk has `bytes` free. Returns `false` if this store doesn't wait.
+    pub(crate) fn await_space(&self, bytes: u64) -> bool {
+        self.await_space.as_ref().is_some_and(|wait| wait(bytes))
+    }
+
+    /// Repeats a write of `bytes` while the disk is full. Never use it for a sync: after a failed one, the kernel may have
+    /// dropped the data.
+    pub(crate) fn write_when_there_is_space<T>(
+        &self,
+        bytes: u64,
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            match write() {
+                Err(error) if is_disk_full(&error) && self.await_space(bytes) => std::thread::sleep(FULL_DISK_PAUSE),
+                written => return written,
+            }
+        }
     }
 
     /// Returns how long a writer takes for its next command. Only writers that run as tasks use it.
@@ -227,4 +265,23 @@ impl Syncer {
 /// Syncs the names in a folder, so that new files in it survive a power cut.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_to_a_full_disk_is_repeated() {
+        let is_written = |first_error: io::ErrorKind, keeps_waiting: bool| {
+            let syncer = Syncer::new(SyncMode::default(), None, PathBuf::new(), Arc::new(drop), Arc::default());
+            let syncer = syncer.with_await_space(Some(Arc::new(move |_| keeps_waiting)));
+            let mut error = Some(first_error);
+            syncer.write_when_there_is_space(1, || error.take().map_or(Ok(()), |kind| Err(kind.into()))).is_ok()
+        };
+
+        assert!(is_written(io::ErrorKind::StorageFull, true));
+        assert!(!is_written(io::ErrorKind::StorageFull, false));
+        assert!(!is_written(io::ErrorKind::ReadOnlyFilesystem, true));
+    }
 }

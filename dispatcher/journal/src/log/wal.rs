@@ -18,7 +18,7 @@
 
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::disk::StoreError;
-use crate::disk::syncer::{Synced, Syncer};
+use crate::disk::syncer::{Synced, Syncer, is_disk_full};
 use crate::log::frame;
 use crate::log::memory_index::{Append, EntryInfo, MemoryIndex, Predecessor};
 use crate::log::state::HighWaterMark;
@@ -357,7 +357,8 @@ impl Wal {
         let number = self.number() + 1;
         self.leftovers.retain(|leftover| *leftover != number);
         let path = path(&self.dir, number);
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+        let create = || OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = self.syncer.write_when_there_is_space(GROWTH, create)?;
         let next = before.next_index();
         self.segments.push_back(Segment { number, first: next, next_index: next });
         (self.file, self.end, self.length, self.previous) = (Some(file), 0, 0, number);
@@ -376,9 +377,16 @@ impl Wal {
             bytes.resize((self.length - self.end) as usize, 0);
         }
         let file = self.file.as_ref().expect("a file was begun");
-        file.write_all_at(&bytes, self.end)?;
+        self.syncer.write_when_there_is_space(bytes.len() as u64, || file.write_all_at(&bytes, self.end))?;
+        let start = self.end;
         (self.end, self.previous) = (end, sum);
-        self.syncer.sync_log(&path(&self.dir, self.number()), || file.sync_data())
+
+        let synced = self.syncer.sync_log(&path(&self.dir, self.number()), || file.sync_data());
+        if synced.as_ref().is_err_and(is_disk_full) {
+            // The node restarts by itself now. It must not read this record from the kernel's cache and take it for stored.
+            file.set_len(start)?;
+        }
+        synced
     }
 }
 

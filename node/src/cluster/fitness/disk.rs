@@ -1,6 +1,7 @@
 //! Checks that the data directory is there and takes writes. An idle node writes nothing, and files that are already open notice
 //! neither a deletion nor a read-only mount. So the check writes a new file.
 
+use crate::base::disk_reserve::DiskReserve;
 use crate::base::exit::storage_failed;
 use crate::base::fitness::Trouble;
 use crate::base::node::Node;
@@ -30,15 +31,16 @@ enum DiskFault {
 }
 
 /// Checks as long as the node runs.
-pub(crate) async fn watch(node: Arc<Node>) {
+pub(crate) async fn watch(node: Arc<Node>, reserve: Arc<DiskReserve>) {
     for round in 1u64.. {
         node.next_tick(SECOND).await;
 
         let troubles = node.fitness.troubles();
         let syncs = round % CHECKS_PER_SYNC == 0 || troubles.contains_key(&Trouble::BrokenDisk);
         let has_space = !troubles.contains_key(&Trouble::LowSpace);
-        let folders = node.folders.clone();
+        let (folders, reserve) = (node.folders.clone(), reserve.clone());
         let work = spawn_blocking(move || {
+            reserve.maintain();
             let checked = check(&folders, syncs);
             if checked.is_ok() && has_space {
                 keep_ballast(&folders);

@@ -19,6 +19,8 @@ pub(super) enum Cause {
     Timeout(u64),
     StopRequest(StopReason),
     Unhealthy(String),
+    /// The node's disk is full, and the attempt takes this many bytes of it.
+    FilledDisk(u64),
 }
 
 pub(super) fn not_prepared(error: &prepare::PrepareError) -> AttemptStatus {
@@ -65,6 +67,14 @@ pub(super) fn status_of(
         (Some(Cause::StopRequest(reason)), _) => AttemptStatus::stopped(reason),
         (Some(Cause::Timeout(ms)), _) => AttemptStatus::timed_out(ms),
         (Some(Cause::Unhealthy(why)), _) => AttemptStatus::failed(ErrorKind::Worker, why),
+        (Some(Cause::FilledDisk(bytes)), _) => {
+            let size = rough_bytes_text(bytes);
+            let message = format!(
+                "stopped because the disk of node `{node}` was full, after the job had written {size} to it; write \
+                 large files to another disk, or free some space"
+            );
+            AttemptStatus::failed(ErrorKind::Worker, message)
+        }
         (None, Exit { memory_shortage: Some(shortage), .. }) => {
             AttemptStatus::failed(ErrorKind::Signal, out_of_memory(*shortage))
         }
