@@ -16,7 +16,7 @@ use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, HashMap};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -184,6 +184,8 @@ impl Rule {
 
 /// The interval at which an idle thread checks whether to exit.
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The proxy forgets a sender that is not a node once it has gone this long without an answer.
+const STRANGER_IDLE_LIMIT: Duration = Duration::from_secs(10);
 const PACKET_BYTES_MAX: usize = 65_535;
 
 #[derive(Debug)]
@@ -225,7 +227,7 @@ impl Wire {
     /// Forwards the packets that arrive at the proxy address of a node.
     fn serve(self: Arc<Self>, number: usize, add_node: &Arc<UdpSocket>, node: SocketAddr) {
         let mut random = StdRng::seed_from_u64(number as u64);
-        let mut strangers: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
+        let mut strangers: HashMap<SocketAddr, Weak<UdpSocket>> = HashMap::new();
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         let mut count = 0u64;
         while let Some((length, source)) = self.receive(add_node, &mut buffer) {
@@ -237,9 +239,10 @@ impl Wire {
                     self.apply_rule((from, number), packet, (number as u64) << 48 | count << 1, &mut random);
                 }
                 None => {
-                    let through =
-                        strangers.entry(source).or_insert_with(|| self.pass_through(add_node.clone(), source));
-                    Packet { from: through.clone(), to: node, bytes }.forward();
+                    let known = strangers.get(&source).and_then(Weak::upgrade);
+                    let through = known.unwrap_or_else(|| self.pass_through(add_node.clone(), source));
+                    strangers.insert(source, Arc::downgrade(&through));
+                    Packet { from: through, to: node, bytes }.forward();
                 }
             }
         }
@@ -268,7 +271,11 @@ impl Wire {
         let (wire, own) = (self.clone(), through.clone());
         thread::spawn(move || {
             let mut buffer = vec![0; PACKET_BYTES_MAX];
-            while let Some((length, _)) = wire.receive(&own, &mut buffer) {
+            // Each probe of a node's port comes from a new address, so thousands of these threads would pile up during an outage.
+            own.set_read_timeout(Some(STRANGER_IDLE_LIMIT)).expect("a socket accepts a timeout");
+            while !wire.ended.load(Ordering::Acquire)
+                && let Ok((length, _)) = own.recv_from(&mut buffer)
+            {
                 // As for nodes, a packet that can't be sent is lost.
                 let _ = add_node.send_to(&buffer[..length], stranger);
             }
