@@ -54,8 +54,6 @@ pub trait WorkerContext: Send + Sync + 'static {
     fn left(&self);
     /// Returns whether this node is the whole cluster. Then no other node can take over its jobs.
     fn is_alone(&self) -> bool;
-    /// Returns whether all nodes can read a result with the usage of its attempt.
-    fn knows_usage(&self) -> bool;
 }
 
 enum InboxItem {
@@ -461,12 +459,8 @@ impl WorkerActor {
         }
 
         let (executors, handle, me) = (self.parts.executors.clone(), self.handle.clone(), self.parts.me);
-        let context = Arc::clone(&self.parts.context);
         self.parts.runtime.spawn(async move {
-            let mut ended = executors.run(task, stopped).await;
-            if ended.usage.is_some() && !context.knows_usage() {
-                ended.usage = None;
-            }
+            let ended = executors.run(task, stopped).await;
             handle.progress.end((order.job, order.fence));
             if ended.stopped == Some(StopReason::Shutdown) {
                 handle.input(Input::Finish);

@@ -11,7 +11,6 @@ use relais_core::dispatcher::{Input, Now};
 use relais_dispatcher::DispatcherContext;
 use relais_host::data_dir::Folders;
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
 use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Orders, OrdersAnswer, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
@@ -150,12 +149,6 @@ impl relais_worker::actor::WorkerContext for NodeOfWorker {
 
     fn left(&self) {
         self.departure.left.notify_waiters();
-    }
-
-    fn knows_usage(&self) -> bool {
-        let ledger = self.node.ledger.read();
-        // A ledger that has no nodes yet allows the newest rules.
-        ledger.node(self.node.id).is_some() && Feature::Usage.is_in(ledger.rules())
     }
 
     fn is_alone(&self) -> bool {

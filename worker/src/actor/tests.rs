@@ -48,10 +48,6 @@ impl WorkerContext for Node {
 
     fn left(&self) {}
 
-    fn knows_usage(&self) -> bool {
-        true
-    }
-
     fn is_alone(&self) -> bool {
         false
     }

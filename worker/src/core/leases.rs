@@ -45,7 +45,7 @@ impl Worker {
         // only among those that the heartbeat listed.
         let lists_all_attempts =
             || sent.is_heartbeat && self.running.values().all(|running| running.started_at < sent.sent_at);
-        if !self.is_leased(now) && !lists_all_attempts() && !is_planted("resumed-without-asking") {
+        if !self.is_leased(now) && !lists_all_attempts() {
             self.heartbeat_at = now;
             return;
         }

@@ -14,7 +14,6 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
@@ -43,8 +42,6 @@ pub(super) struct Schedules {
 /// The state of one schedule.
 struct ActiveSchedule {
     times: Timetable,
-    /// Whether all replicas can read the first of the missed times.
-    tells_first: bool,
     of: Stamp,
     missed: Missed,
     /// Whether a run is skipped or cancelled if two are due at once.
@@ -82,7 +79,7 @@ impl MissedTimes {
 }
 
 impl ActiveSchedule {
-    fn of(row: &ScheduleRow, log: &FiringLog, tells_first: bool) -> Option<Self> {
+    fn of(row: &ScheduleRow, log: &FiringLog) -> Option<Self> {
         let schedule = &row.schedule;
         let times = Timetable::of(schedule)
             .inspect_err(|error| tracing::error!(schedule = %schedule.name, %error, "a stored schedule has an invalid cron expression or time zone and will not run"))
@@ -90,7 +87,6 @@ impl ActiveSchedule {
         let next = times.next_after(log.settled);
         Some(Self {
             times,
-            tells_first,
             of: row.defined,
             missed: schedule.missed,
             is_exclusive: matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace),
@@ -139,7 +135,7 @@ impl ActiveSchedule {
     fn finish_missed(&mut self, name: &ScheduleName, records: &mut Vec<Record>) {
         let late = std::mem::take(&mut self.late);
         if let Some((scheduled_at, count)) = late.dropped {
-            let fields = late.first.filter(|_| self.tells_first).map(field::Time).into_iter().collect();
+            let fields = late.first.map(field::Time).into_iter().collect();
             records
                 .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }
@@ -165,7 +161,7 @@ impl Schedules {
     pub(super) fn begin(&mut self, ledger: &Ledger) {
         *self = Self::default();
         for (row, log) in ledger.schedules() {
-            self.schedule(ledger, row, log);
+            self.schedule(row, log);
         }
     }
 
@@ -177,15 +173,14 @@ impl Schedules {
                 self.next.remove(&(next, name.clone()));
             }
             if let Some((row, log)) = ledger.schedule(name) {
-                self.schedule(ledger, row, log);
+                self.schedule(row, log);
             }
         }
     }
 
-    fn schedule(&mut self, ledger: &Ledger, row: &ScheduleRow, log: &FiringLog) {
+    fn schedule(&mut self, row: &ScheduleRow, log: &FiringLog) {
         let name = &row.schedule.name;
-        let tells_first = Feature::ScheduleRuns.is_in(ledger.rules());
-        let Some(schedule) = ActiveSchedule::of(row, log, tells_first).filter(|_| !row.paused) else { return };
+        let Some(schedule) = ActiveSchedule::of(row, log).filter(|_| !row.paused) else { return };
         self.next.extend(schedule.next.map(|next| (next, name.clone())));
         self.active.insert(name.clone(), schedule);
     }

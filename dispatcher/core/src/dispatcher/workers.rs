@@ -9,7 +9,6 @@ use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::feature::{Feature, rules_of};
-use relais_protocol::fields::field;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
@@ -219,7 +218,7 @@ impl DispatcherCore {
         }
         let new = report.finished.into_iter().filter(|f| self.workers.finishing.insert((f.job, f.fence)));
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
-        let ends = new.map(|finish| Record::Finish(Box::new(storable(finish, ledger))));
+        let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
         let records: Vec<Record> = ends.chain(node_state).collect();
         let answer =
             ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop }.with_leases(grown);
@@ -355,14 +354,6 @@ fn reassigned_attempts(ledger: &Ledger, report: &Report) -> Vec<(JobId, Fence)> 
     let belongs =
         |(job, fence): &(JobId, Fence)| ledger.running_job(*job, *fence).is_some_and(|(_, on)| on == report.node);
     report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt)).collect()
-}
-
-/// A worker can be wrong about the rules of the cluster. Its result must not be refused because of the usage in it.
-fn storable(mut finish: Finish, ledger: &Ledger) -> Finish {
-    if finish.fields.usage().is_some() && !Feature::Usage.is_in(ledger.rules()) {
-        finish.fields.remove::<field::Usage>();
-    }
-    finish.bounded()
 }
 
 /// Returns whether a cancelled attempt can't start, because its worker runs another job with the same instance or the same unit,

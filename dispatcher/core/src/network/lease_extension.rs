@@ -7,7 +7,6 @@ use super::{Links, RoundTrip};
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::document::LEASE_EXTENSION;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
@@ -38,10 +37,7 @@ impl LeaseExtension {
     pub fn next(&mut self, now: Mono, ledger: &Ledger, links: &Links, voters: &BTreeSet<NodeId>) -> Option<Record> {
         let needed_ms = needed_ms(links, voters);
         let is_due = self.is_due(now, ledger.lease_extension_ms(), needed_ms);
-
-        // A dispatcher of an earlier version would not wait for the longer leases.
-        let is_allowed = || Feature::NetworkReports.is_in(ledger.rules());
-        (is_due && is_allowed()).then(|| Record::put_state(LEASE_EXTENSION, needed_ms.to_string()))
+        is_due.then(|| Record::put_state(LEASE_EXTENSION, needed_ms.to_string()))
     }
 
     fn is_due(&mut self, now: Mono, stored_ms: u64, needed_ms: u64) -> bool {

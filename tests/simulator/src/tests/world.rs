@@ -88,7 +88,6 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("settled-forgotten", "worker's core", Profile::Any, 9),
     ("fenced-not-reported", "worker's core", Profile::Any, 21),
     ("expired-lease-kills", "worker's core", Profile::Outages, 1),
-    ("resumed-without-asking", "worker's core", Profile::Leases, 1),
     ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
     ("removal-ignores-majority", "voters' core", Profile::Removals, 8),
