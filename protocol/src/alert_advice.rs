@@ -17,6 +17,7 @@ impl AlertState {
         let arguments = match (self.work.kind, self.facts.whole) {
             (WorkKind::Approval, run) => format!("approve {} {}", run?, self.work.step.as_ref()?),
             (WorkKind::Fitness, _) => format!("node show {}", subject.name()?),
+            (WorkKind::Duplicates, _) => format!("show {}", self.alert.cause.job?),
             (WorkKind::Worker, _) => "workers".to_owned(),
             (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode, Some(id)) => match subject {
                 _ if self.alert.event == AlertEvent::Failed => format!("retry {id}"),

@@ -38,11 +38,13 @@ pub enum WorkKind {
     OnNode,
     /// The start of a workflow that follows others.
     Follower,
+    /// The at-most-once jobs that both sides of a split started. Only a person can close this alert.
+    Duplicates,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 12] = [
+    pub const NAMES: [&str; 13] = [
         "subject",
         "scheduled_runs",
         "run",
@@ -55,6 +57,7 @@ impl WorkKind {
         "fitness",
         "on_node",
         "follower",
+        "duplicates",
     ];
 
     /// Returns the name that the API uses.
@@ -265,6 +268,7 @@ impl AlertState {
             (WorkKind::Fitness, AlertEvent::Recovered) => format!("{what} is fit again"),
             (WorkKind::Fitness, _) => format!("{what} is unfit"),
             (WorkKind::Others, _) => format!("{what} has had trouble {} times", current.count),
+            (WorkKind::Duplicates, _) => format!("both sides of a split started {what}"),
             (_, AlertEvent::Waiting) => match &self.facts.params {
                 Some(params) => format!("{what} waits for an approval, with {params}"),
                 None => format!("{what} waits for an approval"),
@@ -301,6 +305,8 @@ impl AlertState {
             WorkKind::ExpectedFile => format!("the expected file of {owner}"),
             WorkKind::Worker => format!("the tasks of {owner}"),
             WorkKind::Others => format!("further work of {owner}"),
+            WorkKind::Duplicates if self.alert.count == 1 => "an at-most-once job".to_owned(),
+            WorkKind::Duplicates => format!("{} at-most-once jobs", self.alert.count),
         };
         self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
     }

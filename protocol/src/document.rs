@@ -26,6 +26,8 @@ pub const VOTER_IDS: &str = "voter_ids";
 pub const LEASE_EXTENSION: &str = "lease_extension";
 /// The one with the last fencing token that an instance of a service has got.
 pub const SERVICE_FENCE: &str = "service_fence";
+/// The name of the state that says when the cluster was last restored from a backup.
+pub const LAST_RESTORE: &str = "last_restore";
 
 /// The kinds of documents. Each has its own names. New ones go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -155,6 +155,9 @@ pub enum Feature {
     /// Without evidence against a node, probation and the wait for another node delay a job by 30 seconds at most. A poll for a
     /// file is no failure.
     BoundedDelays,
+    /// A job that failed because its attempt was lost still accepts that attempt's result. At-most-once work doesn't start
+    /// while the other side of a split may start it too, or if the cluster before a restore may have run it.
+    AtMostOnce,
 }
 
 impl Feature {
@@ -229,7 +232,7 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
-            Self::PausedAttempts | Self::BoundedDelays => 9,
+            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce => 9,
         }
     }
 

@@ -126,6 +126,29 @@ impl Job {
         self.cancel.as_ref().is_some_and(|cancel| !cancel.follows_failure())
     }
 
+    /// Returns whether the job counts as failed although it may have done its work.
+    #[must_use]
+    pub fn has_unknown_outcome(&self) -> bool {
+        let Some(error) = self.error.as_ref().filter(|_| self.state == JobState::Failed) else { return false };
+        let is_lost = matches!(error.kind, ErrorKind::Lost | ErrorKind::LostTooOften);
+        // Releases before 0.9.0 didn't write the prefix.
+        let may_have_run = || error.message.starts_with(JobError::OUTCOME_UNKNOWN) || self.lost_attempt().is_some();
+        is_lost && may_have_run() && !self.role().merge_rule().is_replaced_when_it_ends
+    }
+
+    /// Returns the fencing token of the newest attempt, if that attempt was lost.
+    #[must_use]
+    pub fn lost_attempt(&self) -> Option<Fence> {
+        let last = self.attempts.last()?;
+        (last.end.as_ref()?.outcome == AttemptOutcome::Lost).then_some(last.fence)
+    }
+
+    /// Returns the [number](WebhookDelivery::rerun) of the webhook for the current ending.
+    #[must_use]
+    pub fn webhook_number(&self) -> u16 {
+        self.notice.as_ref().map_or(self.rerun, |notice| notice.rerun)
+    }
+
     /// Returns the current ending, if the job has ended.
     #[must_use]
     pub fn ending(&self) -> Option<Ending> {
@@ -280,6 +303,16 @@ pub struct JobError {
     pub kind: ErrorKind,
     /// The error message.
     pub message: String,
+}
+
+impl JobError {
+    const OUTCOME_UNKNOWN: &str = "outcome unknown";
+
+    /// Returns the error of a job that [may have done its work](Job::has_unknown_outcome).
+    #[must_use]
+    pub fn outcome_unknown(kind: ErrorKind, why: &str) -> Self {
+        Self { kind, message: format!("{}: {why}", Self::OUTCOME_UNKNOWN) }
+    }
 }
 
 /// The type of an error: `error.type` in the API.

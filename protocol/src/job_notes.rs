@@ -55,6 +55,36 @@ impl Job {
         self.attempts.iter().rev().find_map(|attempt| attempt.fields.allowance()).copied()
     }
 
+    /// Returns whether a queued job is set aside because the other side of a split may start it too.
+    #[must_use]
+    #[inline]
+    pub fn is_held_for_peer(&self) -> bool {
+        self.spec.fields.hidden::<field::HeldForPeer>().is_some()
+    }
+
+    /// Sets the job aside, or ends that.
+    pub fn set_held_for_peer(&mut self, is_held: bool) {
+        if is_held {
+            self.spec_mut().fields.set_hidden(field::HeldForPeer(()));
+        } else if self.is_held_for_peer() {
+            self.spec_mut().fields.remove_hidden::<field::HeldForPeer>();
+        }
+    }
+
+    /// Returns the steps of a run's current round whose results arrived after they had been given up.
+    #[must_use]
+    pub fn late_steps(&self) -> &[String] {
+        self.spec.fields.hidden::<field::LateSteps>().map_or(&[], Vec::as_slice)
+    }
+
+    /// Adds a step to [`Job::late_steps`].
+    pub fn add_late_step(&mut self, step: &str) {
+        if !self.late_steps().iter().any(|known| known == step) {
+            let steps = [self.late_steps(), &[step.to_owned()]].concat();
+            self.spec_mut().fields.set_hidden(field::LateSteps(steps));
+        }
+    }
+
     /// Returns when an instance became healthy.
     #[must_use]
     pub fn healthy_at(&self) -> Option<UnixMs> {
@@ -200,6 +230,7 @@ impl Job {
         spec.fields.remove_hidden::<field::Receipts>();
         spec.fields.remove_hidden::<field::TimedOut>();
         spec.fields.remove_hidden::<field::Descendants>();
+        spec.fields.remove_hidden::<field::LateSteps>();
         spec.fields.remove::<field::Latest>();
 
         let has_other_version = next_round.hidden::<field::Workflow>().is_some();

@@ -23,7 +23,7 @@ use crate::link::{Parent, WaitFor};
 use crate::queue_name::QueuePattern;
 use crate::run::Run;
 use crate::service::Instance;
-use crate::spec::{JobSpec, Origin};
+use crate::spec::{JobSpec, OnLost, Origin};
 use crate::step::{Step, Version};
 use crate::time::UnixMs;
 use crate::watch::Watch;
@@ -229,6 +229,12 @@ impl Job {
     #[must_use]
     pub fn executes(&self) -> bool {
         self.role().takes_slot() || matches!(self.role(), JobRole::Wait(_, WaitFor::Child { .. }))
+    }
+
+    /// Returns whether the job has `on_lost: fail`. Service instances have that too, but their service replaces them.
+    #[must_use]
+    pub fn runs_at_most_once(&self) -> bool {
+        self.spec.options().retry.on_lost == OnLost::Fail && self.role().starter() == rules::Starter::Queue
     }
 
     /// Returns whether it is a [trial](crate::trial), or the step of one. The steps that 0.7.0 has made don't know that.

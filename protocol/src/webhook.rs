@@ -36,7 +36,7 @@ impl fmt::Debug for Webhook {
 /// The delivery of a job's webhook.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WebhookDelivery {
-    /// The run of the job that ended, see `Job::rerun`.
+    /// Numbers the job's endings, so that each has its own webhook id. It equals `Job::rerun` unless a failure was overruled.
     #[serde(rename = "life")]
     pub rerun: u16,
     /// The state of the delivery.
@@ -67,7 +67,7 @@ pub enum DeliveryState {
 pub struct DeliveryResult {
     /// The job that ended.
     pub job: JobId,
-    /// The run of the job that ended.
+    /// The [number](WebhookDelivery::rerun) of the delivery.
     #[serde(rename = "life")]
     pub rerun: u16,
     /// The new state of the delivery.

@@ -105,6 +105,16 @@ impl RunsInMemory {
         ]);
     }
 
+    /// Continues as the cluster that is restored from a backup of this one.
+    pub fn restore(&mut self) {
+        let facts = Box::new(self.ledger.node(NODE).expect("the only node").facts.clone());
+        self.ledger.restore(Index(self.ledger.applied().0 + 1), ClusterId(2), "n1", NOW);
+
+        let incarnation = Incarnation(2);
+        self.apply(vec![Record::Promote { node: NODE, incarnation }]);
+        self.apply(vec![Record::NodeUp { node: NODE, incarnation, facts }]);
+    }
+
     /// Merges the other side row by row, and calls the driver after each row.
     pub fn merge(&mut self, other: &Self) {
         let [ours, theirs] = [&*self, other].map(|side| (side.ledger.lineage(), side.ledger.applied()));

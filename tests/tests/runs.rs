@@ -1,5 +1,6 @@
 //! The driver of workflows on a ledger in memory: stored versions, large results, and records that are too long.
 
+mod at_most_once;
 mod merges;
 
 use relais_protocol::codec::encoded_len;

@@ -369,7 +369,8 @@ impl Worker {
                 effects.push(Effect::Start(start));
             }
             Order::Stop { job, fence, report } => {
-                if !report {
+                // An attempt that has ended meanwhile keeps its result, which the dispatcher may still accept.
+                if !report && !self.unsettled.contains_key(&(job, fence)) {
                     // Also if the attempt has not started: a late order must not start it.
                     self.settle((job, fence));
                 }

@@ -32,6 +32,7 @@ use relais_protocol::record::{Outcome, Record};
 use relais_protocol::role::JobRole;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::workflow::{Answer, RunChange, RunRecord};
+use relais_spec::Warning;
 use relais_spec::json;
 use relais_workflow::state::{Progress, StepState};
 use relais_workflow::{StepKind, Workflow, params};
@@ -126,11 +127,20 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// Responds with a run that was changed at `index`. If this node has not applied that yet, or has no memory for the run,
 /// the response has only the id.
 async fn changed(api: &Api, id: JobId, index: Index, status: StatusCode) -> HandlerResult {
+    changed_with_warnings(api, (id, index), status, Vec::new()).await
+}
+
+async fn changed_with_warnings(
+    api: &Api,
+    (id, index): (JobId, Index),
+    status: StatusCode,
+    warnings: Vec<String>,
+) -> HandlerResult {
     wait_until_applied(api, index).await;
     let run = api.backend.ledger().job(id);
     // An error would say that nothing has changed.
     if let Some(run) = run
-        && let Ok(response) = respond(api, run, status, true).await
+        && let Ok(response) = respond(api, run, status, true, warnings).await
     {
         return Ok(response);
     }
@@ -157,7 +167,7 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     if let Some(wait) = wait.filter(|_| !run.state.is_terminal()) {
         run = read::await_end(api, run.id, wait).await.map_or(run, |(later, _)| later);
     }
-    respond(api, run, StatusCode::OK, has_results).await
+    respond(api, run, StatusCode::OK, has_results, Vec::new()).await
 }
 
 fn record(run: &Job, change: RunChange) -> Record {
@@ -220,8 +230,9 @@ pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
         let request = &as_submitter(api, request).await?;
         return jobs::retry::one(api, request, &request.object).await;
     }
-    let (id, index) = retry::commit_round(api, request).await?;
-    jobs::job_response(api, id, index, StatusCode::OK).await
+    let (committed, warnings) = retry::commit_round(api, request).await?;
+    let warnings = warnings.into_iter().map(|detail| Warning::new("", detail)).collect();
+    jobs::retry::respond(api, committed, 0, warnings).await
 }
 
 #[derive(Deserialize, ToSchema)]

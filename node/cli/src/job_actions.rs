@@ -117,7 +117,7 @@ struct BulkSelection {
     /// Only print how many jobs would be changed; for the retry of a run, which steps would run
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before many jobs are changed, or before a step that has succeeded is repeated
+    /// Do not ask before many jobs are changed, or before work may be done twice
     #[arg(long)]
     yes: bool,
 }
@@ -370,8 +370,10 @@ impl BulkSelection {
     /// Posts `/v1/jobs:action` for all selected jobs. At a terminal, asks before.
     async fn run(&self, printer: Printer, client: &Client, action: &str, body: String) -> Result<u8, Failure> {
         self.filter.warn_of_unknown_names(client).await?;
-        if !self.dry_run && !self.yes && printer.can_ask() {
+        let asks = !self.dry_run && !self.yes && printer.can_ask();
+        if asks {
             let result: BulkResult = self.send(client, action, "{}".to_owned(), true).await?.json()?;
+            continue_run::print_warnings(&result.warnings);
             let question = format!("{action} {}?", plural(result.matched, "job"));
             if result.matched > 0 && !printer.confirm(&question)? {
                 tell!("relais: nothing was changed");
@@ -380,6 +382,9 @@ impl BulkSelection {
         }
         let response = self.send(client, action, body, self.dry_run).await?;
         let result: BulkResult = response.json()?;
+        if !asks {
+            continue_run::print_warnings(&result.warnings);
+        }
         let left_out = result.left_out.as_slice();
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,

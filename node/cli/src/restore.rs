@@ -10,20 +10,25 @@ use relais_host::encryption::{Decryptor, decrypt_file};
 use relais_host::entropy::random_u128;
 use relais_journal::backup::{BackupReader, Manifest, WorkInDoubt, restore};
 use relais_protocol::feature::RULES;
-use relais_protocol::ids::ClusterId;
+use relais_protocol::ids::{ClusterId, JobId};
 use relais_transport::identity::Identity;
+use relais_workflow::remaining_at_most_once_steps;
 use serde_json::json;
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The most jobs, steps or schedules that one warning names.
+const NAMED_MAX: usize = 20;
+
 /// Prepare the first node of a new cluster from a backup
 #[derive(clap::Args)]
 #[command(after_help = "\
 The new cluster continues with everything that the backup has. Its certificate authority and its
 tokens are those of the old cluster, but nodes of the old cluster can't connect to it. Jobs that were
-running count as lost and run again. Stop the old cluster first if it still runs: otherwise both run
+running count as lost and run again. Work with `on_lost: fail`, and scheduled runs that were due since
+the backup, fail until you retry them. Stop the old cluster first if it still runs: otherwise both run
 the same jobs. For a rehearsal, use --paused.
 
 Example:
@@ -68,8 +73,10 @@ impl Restore {
         let mut backup = open(&self.file, &passphrase).map_err(refused)?;
         let journal = new.folders().journal().join("current");
         let now = Clock::from_env().unix();
-        let (node, in_doubt) =
-            restore(&journal, &mut backup, cluster, name.as_str(), now, self.paused).map_err(refused)?;
+        let restored = restore(&journal, &mut backup, cluster, name.as_str(), now, self.paused, |ledger| {
+            warnings(&ledger.work_in_doubt(now), &remaining_at_most_once_steps(ledger))
+        });
+        let (node, warnings) = restored.map_err(refused)?;
         Identity::restore(&new.folders().identity(), &manifest.authority, (cluster, node.id), now).map_err(local)?;
         let finished = new.finish(|file| {
             (file.cluster, file.node, file.name) = (Some(cluster), Some(node.id), name.to_string());
@@ -78,8 +85,8 @@ impl Restore {
         });
         finished.map_err(local)?;
         self.print(&manifest, &name)?;
-        for warning in warnings(&in_doubt) {
-            Printer::new(self.output).error_bytes(format!("warning: {warning}\n").as_bytes())?;
+        for warning in warnings {
+            Printer::new(self.output).error_bytes(format!("warning: {}\n", one_line(&warning)).as_bytes())?;
         }
         Ok(0)
     }
@@ -111,8 +118,15 @@ impl Restore {
     }
 }
 
-/// The node has not started yet, so a person can still prevent each repetition.
-fn warnings(work: &WorkInDoubt) -> Vec<String> {
+/// Joins the first few items, and counts the others.
+fn some_of(items: impl ExactSizeIterator<Item = String>) -> String {
+    let unnamed = items.len().saturating_sub(NAMED_MAX);
+    let named = items.take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    if unnamed == 0 { named } else { format!("{named}, and {unnamed} more") }
+}
+
+/// The node has not started yet, so a person can still prevent each repetition. `steps` are names after the ids of their runs.
+fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     let mut warnings = Vec::new();
     if work.repeated_jobs > 0 {
         warnings.push(format!(
@@ -124,8 +138,24 @@ fn warnings(work: &WorkInDoubt) -> Vec<String> {
     if !work.failed_jobs.is_empty() {
         warnings.push(format!(
             "the open jobs with `on_lost: fail` ({}) will not run, because the old cluster may have run them; find them with \
-             `relais jobs --state failed`, and retry those that it has not run",
-            work.failed_jobs.len()
+             `relais jobs --state failed`, and retry those that it has not run: {}",
+            work.failed_jobs.len(),
+            some_of(work.failed_jobs.iter().map(JobId::to_string))
+        ));
+    }
+    if !steps.is_empty() {
+        warnings.push(format!(
+            "these steps have `on_lost: fail`, and will fail instead of starting, because the old cluster may have run them: \
+             {}. If it ran a step, use `relais runs mark-done RUN STEP --note WHY`; otherwise use `relais retry RUN`",
+            some_of(steps.iter().map(|(run, step)| format!("`{step}` of run {run}")))
+        ));
+    }
+    if !work.schedules.is_empty() {
+        warnings.push(format!(
+            "these schedules were due since the backup: {}. Their catch-up runs will fail instead of starting, because the old \
+             cluster may have run them; find them with `relais jobs --state failed`, and use `relais retry ID` for those that \
+             it has not run",
+            some_of(work.schedules.iter().map(|name| format!("`{name}`")))
         ));
     }
     for workflow in &work.watching_workflows {

@@ -146,11 +146,11 @@ impl WebhookSender {
     }
 
     fn send(&mut self, job: Job, webhook: Webhook, host: String, body: String) {
-        self.tries.begin(job.id, job.rerun);
+        let rerun = job.webhook_number();
+        self.tries.begin(job.id, rerun);
         let since = job.notice.as_ref().map_or(UnixMs(0), |notice| notice.at);
         let secrets = self.secrets.clone();
-        let mut delivery =
-            Delivery { job: job.id, rerun: job.rerun, since, webhook, host, body, sent_at: self.node.clock.unix() };
+        let mut delivery = Delivery { job: job.id, rerun, since, webhook, host, body, sent_at: self.node.clock.unix() };
         let (client, node, dispatcher) = (self.client.clone(), self.node.clone(), self.dispatcher.clone());
         self.in_progress.spawn(async move {
             let receipt = match (secrets.open_webhook(&job, &delivery.webhook).await, client.get().await) {

@@ -16,9 +16,10 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Returns whether steps note their basis. A split begins with a takeover, so other clusters are spared reading all items.
-pub(crate) fn is_needed(ledger: &Ledger) -> bool {
-    !ledger.lineage().is_empty()
+/// Returns whether steps note their basis. Only a split or a late result can replace an execution, so other runs are spared
+/// reading all items.
+pub(crate) fn is_needed(ledger: &Ledger, run: &Job) -> bool {
+    !ledger.lineage().is_empty() || !run.late_steps().is_empty()
 }
 
 /// The two ways in which a basis identifies a step that has ended.

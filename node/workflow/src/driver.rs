@@ -94,6 +94,8 @@ struct OpenRun {
     /// The steps that have ended, but whose [`basis`] is not confirmed yet. Until then they count as open.
     unconfirmed: BTreeSet<usize>,
     execution_hashes: BTreeMap<usize, basis::Hashes>,
+    /// The steps that count as failed despite a [late success](crate::at_most_once), each with a step that acted on the failure.
+    handled_failures: BTreeMap<usize, usize>,
 }
 
 impl Driver {
@@ -315,12 +317,29 @@ impl OpenRun {
         }
 
         let changed = (0..steps.len()).filter(|at| steps[*at].has_ended()).collect();
-        let mut run =
-            Self { job, steps, positions, changed, unconfirmed: BTreeSet::new(), execution_hashes: BTreeMap::new() };
-        if basis::is_needed(&source.ledger()) {
+        let mut run = Self {
+            job,
+            steps,
+            positions,
+            changed,
+            unconfirmed: BTreeSet::new(),
+            execution_hashes: BTreeMap::new(),
+            handled_failures: BTreeMap::new(),
+        };
+        if basis::is_needed(&source.ledger(), &run.job) {
+            run.handled_failures = run.executions(source, workflow).handled_failures();
+            run.execution_hashes.clear();
+            for at in 0..run.steps.len() {
+                run.set_progress(at, run.steps[at]);
+            }
             run.discard_open_steps(source, workflow, decisions);
         }
         run
+    }
+
+    fn set_progress(&mut self, at: usize, progress: Progress) {
+        let is_too_late = progress == Progress::Succeeded && self.handled_failures.contains_key(&at);
+        self.steps[at] = if is_too_late { Progress::Failed } else { progress };
     }
 
     /// A step that rolls back must not go on after a merge has overruled the failure.
@@ -365,14 +384,14 @@ impl OpenRun {
                 Some(id) if is_outdated && !is_planted("basis-ignored") => {
                     decisions.push(record(&self.job, RunChange::Contest(id)))
                 }
-                _ => self.steps[at] = state.progress,
+                _ => self.set_progress(at, state.progress),
             }
         }
     }
 
     /// Adds the records that are due.
     fn advance(&mut self, source: &impl Source, workflow: &Workflow, params: &Json, decisions: &mut Decisions) -> Next {
-        let notes_basis = basis::is_needed(&source.ledger());
+        let notes_basis = basis::is_needed(&source.ledger(), &self.job);
         self.changed.dedup();
         for at in self.changed.drain(..) {
             self.steps[at] = StepState::read(&source.ledger(), &self.job, &workflow.steps[at]).progress;
@@ -453,7 +472,13 @@ impl OpenRun {
         let place =
             attempt.and_then(|last| source.ledger().node(last.node).map(|row| format!(" on node {}", row.name)));
         let place = place.unwrap_or_default();
+        let handler = workflow.position(&step.name).ok().and_then(|at| self.handled_failures.get(&at));
         let mut message = match state.progress {
+            Progress::Succeeded if let Some(handler) = handler => format!(
+                "the step `{}` succeeded, but its result only arrived after `{}` had acted on its failure; check that \
+                 step's effects before you continue the run",
+                step.name, workflow.steps[*handler].name
+            ),
             Progress::Skipped(_) if self.job.only_step().is_some() => {
                 format!("the step `{}` has not run, because its `if` is false", step.name)
             }

@@ -30,6 +30,7 @@ pub mod turns;
 pub mod vars;
 
 mod allowed_names;
+mod at_most_once;
 mod basis;
 mod check;
 mod dates;
@@ -59,6 +60,7 @@ mod wait_job;
 mod waits;
 mod work;
 
+pub use at_most_once::remaining_at_most_once_steps;
 pub use check::{ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
 pub use definition::links::Wait;
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, StepKind, Workflow};

@@ -1,4 +1,4 @@
-//! Finds the steps that are decided again, because the merge of a split pair has changed the steps before them.
+//! Finds the steps that are decided again, because the merge of a split pair or a late result has changed the steps before them.
 //!
 //! The side without a network fails a step. It then skips the next ones, and starts those that handle the failure. If the merge
 //! keeps the work of the other side, none of these decisions holds.
@@ -46,11 +46,11 @@ impl<S: Source> Executions<'_, S> {
         }
 
         let is_merged = !self.source.ledger().is_half_merged(self.run.id);
-        let is_after_takeover = job.submit_stamp.0 > Generation(0);
+        let may_be_overruled = job.submit_stamp.0 > Generation(0) || !self.run.late_steps().is_empty();
         let is_of_this_round = self.run.round_of(&step.name) == self.run.rerun && self.run.cancel.is_none();
         let is_decided_by_person = job.is_marked_done() || job.is_cancelled_on_purpose();
 
         // A new wait would find the old child.
-        is_merged && is_after_takeover && is_of_this_round && !is_decided_by_person && job.child_id().is_none()
+        is_merged && may_be_overruled && is_of_this_round && !is_decided_by_person && job.child_id().is_none()
     }
 }

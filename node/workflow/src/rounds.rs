@@ -17,6 +17,9 @@ use relais_protocol::workflow::{ODD_SIDE, Receipts, Rounds};
 use restart::Restart;
 use std::fmt;
 
+/// Ends the warning about a retry of work whose outcome is unknown.
+pub const MAY_REPEAT_WORK: &str = "so a retry may repeat work that was already done";
+
 /// How somebody wants a run to go on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wish<'a> {
@@ -133,6 +136,7 @@ struct Past<'a> {
     is_unfinished: bool,
     has_void_success: bool,
     has_later_success: bool,
+    has_unknown_outcome: bool,
     succeeded_items: u64,
 }
 
@@ -167,6 +171,10 @@ fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workf
         let job = StepState::read(&source.ledger(), run, &old.steps[at]).job;
         job.is_some_and(|job| job.state.name() == StateName::Succeeded)
     };
+    let has_unknown_outcome = |at: usize| {
+        let ledger = source.ledger();
+        StepState::read(&ledger, run, &old.steps[at]).id().is_some_and(|id| ledger.unknown_outcome_in(id).is_some())
+    };
 
     let past_of = |step: &Step| {
         let at = old.position(&step.name).ok()?;
@@ -176,6 +184,7 @@ fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workf
             is_unfinished: is_unfinished(old, at, &all) || all[at] == Progress::Failed && !step.allow_failure,
             has_void_success: all[at] == Progress::Broken && (has_success(at) || has_job_succeeded(at)),
             has_later_success: (0..all.len()).any(|later| old.steps[later].before[at] && has_success(later)),
+            has_unknown_outcome: has_unknown_outcome(at),
             succeeded_items: succeeded_items[at],
         })
     };
@@ -197,6 +206,9 @@ pub fn next(
     let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
 
     let mut plan = Plan { warnings: dropped_failures(source, run, old, new), ..Plan::default() };
+    if run.has_unknown_outcome() {
+        plan.warnings.push(format!("the outcome of this run is unknown, {MAY_REPEAT_WORK}"));
+    }
     let restart = Restart::of(source, run, new, wish);
     let mut receipts = NextReceipts::new(run, new, wish);
     let mut is_repeated = vec![false; new.steps.len()];
@@ -259,6 +271,10 @@ pub fn next(
                 "if `{}` has cleaned up what an earlier step had prepared, continue from that step",
                 step.name
             ));
+        }
+
+        if reason != Reason::Marked && past.is_some_and(|past| past.has_unknown_outcome) {
+            plan.warnings.push(format!("the outcome of `{}` is unknown, {MAY_REPEAT_WORK}", step.name));
         }
 
         expected[at] = match gate(new, step, &expected, 0) {

@@ -315,4 +315,8 @@ fields! {
     pub Allowance(u64) as allowance, since BoundedDelays, of [Attempt];
     /// Of a node: how long its failure streaks keep jobs away from it.
     pub Probations(probation::Probations) as probations, since BoundedDelays, of [NodeRow];
+    /// Of a run: the steps of its current round whose results arrived after they had been given up.
+    pub(crate) LateSteps(Vec<String>) as late_steps, since AtMostOnce, hidden in [JobSpec];
+    /// Of a queued job: it is set aside until the other side of a split is merged or given up.
+    pub(crate) HeldForPeer(()) as held_for_peer, since AtMostOnce, hidden in [JobSpec];
 }

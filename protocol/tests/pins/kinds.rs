@@ -27,7 +27,8 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
-         remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for",
+         remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
+         held_for_peer",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
     ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard probations"),

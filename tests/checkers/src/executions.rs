@@ -97,6 +97,23 @@ pub fn outages_restart_no_running_job(history: &History) -> Vec<String> {
     seen
 }
 
+/// A short outage never makes a job with `on_lost: fail` and a single attempt run twice, not even in a pair that it splits.
+#[must_use]
+pub fn outages_repeat_no_at_most_once_job(history: &History) -> Vec<String> {
+    if history.outages.is_empty() {
+        return Vec::new();
+    }
+
+    let mut seen = Vec::new();
+    for job in history.finals.iter().filter(|job| job.losses_max == 0 && job.failures_max == 1) {
+        let executions: Vec<&Execution> = history.executions.iter().filter(|one| one.job == job.id).collect();
+        if executions.len() > 1 {
+            seen.push(format!("{} may run only once, but ran as {executions:?}", job.id));
+        }
+    }
+    seen
+}
+
 /// The record shows the outcome of each attempt that its executor saw. Attempts whose end nobody saw prove nothing.
 #[must_use]
 pub fn recorded_outcomes_are_true(history: &History) -> Vec<String> {

@@ -29,8 +29,10 @@ pub struct History {
     pub steps: Vec<StateChange>,
     /// The end that a webhook reported, for each life of a job.
     pub notified: BTreeMap<(JobId, u16), StateName>,
-    /// Every job that a committed `:retry` reopened.
+    /// Every job that a committed `:retry` or a late result reopened.
     pub reopened: Vec<(Index, JobId)>,
+    /// The changes in the entries that accepted a late result. They take back what followed from a lost attempt.
+    pub overruled: BTreeSet<(Index, JobId)>,
     /// Every limit of a queue, in journal order.
     pub queue_limits: Vec<(Index, QueueName, Option<u32>)>,
     /// Every rate limit of a queue, in journal order.

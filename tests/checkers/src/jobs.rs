@@ -40,7 +40,7 @@ pub fn acknowledged_jobs_are_kept(history: &History) -> Vec<String> {
     seen
 }
 
-/// A job has one terminal state, which never changes unless a committed `:retry` reopens the job.
+/// A job has one terminal state, which never changes unless a committed `:retry` or a late result reopens the job.
 #[must_use]
 pub fn one_terminal_state(history: &History) -> Vec<String> {
     let reopened: BTreeSet<_> = history.reopened.iter().copied().collect();
@@ -71,7 +71,7 @@ pub fn legal_state_changes(history: &History) -> Vec<String> {
     let mut seen = Vec::new();
     for step in &history.steps {
         let before = last.insert(step.job, step.state);
-        if !is_legal(before, step.state) {
+        if !is_legal(before, step.state) && !history.overruled.contains(&(step.index, step.job)) {
             seen.push(format!("{} went from {before:?} to {:?} at index {}", step.job, step.state, step.index));
         }
     }

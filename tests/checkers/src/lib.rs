@@ -36,12 +36,13 @@ type Check = fn(&History) -> Vec<String>;
 /// Runs all checkers and returns all violations.
 #[must_use]
 pub fn check_all(history: &History) -> Vec<Violation> {
-    let all: [(&'static str, Check); 20] = [
+    let all: [(&'static str, Check); 21] = [
         ("acked-is-kept", jobs::acknowledged_jobs_are_kept),
         ("one-terminal", jobs::one_terminal_state),
         ("job-history", jobs::legal_state_changes),
         ("bounded-executions", executions::bounded_executions),
         ("outages-restart-nothing", executions::outages_restart_no_running_job),
+        ("at-most-once", executions::outages_repeat_no_at_most_once_job),
         ("limits-hold", queues::limits_hold),
         ("queues-hold", queues::rates_and_pauses_hold),
         ("room-holds", placement::capacity_holds),

@@ -27,6 +27,7 @@ mod events;
 mod faults;
 mod final_checks;
 mod journals_only;
+mod late_results;
 mod network;
 mod node;
 mod pair;

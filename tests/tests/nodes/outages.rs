@@ -1,4 +1,4 @@
-//! Short network outages with default settings: running jobs pause and resume, and none starts again.
+//! Network outages: running jobs pause and resume, none starts again, and a result counts however late it arrives.
 
 use super::stops::has_paused_job;
 use rand::rngs::StdRng;
@@ -75,6 +75,39 @@ fn a_job_pauses_while_its_node_is_cut_off_and_resumes_afterwards() {
 
     set_network(&cluster, &[worker], Rule::pass());
     payment.assert_ran_once(&cluster);
+}
+
+#[test]
+fn a_result_counts_after_its_job_was_given_up_and_its_node_restarted() {
+    let mut cluster = Cluster::start(3, Options { proxy: true, ..Options::labelled(3, 2) });
+    let (dispatcher, _) = cluster.dispatcher();
+    let worker = cluster.others(dispatcher)[0];
+    // The jobs must finish before the lease expires and pauses them, even on a busy machine.
+    cluster.nodes[dispatcher].set(&json!({"lease": "8s", "reassign_after": "0s"}));
+    let payments = ["left-alone", "retried"].map(|name| Payment::begin(&cluster, name, Some(worker), "fail"));
+
+    set_network(&cluster, &[worker], Rule::cut());
+    payments.iter().for_each(|payment| payment.gate.open());
+    for payment in &payments {
+        let path = format!("/v1/jobs/{}/explain", payment.id);
+        cluster.until("an unknown outcome", |cluster| {
+            cluster.nodes[dispatcher].read(&path).filter(|why| why["why"].to_string().contains("outcome unknown"))
+        });
+    }
+
+    let retry = cluster.nodes[dispatcher].relais(&["retry", &payments[1].id]);
+    assert!(String::from_utf8_lossy(&retry.stderr).contains("may repeat work that was already done"), "{retry:?}");
+
+    let saved_results = cluster.nodes[worker].data_dir.join("unsettled");
+    cluster.until("the results to be saved", |_| saved_results.exists().then_some(()));
+    cluster.nodes[worker].kill();
+    set_network(&cluster, &[worker], Rule::pass());
+    cluster.nodes[worker].start();
+
+    for payment in &payments {
+        cluster.await_state(&payment.id, "succeeded");
+        payment.assert_ran_once(&cluster);
+    }
 }
 
 /// Cuts off random subsets of the nodes for random times, while each node runs jobs that are pinned to it or could move.

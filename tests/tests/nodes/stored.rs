@@ -157,6 +157,8 @@ impl Opened {
 
         let is_of_0_6_0 = self.archive.rules == rules_of("0.6.0");
         for (target, shown) in answers {
+            let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
+            let shown = &if is_restored_alert { with_unknown_outcomes(shown) } else { shown.clone() };
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
@@ -177,6 +179,12 @@ impl Opened {
             assert!(entries.iter().any(|entry| difference(entry, shown).is_none()), "the trail lacks {shown}");
         }
     }
+}
+
+/// Rewords the alerts about the at-most-once jobs that a restore fails. Released versions didn't call their outcome unknown.
+fn with_unknown_outcomes(shown: &Value) -> Value {
+    let lost = "its attempt was lost, and `on_lost` is `fail`";
+    serde_json::from_str(&shown.to_string().replace(lost, &format!("outcome unknown: {lost}"))).expect("JSON")
 }
 
 fn check_data_directory(version: &str) {

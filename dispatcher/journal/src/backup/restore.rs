@@ -10,7 +10,7 @@ use crate::log::state::VoteState;
 use crate::store::folder;
 use crate::types::{LogId, Membership, Vote};
 use openraft::CommittedLeaderId;
-use relais_core::ledger::{Ledger, RestoredNode, WorkInDoubt};
+use relais_core::ledger::{Ledger, RestoredNode};
 use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Index, RaftId};
 use relais_protocol::time::UnixMs;
@@ -24,19 +24,20 @@ use std::sync::Arc;
 const FIRST_JOURNAL: u32 = 1;
 
 /// Creates the journal of `cluster` in `dir`, which must not exist. Its only voter is the node with this name. With
-/// `paused`, the cluster starts no work. Blocks.
+/// `paused`, the cluster starts no work. Also returns what `inspect` finds in the ledger of the backup. Blocks.
 ///
 /// # Errors
 /// The backup can't be read, or the journal can't be written. Incomplete files can remain beside `dir`.
-pub fn restore(
+pub fn restore<T>(
     dir: &Path,
     backup: &mut BackupReader<impl Read>,
     cluster: ClusterId,
     name: &str,
     now: UnixMs,
     paused: bool,
-) -> io::Result<(RestoredNode, WorkInDoubt)> {
-    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now, paused));
+    inspect: impl FnOnce(&Ledger) -> T,
+) -> io::Result<(RestoredNode, T)> {
+    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now, paused, inspect));
     restored.map_err(|error| match error {
         StoreError::Io(error) => error,
         error => io::Error::other(error),
@@ -44,14 +45,15 @@ pub fn restore(
 }
 
 /// Creates the first checkpoint: the rows of the backup, after the changes that [`Ledger::restore`] makes.
-fn create_checkpoint(
+fn create_checkpoint<T>(
     new: &Path,
     backup: &mut BackupReader<impl Read>,
     cluster: ClusterId,
     name: &str,
     now: UnixMs,
     paused: bool,
-) -> Result<((RestoredNode, WorkInDoubt), VoteState), StoreError> {
+    inspect: impl FnOnce(&Ledger) -> T,
+) -> Result<((RestoredNode, T), VoteState), StoreError> {
     let store = import_rows(new, backup)?;
     let summary = &backup.manifest().ledger;
     let damaged = |reason: &dyn std::fmt::Display| {
@@ -60,7 +62,7 @@ fn create_checkpoint(
     };
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;
-    let in_doubt = ledger.work_in_doubt(now);
+    let findings = inspect(&ledger);
     let node = ledger.restore(Index(index), cluster, name, now);
     if paused {
         ledger.restore_paused();
@@ -82,7 +84,7 @@ fn create_checkpoint(
     database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
     database::publish_first(new, &database, &meta)?;
     let vote = Some(Vote::new(summary.term, raft.0));
-    Ok(((node, in_doubt), VoteState { raft_id: raft.0, vote, history: Some(generation), fork: None }))
+    Ok(((node, findings), VoteState { raft_id: raft.0, vote, history: Some(generation), fork: None }))
 }
 
 fn import_rows(new: &Path, backup: &mut BackupReader<impl Read>) -> Result<Arc<CheckpointStore>, StoreError> {

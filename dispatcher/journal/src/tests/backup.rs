@@ -90,7 +90,7 @@ async fn a_new_journal_continues_with_the_ledger_of_a_backup() {
     let mut reader = BackupReader::open(backup.as_slice()).unwrap();
     assert_eq!(reader.manifest().authority["ca.pem"], "x");
     let journal = dir.path().join("new");
-    let (node, _) = restore(&journal, &mut reader, NEW, "n2", UnixMs(0), false).unwrap();
+    let (node, ()) = restore(&journal, &mut reader, NEW, "n2", UnixMs(0), false, |_| ()).unwrap();
     let id = RaftId::new(node.id, 1);
     let new = Running::start(&journal, id).await;
     let (cluster, jobs, next) = {
@@ -134,7 +134,7 @@ async fn a_backup_that_this_version_can_not_read_creates_no_journal() {
     let journal = dir.path().join("new");
     for backup in [changed("\"rows\":2", "\"rows\":3"), backup[..backup.len() - 3].to_vec()] {
         let mut reader = BackupReader::open(backup.as_slice()).unwrap();
-        assert!(restore(&journal, &mut reader, NEW, "n1", UnixMs(0), false).is_err());
+        assert!(restore(&journal, &mut reader, NEW, "n1", UnixMs(0), false, |_| ()).is_err());
         assert!(!journal.exists());
     }
 }

@@ -14,6 +14,7 @@ export async function manage(given) {
   await stuck(given, page);
   await failed(given, page);
   await startedEarly(given, page);
+  await unknownOutcome(given, page);
   await recorded(given, page);
   await many(given, page);
   await removed(given, page);
@@ -219,6 +220,28 @@ async function startedEarly(given, page) {
   await until("the new priority", async () => /Priority\s+90/.test(await page.innerText(".facts")));
 
   await page.getByRole("button", { name: "Start now" }).click();
+  await page.locator("#job-state[data-state=succeeded]").waitFor();
+}
+
+/** A retry of a job that may have done its work warns, and the late result of its worker still counts. */
+async function unknownOutcome(given, page) {
+  const post = (path, body) => ask(given.nodes[0], path, { method: "POST", body });
+  const payment = { kind: "external", name: "payment", queue: "payments", payload: {}, retry: { on_lost: "fail" } };
+  const { id } = await post("/v1/jobs", payment);
+  const [lease] = await post("/v1/leases", { queues: ["payments"], lease: "3s", wait: "10s" });
+  const warns = async () => (await page.innerText("dialog")).includes("may repeat work that was already done");
+
+  await open(given, page, "/jobs?state=failed&name=payment");
+  await page.getByLabel("Select payment").check();
+  await page.getByRole("button", { name: "Retry …", exact: true }).click();
+  await until("a warning for the selection", warns);
+
+  await open(given, page, `/jobs/${id}`);
+  await until("the unknown outcome", async () => (await page.innerText("main")).includes("outcome unknown"));
+  await page.getByRole("button", { name: "Retry", exact: true }).click();
+  await until("a warning for the job", warns);
+
+  await post(`/v1/leases/${lease.lease_id}:complete`, {});
   await page.locator("#job-state[data-state=succeeded]").waitFor();
 }
 

@@ -76,7 +76,6 @@ pub(crate) struct AlertView {
 impl AlertView {
     pub(super) fn of(ledger: &Ledger, state: &AlertState, group_total: usize) -> Self {
         let AlertState { alert, work, facts, closure, .. } = state;
-        let is_array = facts.whole.is_some_and(|id| ledger.group_with_id(id).is_some());
         let local_time = ledger.local_time_of_alert(state);
 
         Self {
@@ -104,7 +103,7 @@ impl AlertView {
             params: facts.params.clone(),
             times_without_success: state.failed_times.iter().copied().map(Time).collect(),
             silenced_until: ledger.silenced_until(state).map(Time),
-            command: state.next_command(is_array),
+            command: ledger.next_command_for(state),
             closed_at: closure.as_ref().map(|closure| Time(closure.at)),
             dismissed_by: state.dismissed_by().map(str::to_owned),
             note: closure.as_ref().map(|closure| closure.note.clone()),

@@ -8,7 +8,7 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::failures::{self, FailureId};
-use crate::jobs::retry::{Candidate, RetryBody, with_dependents};
+use crate::jobs::retry::{self, Candidate, RetryBody, with_dependents};
 use crate::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
 use crate::read::{self, NodeNames};
 use crate::{Api, audit};
@@ -19,6 +19,7 @@ use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::BulkAction;
 use relais_protocol::state::StateName;
+use relais_spec::Warning;
 use relais_spec::json;
 use serde::Serialize;
 use std::collections::{BTreeMap, HashSet};
@@ -65,6 +66,10 @@ pub(crate) struct BulkOutcome {
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<LeftOut>,
+    /// Says if a retry may do work twice. Missing if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
     dry_run: bool,
 }
 
@@ -105,7 +110,10 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     let mut outcome = BulkOutcome { matched: jobs.len(), left_out, dry_run, ..BulkOutcome::default() };
     match action {
         BulkAction::Cancel => jobs.reverse(),
-        BulkAction::Retry => jobs = with_dependents(api, &request.caller, jobs).await?,
+        BulkAction::Retry => {
+            outcome.warnings = retry::warnings(&jobs);
+            jobs = with_dependents(api, &request.caller, jobs).await?;
+        }
         BulkAction::Delete => {}
     }
     if dry_run || jobs.is_empty() {

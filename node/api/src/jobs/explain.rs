@@ -1,6 +1,7 @@
 //! `GET /v1/jobs/{id}/explain`: explains the current state of a job in a sentence.
 
 use super::relatives::{self, Relative};
+use super::retry::{self, Candidate};
 use crate::Api;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -13,6 +14,7 @@ use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Repeat;
 use relais_protocol::spec::RetryPolicy;
 use relais_protocol::state::{JobState, StateName};
+use relais_spec::Warning;
 use relais_workflow::state::StepState;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -36,6 +38,10 @@ pub(crate) struct Explanation {
     waiting: Vec<Relative>,
     /// Whether its state and its parents allow a retry.
     can_retry: bool,
+    /// Says if a retry may do work twice. Missing if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
 }
 
 /// `GET /v1/jobs/{id}/explain`.
@@ -57,6 +63,7 @@ pub(crate) async fn explain(api: &Api, request: &Request, text: &str) -> Handler
         parents: relatives::parents(&ledger, &request.caller, &job),
         waiting: relatives::waiting(&ledger, &request.caller, &job),
         can_retry: is_unsuccessful && !is_part && ledger.failed_parent(&job).is_none(),
+        warnings: retry::warnings(&[Candidate::selected(&job)]),
     };
     drop(ledger);
     Ok(Response::json(&explanation)?.with_staleness(freshness.stale_ms))
@@ -131,11 +138,33 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
     (!marks.is_empty()).then(|| marks.join("; "))
 }
 
+/// Explains a failed job or run that may have done its work, so that nobody retries it without checking.
+fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Option<String> {
+    let error = message(job).filter(|_| job.state == JobState::Failed)?;
+    let unknown = if job.has_unknown_outcome() { job.id } else { api.backend.ledger().unknown_outcome_in(job.id)? };
+    let whole = job.role().step().map_or(job.id, |step| step.run.id);
+    let advice = format!("check whether it did its work before you use `relais retry {whole}`");
+
+    Some(match job.attempts.last() {
+        _ if unknown != job.id => format!("{error}; the outcome of job {unknown} is unknown, so {advice}"),
+        Some(last) if job.lost_attempt().is_some() => {
+            format!(
+                "{error}; the last one was {}, whose result counts if it still arrives; {advice}",
+                attempt_name(last, names)
+            )
+        }
+        _ => format!("{error}; {advice}"),
+    })
+}
+
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     if job.state.name() == StateName::Running
         && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
     {
         return format!("it waits for run {earlier} of its backfill, which the merge of a split has opened again");
+    }
+    if let Some(explanation) = explanation_of_unknown_outcome(api, job, names) {
+        return explanation;
     }
     if let Some(explanation) = explanation_of_marks(api, job).or_else(|| explanation_of_role(job, names)) {
         return explanation;
@@ -225,8 +254,12 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
             .map_or_else(String::new, |last| format!("; the last one was {}", attempt_name(last, names)));
         return format!("{}{last}; {again}", message(job).unwrap_or("it failed"));
     }
-    let is_final = job.failures < policy.max_attempts;
-    let is_final = if is_final { ", and `non_retryable` excludes this error from retries" } else { "" };
+    let was_given_up = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_none());
+    let is_final = match job.failures < policy.max_attempts {
+        true if was_given_up => ", and the result only arrived after the job was given up",
+        true => ", and `non_retryable` excludes this error from retries",
+        false => "",
+    };
     format!("{}; {}{is_final}; {again}", last_end(job, names), counts(job))
 }
 

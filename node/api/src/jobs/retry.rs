@@ -1,24 +1,25 @@
 //! Retries: parents before their children, and with the jobs that were cancelled because a parent had not succeeded.
 
-use super::{each_match, job_response, resolve};
-use crate::commit::{changes_despite_refusal, commit_all, only_outcome};
+use super::{each_match, resolve};
+use crate::commit::{changes_despite_refusal, commit_all, only_outcome, wait_until_applied};
 use crate::http::problem::Problem;
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::view::JobView;
 use crate::{Api, read};
-use actix_web::http::StatusCode;
 use relais_core::ledger::JobFilter;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
-use relais_protocol::ids::JobId;
+use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
+use relais_spec::Warning;
 use relais_spec::json;
+use relais_workflow::rounds::MAY_REPEAT_WORK;
 use serde::Deserialize;
 use std::collections::HashSet;
 use utoipa::ToSchema;
@@ -45,6 +46,7 @@ pub(crate) struct Candidate {
     pub(crate) id: JobId,
     /// Whether the request has named it. Otherwise it depends on one that it has named.
     pub(crate) is_selected: bool,
+    has_unknown_outcome: bool,
     /// A parent is always submitted before its children. Its id may be higher, if both were in one batch.
     order: (Stamp, JobPosition),
     created_at: UnixMs,
@@ -59,12 +61,38 @@ impl Candidate {
         Self {
             id: job.id,
             is_selected: true,
+            has_unknown_outcome: job.has_unknown_outcome(),
             order: (job.submit_stamp, job.place),
             created_at: job.created_at,
             group: is_member.then(|| GroupId::of(job.id).as_job()),
             parents: Vec::new(),
         }
     }
+}
+
+/// Warns if the retry of these jobs may do work twice.
+pub(crate) fn warnings(jobs: &[Candidate]) -> Vec<Warning> {
+    let unknown: Vec<JobId> = jobs.iter().filter(|job| job.has_unknown_outcome).map(|job| job.id).collect();
+    let which = match unknown[..] {
+        [] => return Vec::new(),
+        [only] => format!("job {only}"),
+        [first, ..] => format!("{} jobs, such as {first},", unknown.len()),
+    };
+    vec![Warning::new("", format!("the outcome of {which} is unknown, {MAY_REPEAT_WORK}"))]
+}
+
+/// Responds with a job or a run that was retried.
+pub(crate) async fn respond(
+    api: &Api,
+    (id, index): (JobId, Index),
+    dependents: usize,
+    warnings: Vec<Warning>,
+) -> HandlerResult {
+    wait_until_applied(api, index).await;
+    let Some((job, names)) = read::current_job(api, id) else {
+        return Response::json(&serde_json::json!({ "id": id.to_string() }));
+    };
+    Response::json(&JobView::shown(api, &job, &names).retried_dependents(dependents).warnings(warnings))
 }
 
 /// Adds the jobs that were cancelled because of these, in the caller's queues. Returns all with parents before their children.
@@ -119,9 +147,5 @@ pub(crate) async fn one(api: &Api, request: &Request, text: &str) -> HandlerResu
     if changes_despite_refusal(api, &committed).await.is_none() {
         only_outcome(committed)?;
     }
-    let response = job_response(api, id, index, StatusCode::OK).await;
-    match read::current_job(api, id).filter(|_| revived > 0) {
-        Some((job, names)) => Response::json(&JobView::shown(api, &job, &names).retried_dependents(revived)),
-        None => response,
-    }
+    respond(api, (id, index), revived, warnings(&all)).await
 }

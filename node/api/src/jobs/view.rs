@@ -128,7 +128,7 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     retried_dependents: Option<usize>,
-    /// Values of the submit that may be mistakes.
+    /// Values of the submit that may be mistakes, or the ways in which a retry may do work twice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -429,7 +429,7 @@ impl<'a> JobView<'a> {
 
     /// Sets how many jobs were retried with this one.
     pub(crate) fn retried_dependents(mut self, count: usize) -> Self {
-        self.retried_dependents = Some(count);
+        self.retried_dependents = (count > 0).then_some(count);
         self
     }
 

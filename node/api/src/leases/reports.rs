@@ -272,8 +272,7 @@ pub(super) fn lease_ended(job: JobId, fence: Fence) -> Problem {
         ProblemKind::Conflict,
         format!(
             "the lease of job {job} with the fencing token {fence} has ended: it expired, was completed, or another \
-             attempt has started. Stop working on the job, because its result will not be accepted, and request \
-             another lease"
+             attempt has started. Stop working on the job, and request another lease"
         ),
     )
 }

@@ -29,6 +29,7 @@ struct RunWriter {
     /// `None` if its version can't be read. It is then shown without steps.
     workflow: Option<Arc<Workflow>>,
     has_results: bool,
+    warnings: Vec<String>,
     written_steps: usize,
 }
 
@@ -49,7 +50,9 @@ impl RunWriter {
         let summary = summary_of(&*self.backend, &self.run);
         let mut text = Vec::new();
         if self.written_steps == 0 {
-            serde_json::to_writer(&mut text, &WorkflowRun::without_steps(&*self.backend, &self.run, summary.as_ref()))?;
+            let mut head = WorkflowRun::without_steps(&*self.backend, &self.run, summary.as_ref());
+            head.warnings = std::mem::take(&mut self.warnings);
+            serde_json::to_writer(&mut text, &head)?;
             text.truncate(text.len() - END.len());
         }
 
@@ -86,9 +89,15 @@ fn unwritable(error: serde_json::Error) -> Problem {
 }
 
 /// Responds with a run.
-pub(super) async fn respond(api: &Api, run: Job, status: StatusCode, has_results: bool) -> HandlerResult {
+pub(super) async fn respond(
+    api: &Api,
+    run: Job,
+    status: StatusCode,
+    has_results: bool,
+    warnings: Vec<String>,
+) -> HandlerResult {
     let workflow = super::definition(api, &run.spec).ok();
-    let writer = RunWriter { backend: api.backend.clone(), run, workflow, has_results, written_steps: 0 };
+    let writer = RunWriter { backend: api.backend.clone(), run, workflow, has_results, warnings, written_steps: 0 };
 
     let mut reservation = None;
     let written = if writer.is_long() {

@@ -2,7 +2,7 @@
 
 use super::children::ChildRounds;
 use super::work::{Work, timetable_of};
-use super::{changed, conflict, definition, find, record};
+use super::{changed_with_warnings, conflict, definition, find, record};
 use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -249,18 +249,18 @@ fn is_done_by_another(api: &Api, schedule: &Schedule, run: &Job) -> Option<bool>
     Some(run.state.name() != StateName::Succeeded && work.is_covered_at(api, &timetable_of(schedule).ok()?, time))
 }
 
-/// Commits the next round of a run.
-pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<(JobId, Index), Problem> {
+/// Commits the next round of a run. Also returns the warnings that its preview would have.
+pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<((JobId, Index), Vec<String>), Problem> {
     let round = plan_round(api, request).await?;
-    let id = round.run.id;
+    let (id, warnings) = (round.run.id, round.warnings(api, request));
     let (_, index) = commit(api, round.into_record()).await?;
-    Ok((id, index))
+    Ok(((id, index), warnings))
 }
 
 /// `POST /v1/runs/{id}:retry`.
 pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
-    let (id, index) = commit_round(api, request).await?;
-    changed(api, id, index, StatusCode::OK).await
+    let (committed, warnings) = commit_round(api, request).await?;
+    changed_with_warnings(api, committed, StatusCode::OK, warnings).await
 }
 
 /// `POST /v1/runs/{id}:preview-retry`.

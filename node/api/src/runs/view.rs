@@ -72,6 +72,10 @@ pub(crate) struct WorkflowRun {
     cancel_requested: bool,
     /// Why it has not succeeded.
     error: Option<String>,
+    /// After a retry: the ways in which work could be left out or done twice. Missing if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
     #[schema(value_type = BTreeMap<String, RunStep>)]
     #[serde(serialize_with = "in_order")]
     steps: Vec<(String, RunStep)>,
@@ -208,6 +212,7 @@ impl WorkflowRun {
             finished_at: run.finished_at.map(Time),
             cancel_requested: run.cancel.is_some(),
             error: run.error.as_ref().map(|error| error.message.clone()),
+            warnings: Vec::new(),
             steps: Vec::new(),
         }
     }

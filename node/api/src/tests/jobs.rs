@@ -258,12 +258,9 @@ async fn the_end_of_a_job_is_explained() {
     let lost = server.job(r#"{"kind":"noop","payload":{},"retry":{"max_lost":0}}"#).await;
     server.node.finish(&lost, AttemptOutcome::Lost);
     let response = why(&lost).await;
-    assert!(
-        response.starts_with(
-            "1 attempts were lost, `max_lost` is 0; of the last: exit code 3; the last one was attempt 1 on n1; "
-        ),
-        "{response}"
-    );
+    let told = "outcome unknown: 1 attempts were lost, `max_lost` is 0; of the last: exit code 3; the last one was attempt 1 on n1";
+    let advice = format!("check whether it did its work before you use `relais retry {lost}`");
+    assert!(response.starts_with(told) && response.ends_with(&advice), "{response}");
     let gone = server.job(r#"{"kind":"noop","payload":{},"delay":"1h"}"#).await;
     server.post(&format!("/v1/jobs/{gone}:cancel"), r#"{"reason":"enough"}"#).await;
     assert!(why(&gone).await.ends_with(": enough"), "{}", why(&gone).await);

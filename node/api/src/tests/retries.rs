@@ -51,6 +51,27 @@ async fn many_jobs_are_retried_in_the_order_of_their_dependencies() {
 }
 
 #[actix_web::test]
+async fn a_job_with_an_unknown_outcome_is_not_retried_without_a_warning() {
+    let server = TestServer::current(1);
+    server.send_json("PUT", "/v1/channels/ops", &json!({"type": "webhook", "url": "http://localhost/"})).await;
+    let payment = json!({"kind": "noop", "payload": {}, "retry": {"on_lost": "fail"}, "alert": {"to": ["ops"]}});
+    let id = server.job(&payment.to_string()).await;
+    server.node.finish(&id, AttemptOutcome::Lost);
+
+    let alerts = server.get("/v1/alerts").await.json();
+    assert_eq!(alerts["alerts"][0]["command"], format!("relais explain {id}"));
+
+    let warning = format!("the outcome of job {id} is unknown, so a retry may repeat work that was already done");
+    let retry = format!("/v1/jobs/{id}:retry");
+    assert_eq!(server.get(&format!("/v1/jobs/{id}/explain")).await.json()["warnings"][0]["detail"], warning);
+    assert_eq!(server.post("/v1/jobs:retry?all=true&dry_run=true", "").await.json()["warnings"][0]["detail"], warning);
+    assert_eq!(server.post(&retry, "").await.json()["warnings"][0]["detail"], warning);
+
+    server.node.finish(&id, AttemptOutcome::Failed);
+    assert_eq!(server.post(&retry, "").await.json()["warnings"], Value::Null);
+}
+
+#[actix_web::test]
 async fn a_dry_run_finds_what_a_submit_would_and_changes_nothing() {
     let server = TestServer::current(0);
     let unique = json!({"kind": "noop", "payload": {}, "unique": {"key": "k", "on_conflict": "reject"}});

@@ -1,8 +1,8 @@
-//! The part of `relais retry` that only runs of workflows have: shows which steps will run, and asks before a success is repeated.
+//! The check before `relais retry`: shows which steps of a run will run, and asks before work is done twice.
 
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
-use relais_client::types::{Job, RepeatedStep, RetryPreview};
+use relais_client::types::{Explanation, Job, RepeatedStep, RetryPreview, Warning};
 use relais_client::{Client, Request};
 use serde_json::Value;
 
@@ -29,6 +29,26 @@ pub(crate) fn line(step: &RepeatedStep) -> String {
     format!("{} {verb}: {}", step.name, step.reason)
 }
 
+async fn review_failed_job(printer: Printer, client: &Client, id: &str, consent: Consent) -> Result<Review, Failure> {
+    let explanation: Explanation = client.send(&Request::get(format!("/v1/jobs/{id}/explain"))).await?.json()?;
+    if !explanation.can_retry || explanation.warnings.is_empty() {
+        return Ok(Review::NoPreview);
+    }
+
+    print_warnings(&explanation.warnings);
+    if consent == Consent::AskFirst && printer.can_ask() && !printer.confirm("retry it?")? {
+        tell!("relais: nothing was changed");
+        return Ok(Review::Stop(1));
+    }
+    Ok(Review::NoPreview)
+}
+
+pub(crate) fn print_warnings(warnings: &[Warning]) {
+    for warning in warnings {
+        tell!("relais: warning: {}", warning.detail);
+    }
+}
+
 pub(crate) async fn review(
     printer: Printer,
     client: &Client,
@@ -39,9 +59,10 @@ pub(crate) async fn review(
     // The beginning of an id can match a run and its steps. Then the route of runs decides.
     let job =
         client.send(&Request::get(format!("/v1/jobs/{id}"))).await.ok().and_then(|found| found.json::<Job>().ok());
-    let is_run = job.map_or(body.get("latest").is_some(), |job| job.run == Some(job.id));
+    let is_run = job.as_ref().map_or(body.get("latest").is_some(), |job| job.run.as_ref() == Some(&job.id));
     if !is_run {
-        return Ok(Review::NoPreview);
+        let has_failed = job.is_some_and(|job| job.state == "failed");
+        return if has_failed { review_failed_job(printer, client, id, consent).await } else { Ok(Review::NoPreview) };
     }
 
     let response = match client.send(&Request::post(format!("/v1/runs/{id}:preview-retry"), body.to_string())).await {

@@ -51,7 +51,6 @@ pub(super) struct Entry {
 impl Entry {
     fn of(ledger: &Ledger, page: &str, state: &AlertState, extent: Extent) -> Self {
         let job = if extent == Extent::Headlines { None } else { state.alert.cause.job.and_then(|id| ledger.job(id)) };
-        let is_array = state.facts.whole.is_some_and(|id| ledger.group_with_id(id).is_some());
         let current = state.current();
         let shown = match (state.work.kind, &current.subject) {
             (WorkKind::Scan, _) => None,
@@ -67,7 +66,7 @@ impl Entry {
             local_time: ledger.local_time_of_alert(state),
             item: job.as_ref().and_then(item_of),
             question: if state.work.kind == WorkKind::Approval { job.as_ref().and_then(question_of) } else { None },
-            command: state.next_command(is_array),
+            command: ledger.next_command_for(state),
             link: format!("{page}/{}", path_of(ledger, &current.subject, shown)),
         }
     }

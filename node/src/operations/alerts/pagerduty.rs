@@ -4,6 +4,7 @@ use super::formats;
 use super::notice::Notice;
 use crate::jobs::channels::markup::{LINK_TEXT, SUMMARY_BYTES};
 use relais_protocol::alert::{AlertEvent, Subject};
+use relais_protocol::alert_state::WorkKind;
 use serde_json::{Value, json};
 
 /// Returns the events in their order, still without the routing key. `cluster_id` keeps the keys of two clusters apart.
@@ -37,9 +38,11 @@ pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
     };
     let trigger_for_all = |key: &str| trigger(key, notice.title(), formats::data_of(notice));
 
+    let is_past_outage = alert.subject == Subject::Majority
+        && notice.entries.iter().all(|entry| entry.state.work.kind == WorkKind::Subject);
     match (alert.event, &contents.shared_key) {
         // No later message would resolve a test, or an outage that is over.
-        _ if notice.entries.is_empty() || alert.subject == Subject::Majority => {
+        _ if notice.entries.is_empty() || is_past_outage => {
             vec![trigger_for_all(&notice.id), resolve(&notice.id)]
         }
         (AlertEvent::Recovered | AlertEvent::Closed, _) => contents.resolved_keys.iter().map(resolve).collect(),

@@ -103,6 +103,12 @@ impl Step {
         self.own.given("if").is_some()
     }
 
+    /// Returns whether its job has `on_lost: fail`.
+    pub(crate) fn runs_at_most_once(&self) -> bool {
+        let on_lost = || self.written_job().rest.get("retry").get("on_lost");
+        self.kind.needs_worker() && on_lost().as_str().is_some_and(|value| value == "fail")
+    }
+
     /// Returns whether it has a `for_each`.
     pub(crate) fn has_list(&self) -> bool {
         self.own.given("for_each").is_some()

@@ -121,6 +121,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("merge-drops-tombstones", "ledger's merge", Profile::Pair, 4),
     ("merge-drops-rows", "ledger's merge", Profile::Pair, 4),
     ("merge-drops-aliases", "ledger's merge", Profile::Pair, 6),
+    ("split-holds-nothing", "ledger", Profile::PairOutages, 1),
 ];
 
 /// Returns the requested profile.

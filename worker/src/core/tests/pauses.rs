@@ -125,3 +125,19 @@ fn a_job_that_fails_during_an_outage_is_reported_as_failed() {
     worker.handle(Mono(2_900), Input::Ended(Box::new(Finish { outcome: AttemptOutcome::Failed, ..*end })));
     assert!(worker.unsettled().map(|end| end.outcome).eq([AttemptOutcome::Failed]));
 }
+
+#[test]
+fn a_result_is_kept_through_a_long_outage_and_a_stop_that_crosses_it() {
+    const NEXT_DAY: u64 = 24 * 3_600_000;
+    let mut worker = busy();
+    let heartbeat = report_number(&worker.handle(Mono(2_600), Input::Tick)).unwrap();
+    worker.handle(Mono(2_650), finish(1, 5));
+
+    let effects = worker.handle(Mono(NEXT_DAY), answer(heartbeat, 3_000, vec![PROCESS]));
+    let reported = effects.iter().flat_map(|effect| match effect {
+        Effect::Report(_, _, report) => report.finished.as_slice(),
+        _ => &[],
+    });
+    let outcomes: Vec<_> = reported.filter(|end| end.job == PROCESS.0).map(|end| end.outcome).collect();
+    assert_eq!(outcomes, [AttemptOutcome::Succeeded]);
+}

@@ -91,7 +91,12 @@ impl Ledger {
                 self.recover_run(state, whole, time);
             }
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if self.is_overruled(&state) => {
-                self.close_alert(state, ClosedBy::Lapse, "only one side of a split has seen it fail");
+                let note = if self.entry_has(Feature::AtMostOnce) {
+                    "a late result or the merge of a split overruled the failure"
+                } else {
+                    "only one side of a split has seen it fail"
+                };
+                self.close_alert(state, ClosedBy::Lapse, note);
             }
             _ => {}
         }

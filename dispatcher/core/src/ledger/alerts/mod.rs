@@ -8,6 +8,7 @@
 //! The entry with a failure also stores its alert, and the entry that makes a message marks its alerts as told. So a failover
 //! loses no message and makes none twice.
 
+mod at_most_once;
 mod causes;
 mod incidents;
 mod index;

@@ -53,6 +53,7 @@ impl Ledger {
             (self.groups.has_due() || self.has_ready_dependents() || self.is_correcting_jobs()).then_some(self.now());
         let times = [
             immediately,
+            self.has_holds_to_update().then_some(self.now()),
             self.queues.next_due(),
             self.jobs.next_deadline(),
             self.next_alert_due(),
@@ -108,6 +109,7 @@ impl Ledger {
         }
         self.time_out_leases();
         self.review_probations();
+        self.release_held_jobs();
         self.end_retry_waits();
     }
 

@@ -124,6 +124,7 @@ impl Ledger {
         }
         if findings.has_overruled_failure {
             self.review_completion(id);
+            self.note_decided_dependents(id);
             if let Some(run) = spec.role().scheduled() {
                 self.take_back_failure(run, id);
             }

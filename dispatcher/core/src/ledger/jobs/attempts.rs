@@ -17,7 +17,7 @@ pub(super) const ATTEMPTS_KEPT: usize = 50;
 
 impl Ledger {
     /// Ends an attempt with the result that its worker reported. The result is accepted even if the attempt was
-    /// declared lost, as long as no newer attempt has started and the job has not ended.
+    /// declared lost, as long as no newer attempt has started and [only that loss](super::late_results) has ended the job.
     ///
     /// If a worker stopped an attempt although nobody cancelled the job, the attempt counts as lost. A node does this
     /// if it loses contact with the dispatcher or shuts down.
@@ -30,6 +30,10 @@ impl Ledger {
         let Some(mut job) = self.take_job(finish.job) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
+        if self.is_late_result(&job, &finish) {
+            self.accept_late_result(job, finish);
+            return Outcome::Done;
+        }
         let newest = job.attempts.last().map(|attempt| attempt.fence);
         let has_ended = job.state.is_terminal() && !is_planted("terminal-overwritten");
         let is_old = newest != Some(finish.fence) && !is_planted("late-report-accepted");
@@ -133,12 +137,12 @@ impl Ledger {
         if job.cancel.is_some() {
             self.end_cancelled(job);
         } else if policy.on_lost == OnLost::Fail {
-            self.fail(job, ErrorKind::Lost, "its attempt was lost, and `on_lost` is `fail`".to_owned());
+            self.fail_as_lost(job, ErrorKind::Lost, "its attempt was lost, and `on_lost` is `fail`");
         } else if job.losses > policy.max_lost {
             let last = job.attempts.last().and_then(|attempt| attempt.end.as_ref()?.error.as_ref());
             let last = last.map_or_else(String::new, |error| format!("; of the last: {}", error.message));
             let message = format!("{} attempts were lost, `max_lost` is {}{last}", job.losses, policy.max_lost);
-            self.fail(job, ErrorKind::LostTooOften, message);
+            self.fail_as_lost(job, ErrorKind::LostTooOften, &message);
         } else {
             self.change_state(job, JobState::Queued);
         }
@@ -154,10 +158,8 @@ impl Ledger {
         }
         let ends_job = end.as_ref().is_some_and(|end| is_final(&policy, end.error.as_ref(), end.exit_code));
         if job.failures >= policy.max_attempts || ends_job {
-            let error = end.and_then(|end| end.error);
-            let error = error.unwrap_or(JobError { kind: ErrorKind::Exit, message: "it failed".into() });
             job.ended_by = job.attempts.last().map(|attempt| attempt.fence);
-            self.fail(job, error.kind, error.message);
+            self.fail(job, final_error(end.and_then(|end| end.error)));
             return;
         }
         let (kept, number) = (job.attempts.len(), job.attempts.last().map_or(0, |last| last.number));
@@ -191,8 +193,19 @@ impl Ledger {
         JobState::Failed
     }
 
-    fn fail(&mut self, mut job: Job, kind: ErrorKind, message: String) {
-        job.error = Some(JobError { kind, message });
+    fn fail_as_lost(&mut self, job: Job, kind: ErrorKind, why: &str) {
+        let accepts_late_result =
+            self.entry_has(Feature::AtMostOnce) && !job.role().merge_rule().is_replaced_when_it_ends;
+        let error = if accepts_late_result {
+            JobError::outcome_unknown(kind, why)
+        } else {
+            JobError { kind, message: why.to_owned() }
+        };
+        self.fail(job, error);
+    }
+
+    fn fail(&mut self, mut job: Job, error: JobError) {
+        job.error = Some(error);
         self.change_state(job, JobState::Failed);
     }
 
@@ -231,6 +244,11 @@ impl Ledger {
         self.events.push(Event::Started { job: id, node, incarnation, fence });
         fence
     }
+}
+
+/// Returns the error of a job whose last attempt failed with `reported`.
+pub(super) fn final_error(reported: Option<JobError>) -> JobError {
+    reported.unwrap_or(JobError { kind: ErrorKind::Exit, message: "it failed".into() })
 }
 
 pub(super) fn is_final(policy: &RetryPolicy, says: Option<&JobError>, exit_code: Option<i32>) -> bool {

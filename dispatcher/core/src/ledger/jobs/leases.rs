@@ -62,13 +62,20 @@ impl Deadlines {
 }
 
 impl Ledger {
-    /// Ends an external attempt. The result is accepted only while the attempt runs. A repeated report gets the same
-    /// answer as the first one.
+    /// Ends an external attempt. The result is accepted while the attempt runs, and as a [late result](super::late_results).
+    /// A repeated report gets the same answer as the first one.
     pub(in crate::ledger) fn end_lease(&mut self, end: LeaseEnd, details: EndDetails) -> Outcome {
         let Some(mut job) = self.take_job(end.job) else { return Outcome::Refused(Refusal::NoSuchJob) };
         let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
             && job.role().takes_slot();
         if !runs {
+            let late = Finish { output_tail: details.output_tail, ..finish_from_lease(end.clone()) };
+            let was_leased = job.attempts.last().is_some_and(|last| last.external_worker.is_some());
+            if was_leased && self.is_late_result(&job, &late) {
+                self.accept_late_result(job, late);
+                return self.jobs.state(&self.overlay, end.job).map_or(Outcome::Done, Outcome::LeaseEnded);
+            }
+
             let outcome = match is_repeated(&job, &end) {
                 true => Outcome::LeaseEnded(job.state.name()),
                 false => {

@@ -280,6 +280,8 @@ impl Ledger {
         self.jobs.pending_webhooks.remove(job.id);
         self.jobs.index.remove(job);
         self.jobs.last_runs.remove(job);
+        self.jobs.unknown_outcomes.remove(job);
+        self.jobs.decided_dependents.remove(job.id);
         self.workflows.remove_job(job);
 
         self.remove_rows_of(job);
@@ -309,6 +311,8 @@ impl Ledger {
         let state = self.fail_if_out_of_attempts(&mut job, state);
         let state = self.end_if_node_is_absent(&mut job, state);
         let state = self.fail_if_node_is_removed(&mut job, state);
+        let state = self.fail_if_run_before_restore(&mut job, state);
+        job.set_held_for_peer(false);
         self.track_last_success(&mut job, &state);
         let state = self.start_without_slot(&mut job, state);
         job.changed = self.stamp();
@@ -366,6 +370,8 @@ impl Ledger {
         self.jobs.deadlines.add(job);
         self.jobs.replaceable.add(job);
         self.jobs.pending_webhooks.add(job);
+        self.jobs.unknown_outcomes.add(job);
+        self.jobs.decided_dependents.add(job);
         self.alerts.add_job(job);
         self.services.add(job);
         self.workflows.add_job(job);
@@ -380,6 +386,8 @@ impl Ledger {
         self.jobs.deadlines.remove(job);
         self.jobs.replaceable.remove(job);
         self.jobs.pending_webhooks.remove(job.id);
+        self.jobs.unknown_outcomes.remove(job);
+        self.jobs.decided_dependents.remove(job.id);
         self.alerts.remove_job(job);
         self.services.remove(job);
         self.groups.remove_member(job.id, job.state.name());

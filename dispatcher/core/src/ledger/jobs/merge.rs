@@ -14,6 +14,17 @@ use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::spec::{Condition, Dependency, Origin};
 use relais_protocol::state::{JobState, StateName};
 
+/// Returns whether one side started an attempt without knowing of the other side's attempt or success.
+fn has_started_twice(own: &Job, incoming: &Job) -> bool {
+    let has_new_attempt = |version: &Job, other: &Job| {
+        version.attempts.iter().any(|attempt| other.attempts.iter().all(|known| known.fence != attempt.fence))
+    };
+    let [is_new_here, is_new_there] = [has_new_attempt(own, incoming), has_new_attempt(incoming, own)];
+    let [succeeded_here, succeeded_there] = [own, incoming].map(|job| job.state == JobState::Succeeded);
+
+    is_new_here && (is_new_there || succeeded_there) || is_new_there && succeeded_here
+}
+
 impl Ledger {
     pub(in crate::ledger) fn merge_job(&mut self, incoming: Job, split: Split, merged: &mut Merged) {
         let id = incoming.id;
@@ -38,6 +49,9 @@ impl Ledger {
                 if joined == own {
                     self.jobs.put_back(own);
                     return;
+                }
+                if has_started_twice(&own, &incoming) {
+                    self.alert_on_duplicate(&joined);
                 }
                 self.unindex(&own);
                 self.queues.count_out(&own);
@@ -232,6 +246,9 @@ impl Ledger {
         job.alias_of = Some(owner.job);
         job.changed = self.stamp();
         let has_started = !job.attempts.is_empty() || job.state.is_terminal();
+        if !job.attempts.is_empty() && job.body_hash == owner.body_hash {
+            self.alert_on_duplicate(&job);
+        }
         if has_started || job.body_hash != owner.body_hash {
             self.jobs.put(job);
             return;

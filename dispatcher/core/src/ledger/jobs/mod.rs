@@ -7,9 +7,11 @@
 mod attempts;
 mod checkpoints;
 mod debounce;
+mod decided_dependents;
 mod filter;
 mod idempotency;
 mod index;
+mod late_results;
 mod leases;
 mod lifecycle;
 mod merge;
@@ -17,6 +19,7 @@ pub(in crate::ledger) mod program;
 mod queries;
 mod retention;
 mod retry_elsewhere;
+mod roots;
 mod rows;
 mod search;
 mod silent_nodes;
@@ -40,8 +43,10 @@ pub(in crate::ledger) use unique_keys::UniqueRow;
 
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Overlay, Rows, tables};
+use decided_dependents::DecidedDependents;
 use idempotency::{HashedKeys, TextFilter};
 use index::JobIndex;
+use late_results::UnknownOutcomes;
 use leases::Deadlines;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -64,6 +69,8 @@ pub(in crate::ledger) struct Jobs {
     deadlines: Deadlines,
     replaceable: debounce::Replaceable,
     pending_webhooks: PendingWebhooks,
+    unknown_outcomes: UnknownOutcomes,
+    decided_dependents: DecidedDependents,
     /// The jobs that have a checkpoint.
     checkpoints: BTreeSet<JobId>,
 }
@@ -99,7 +106,11 @@ impl Jobs {
         if HashedKeys::load(overlay).ok().as_ref() != Some(&self.hashed_keys) {
             return Some("the index of idempotency keys differs from their rows".to_owned());
         }
-        self.index.check(jobs).or_else(|| self.last_runs.check(jobs))
+        self.index
+            .check(jobs)
+            .or_else(|| self.last_runs.check(jobs))
+            .or_else(|| self.unknown_outcomes.check(jobs))
+            .or_else(|| self.decided_dependents.check(jobs))
     }
 
     /// Returns when the next attempt outside of a node times out.

@@ -7,6 +7,7 @@
 //! sent again. So each webhook is delivered at least once, always with the same id.
 
 use crate::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Refusal};
@@ -42,7 +43,10 @@ impl Ledger {
     /// Sets the pending webhook of a job that has just ended, and clears it in all other states.
     pub(super) fn create_webhook(&self, job: &mut Job) {
         let is_wanted = job.state.is_terminal() && job.spec.options().notify.is_some();
-        let notice = || WebhookDelivery { rerun: job.rerun, state: DeliveryState::Pending, at: self.now() };
+        // A job whose failure was overruled ends twice without a retry, and a receiver would drop a repeated id.
+        let earlier_ends = if self.entry_has(Feature::AtMostOnce) { job.endings.len() } else { 0 };
+        let rerun = job.rerun.max(u16::try_from(earlier_ends).unwrap_or(u16::MAX));
+        let notice = || WebhookDelivery { rerun, state: DeliveryState::Pending, at: self.now() };
         job.notice = is_wanted.then(|| Box::new(notice()));
     }
 
@@ -51,7 +55,7 @@ impl Ledger {
         let Some(mut job) = self.take_job(delivery.job) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
-        if !is_pending(&job) || job.rerun != delivery.rerun {
+        if !is_pending(&job) || job.webhook_number() != delivery.rerun {
             self.jobs.put_back(job);
             return Outcome::Done;
         }

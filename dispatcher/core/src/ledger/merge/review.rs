@@ -1,7 +1,8 @@
 //! Lets groups, runs and dependent jobs follow their merged parts.
 //!
 //! The parts arrive in any order, so each merged row only notes which work is affected. That work waits, and is reviewed after
-//! the last row. Like all work on many jobs, a large review continues in the next entries.
+//! the last row. Like all work on many jobs, a large review continues in the next entries. The late result of a lost attempt
+//! overrules a failure too, and starts a review of its own.
 
 use super::Split;
 use super::order::{MergeOrder, Rank};
@@ -142,6 +143,22 @@ impl Ledger {
         } else if job.role().scheduled().is_some() || job.spec.options().on_complete.is_some() {
             self.note_for_review(Affected::Job(job.id), add);
         }
+        self.note_decided_dependents(job.id);
+    }
+
+    /// Notes the dependents of a job or group whose failure no longer counts.
+    pub(in crate::ledger) fn note_decided_dependents(&mut self, parent: JobId) {
+        if self.has_decided_dependents(parent) {
+            self.note_for_review(Affected::Job(parent), |findings| findings.has_overruled_failure = true);
+        }
+    }
+
+    /// Reviews the work that followed from a job's failure. An unfinished merge does that after its last row instead.
+    pub(in crate::ledger) fn review_overruled_failure(&mut self, job: &Job) {
+        if self.review.phase.is_none() && self.review.affected.is_empty() {
+            self.set_phase(Some(Phase::Reviewing { since: self.stamp() }));
+        }
+        self.note_changed_part(job, true);
     }
 
     pub(super) fn await_next_chunk(&mut self) {
@@ -182,7 +199,7 @@ impl Ledger {
                 Affected::Group(id) => self.review_merged_group(id, findings, since),
                 Affected::Job(id) => {
                     self.review_job(id, findings, since);
-                    None
+                    (findings.has_overruled_failure && !self.review_dependents(id)).then_some(findings)
                 }
             };
             self.store_findings(work, rest);

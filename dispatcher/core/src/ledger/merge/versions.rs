@@ -58,7 +58,7 @@ impl Ledger {
         let is_completion = matches!(job.spec.options().origin, Some(Origin::Completion { .. }));
         if job.state == JobState::Succeeded && job.role().repeat() == Repeat::Retry && !is_completion {
             job.rerun = job.rerun.max(other.rerun);
-            job.notice.iter_mut().for_each(|notice| notice.rerun = job.rerun);
+            job.notice.iter_mut().for_each(|notice| notice.rerun = notice.rerun.max(job.rerun));
         }
 
         if self.has_missed_end(version, other, is_own) {

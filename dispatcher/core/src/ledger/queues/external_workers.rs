@@ -42,6 +42,10 @@ impl Ledger {
                 self.jobs.put_back(job);
                 return None;
             }
+            if self.peer_that_may_start(&job).is_some() {
+                self.hold_for_peer(job);
+                continue;
+            }
             let external_worker = ExternalWorker { worker: ask.worker.clone(), ask: ask.id, lease_ms: ask.lease_ms };
             self.charge_start(&job);
             let fence =

@@ -6,6 +6,7 @@ mod external_workers;
 mod placement;
 mod ready_queues;
 mod shares;
+mod split_holds;
 
 pub(in crate::ledger) use ready_queues::ReadyQueues;
 pub use shares::ShareView;
@@ -380,6 +381,9 @@ impl Ledger {
         let is_external = requires.is_external();
         if self.settings().paused {
             return format!("the cluster is paused; {ahead}");
+        }
+        if let Some(hold) = self.explain_hold(job) {
+            return hold;
         }
         if let Some(never) = self.why_no_node_fits(requires).filter(|_| !is_external) {
             return format!("{never}; {ahead}");

@@ -120,6 +120,10 @@ impl Ledger {
                 self.jobs.put_back(job);
                 return false;
             }
+            if self.peer_that_may_start(&job).is_some() {
+                self.hold_for_peer(job);
+                continue;
+            }
             if let Some((node, incarnation)) = self.best_node(&job, &requires) {
                 self.note_probe(&job, node);
                 self.charge_start(&job);

@@ -76,6 +76,8 @@ pub(in crate::ledger) struct ReadyQueues {
     waiting_retries: BTreeSet<(UnixMs, JobId)>,
     /// Those that wait without evidence, by the time at which their allowance runs out.
     allowance_ends: BTreeSet<(UnixMs, JobId)>,
+    /// The queued jobs that are [set aside during a split](super::split_holds).
+    held: BTreeSet<JobId>,
     aging_ms: u64,
     /// The queues whose flow must be written.
     changed_flows: BTreeSet<QueueName>,
@@ -134,6 +136,10 @@ impl ReadyQueues {
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).add_delayed(job.id),
             JobState::Queued | JobState::Running { .. } if job.role().starter() == Starter::Service => {}
+            JobState::Queued if job.is_held_for_peer() => {
+                self.held.insert(job.id);
+                self.queue_mut(&job.spec.queue).add_delayed(job.id);
+            }
             JobState::Queued => self.enqueue(job),
             JobState::Running { .. } if !job.role().takes_slot() => {}
             JobState::Running { .. } => self.job_started(job),
@@ -151,6 +157,10 @@ impl ReadyQueues {
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).remove_delayed(job.id),
             JobState::Queued | JobState::Running { .. } if job.role().starter() == Starter::Service => {}
+            JobState::Queued if job.is_held_for_peer() => {
+                self.held.remove(&job.id);
+                self.queue_mut(&job.spec.queue).remove_delayed(job.id);
+            }
             JobState::Queued => self.dequeue(job),
             JobState::Running { .. } if !job.role().takes_slot() => {}
             JobState::Running { .. } => self.job_stopped(job),
@@ -488,6 +498,10 @@ impl ReadyQueues {
     /// Returns whether a queue has a job that has been waiting for its first attempt since before `time`.
     pub(in crate::ledger) fn has_job_from_before(&self, name: &QueueName, time: UnixMs) -> bool {
         self.queues.get(name).is_some_and(|queue| queue.has_new_job_from_before(time))
+    }
+
+    pub(super) fn first_held_job(&self) -> Option<JobId> {
+        self.held.first().copied()
     }
 
     /// Returns the next time at which a job becomes due or expires.

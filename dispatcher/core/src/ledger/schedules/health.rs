@@ -177,7 +177,13 @@ impl Ledger {
         });
     }
 
-    /// Follows a merge that has overruled a failure in `part` of a run.
+    /// Takes a run's failure out of the count before it is counted again.
+    pub(in crate::ledger) fn uncount_failure_of_run(&mut self, run: &Run) {
+        let Ok(name) = ScheduleName::parse(&run.schedule) else { return };
+        self.change_health(&name, |health, _| health.failures = health.failures.saturating_sub(1));
+    }
+
+    /// Follows a merge or a late result that has overruled a failure in `part` of a run.
     pub(in crate::ledger) fn take_back_failure(&mut self, run: &Run, part: JobId) {
         let Ok(name) = ScheduleName::parse(&run.schedule) else { return };
         let has_failed = |id| matches!(self.state_of_work(id), Some(StateName::Failed | StateName::Expired));

@@ -36,8 +36,8 @@ use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::run::{Health, Run};
 use relais_protocol::schedule::{
-    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, KEY_HELD_ELSEWHERE, SCHEDULES_MAX,
-    Schedule, ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
+    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, KEY_HELD_ELSEWHERE, Missed,
+    SCHEDULES_MAX, Schedule, ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
 use relais_protocol::spec::OnConflict;
 use relais_protocol::time::UnixMs;
@@ -338,6 +338,10 @@ impl Ledger {
         let Some(schedule) = self.schedule_if_due(&fire).cloned() else {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         };
+        // Even a time that is only seconds late may have run in the cluster before a restore.
+        if schedule.missed == Missed::Skip && self.is_before_restore(fire.scheduled_at) {
+            return self.record_missed(fire, 1);
+        }
         let (name, time) = (&fire.name, fire.scheduled_at);
         self.mark_settled(&fire);
         let id = run_id(&schedule, self.job_of(&fire));

@@ -117,8 +117,8 @@ impl Fixture {
         }
     }
 
-    /// This node continues alone.
-    pub(super) fn take_over(&mut self, node: u32, generation: u64, side: Side, common: u64) {
+    /// This node continues alone, and hasn't heard from any other node yet.
+    pub(super) fn take_over_unheard(&mut self, node: u32, generation: u64, side: Side, common: u64) {
         let takeover = Takeover {
             node: NodeId(node),
             generation: Generation(generation),
@@ -135,8 +135,11 @@ impl Fixture {
         batch.generation = Generation(generation);
         let effects = self.ledger.apply_batch(Index(self.index), batch);
         assert_eq!(effects.outcomes.each, [Outcome::Done, Outcome::Done]);
+    }
 
-        // All nodes report to both sides, so that a merge meets the attempts of either side on any node.
+    /// This node continues alone. All nodes report to both sides, so that a merge meets the attempts of either side on any node.
+    pub(super) fn take_over(&mut self, node: u32, generation: u64, side: Side, common: u64) {
+        self.take_over_unheard(node, generation, side, common);
         let report = |row: &NodeRow| Record::NodeUp {
             node: row.id,
             incarnation: row.incarnation,

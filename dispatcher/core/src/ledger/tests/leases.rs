@@ -7,7 +7,7 @@ use relais_protocol::lease::{EXTERNAL, LeaseEnd, LeaseOutcome, LeaseRequest};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::spec::{Concurrency, Labels, OnLost, Requires};
 
-fn external(queue: &str, priority: u8, id: u128, options: JobOptions) -> Record {
+pub(super) fn external(queue: &str, priority: u8, id: u128, options: JobOptions) -> Record {
     let Record::Submit(mut submit) = submit_to(queue, priority, id, options.clone()) else { unreachable!() };
     submit.spec.kind = EXTERNAL.into();
     submit.spec = submit.spec.with_options(options);
@@ -18,7 +18,7 @@ fn job(id: u128) -> Record {
     external("default", 50, id, JobOptions::default())
 }
 
-fn asks(max: u16, queues: &[&str]) -> LeaseRequest {
+pub(super) fn asks(max: u16, queues: &[&str]) -> LeaseRequest {
     LeaseRequest {
         id: LeaseRequestId(7),
         worker: "w".into(),
@@ -34,7 +34,7 @@ fn ended(job: u128, fence: Fence, how: LeaseOutcome) -> Record {
     Record::LeaseEnd(Box::new(LeaseEnd { job: JobId(job), fence, how }))
 }
 
-fn completed(result: &str) -> LeaseOutcome {
+pub(super) fn completed(result: &str) -> LeaseOutcome {
     LeaseOutcome::Completed { result: Some(result.into()) }
 }
 
@@ -56,7 +56,7 @@ impl Fixture {
         }
     }
 
-    fn end_lease(&mut self, job: u128, how: LeaseOutcome) -> Outcome {
+    pub(super) fn end_lease(&mut self, job: u128, how: LeaseOutcome) -> Outcome {
         self.apply(ended(job, self.fence(job), how))
     }
 }

@@ -38,6 +38,7 @@ mod index;
 mod isolation;
 mod job_checkpoints;
 mod join_laws;
+mod late_results;
 mod leases;
 mod merge;
 mod merge_order;
@@ -55,6 +56,7 @@ mod scheduling_order;
 mod search;
 mod shares;
 mod sick_nodes;
+mod split_holds;
 mod state_rows;
 mod stop_sequence;
 mod unique_keys;
@@ -81,6 +83,10 @@ fn spec(options: JobOptions) -> JobSpec {
         fields: Default::default(),
     };
     spec.with_options(options)
+}
+
+fn at_most_once() -> JobOptions {
+    JobOptions { retry: RetryPolicy { on_lost: OnLost::Fail, ..RetryPolicy::default() }, ..JobOptions::default() }
 }
 
 fn submit(id: u128, options: JobOptions) -> Record {

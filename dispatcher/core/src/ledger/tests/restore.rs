@@ -1,9 +1,13 @@
 //! The first state of a cluster that is restored from a backup.
 
+use super::groups::{group, submit_limited};
 use super::join_laws::steps;
 use super::merge::split_pair;
+use super::schedules::{fire, name};
 use super::*;
+use relais_protocol::group::{GroupSize, completion_of};
 use relais_protocol::history::Side;
+use relais_protocol::schedule::{Missed, Overlap};
 
 const NEW: ClusterId = ClusterId(77);
 
@@ -67,6 +71,59 @@ fn a_restore_fails_the_waiting_jobs_that_may_run_only_once() {
 
     let (new, _) = old.restored_at("n1", time);
     assert_eq!([1, 2, 3].map(|id| new.state(id)), [StateName::Failed, StateName::Scheduled, StateName::Scheduled]);
+}
+
+#[test]
+fn jobs_that_follow_from_the_backup_fail_until_a_person_retries_them() {
+    let mut old = Fixture::pair();
+    old.apply(submit(1, JobOptions { on_complete: Some(Box::new(spec(at_most_once()))), ..JobOptions::default() }));
+    old.apply(submit_limited(
+        1,
+        GroupSize::Count(5),
+        JobOptions { start: StartTime::After(1), ..at_most_once() },
+        None,
+        2,
+    ));
+
+    let (mut new, node) = old.restored_at("n1", UnixMs(old.now + 5_000));
+    new.now += 6_000;
+    new.start(node);
+    new.apply(finish(1, new.fence(1), AttemptOutcome::Succeeded));
+
+    let completion = completion_of(JobId(1));
+    assert!([completion, group(1).member(4)].iter().all(|id| new.ledger.job(*id).unwrap().has_unknown_outcome()));
+    new.apply(Record::retry(completion));
+    new.apply(submit(2, at_most_once()));
+    assert_eq!([completion.0, 2].map(|id| new.state(id)), [StateName::Running; 2]);
+}
+
+#[test]
+fn scheduled_times_before_a_restore_wait_for_a_person_or_count_as_missed() {
+    const DAY_MS: u64 = 86_400_000;
+    for missed in [Missed::Once, Missed::Skip] {
+        let mut old = Fixture::pair();
+        old.schedule(Overlap::Allow, |schedule| schedule.missed = missed);
+        let restored_at = old.now + 2 * DAY_MS;
+        let named = old.ledger.work_in_doubt(UnixMs(restored_at)).schedules;
+        assert_eq!(named.len(), usize::from(missed == Missed::Once));
+
+        let (mut new, node) = old.restored_at("n1", UnixMs(restored_at));
+        new.now = restored_at + 2_000;
+        new.start(node);
+        let [before, after] = [restored_at - 1_000, restored_at + 1_000].map(|time| {
+            new.apply(Record::ScheduleFired(Box::new(fire(&new.ledger, "s", time))));
+            name("s").job_of(UnixMs(time))
+        });
+        assert_eq!(new.state(after.0), StateName::Running);
+
+        if missed == Missed::Skip {
+            assert_eq!((new.ledger.job(before), new.ledger.schedule(&name("s")).unwrap().1.counts.missed), (None, 1));
+        } else {
+            assert!(new.ledger.job(before).unwrap().has_unknown_outcome());
+            new.apply(Record::retry(before));
+            assert_eq!(new.state(before.0), StateName::Running);
+        }
+    }
 }
 
 #[test]

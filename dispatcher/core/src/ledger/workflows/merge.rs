@@ -4,6 +4,7 @@ use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::end_superseded_attempts;
 use crate::ledger::merge::{Affected, Findings, Rank};
+use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
@@ -18,6 +19,8 @@ impl Ledger {
 
         // Each side may have failed at another step. The dispatcher's node then judges the run again.
         let is_reopened = findings.has_overruled_failure && Rank::of(&run) == Rank::Failed && run.cancel.is_none();
+        // A late result can arrive days later, while another run of the schedule is in progress.
+        let is_reopened = is_reopened && (run.late_steps().is_empty() || self.line_up_again(&run.spec).is_ok());
         if is_reopened {
             self.reopen_job(id);
         } else if run.state.is_terminal() {
@@ -94,7 +97,11 @@ impl Ledger {
         job.body_hash = DISCARDED;
         job.state = JobState::Cancelled;
         job.ended_by = None;
-        let message = "the merge of a split has changed a step before it".to_owned();
+        let message = if self.entry_has(Feature::AtMostOnce) {
+            "a late result or the merge of a split changed a step before it".to_owned()
+        } else {
+            "the merge of a split has changed a step before it".to_owned()
+        };
         job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
 
         end_superseded_attempts(&mut job, self.now());

@@ -39,6 +39,7 @@ import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
 import { Json, Result } from "../parts/values";
+import { textsOf, Warnings } from "../parts/warnings";
 import { may, mayDescribe } from "../rights";
 import { hrefOf, hrefOfJob, hrefOfService, hrefOfWorkflowRun } from "../router";
 import { CopiedFiles } from "./job/copied_files";
@@ -137,7 +138,7 @@ export function JobView({ id }: { id: string }) {
   return (
     <>
       {failed && <ErrorMessage what={failed.message} onAgain={retry} />}
-      <Head job={one} canRetry={why.value?.can_retry ?? false} />
+      <Head job={one} canRetry={why.value?.can_retry ?? false} retryWarnings={textsOf(why.value?.warnings)} />
       <section class="panel why" aria-label="Explanation">
         <p>
           <b>Why: </b>
@@ -264,7 +265,7 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
   );
 }
 
-function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
+function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boolean; retryWarnings: string[] }) {
   const mayChange = may(job.kind === "workflow" ? "run" : "submit", job.queue);
   return (
     <div class="job-head">
@@ -293,7 +294,7 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
       </p>
       <div class="buttons">
         {canRetry && mayChange && (
-          <button type="button" class="primary" onClick={() => retryJob(job)}>
+          <button type="button" class="primary" onClick={() => retryJob(job, retryWarnings)}>
             Retry
           </button>
         )}
@@ -313,13 +314,16 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
   );
 }
 
-function retryJob(job: JobRow): void {
+function retryJob(job: JobRow, warnings: string[]): void {
   confirmed({
     title: "Run this job again?",
     body: (
-      <p>
-        It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.
-      </p>
+      <>
+        <p>
+          It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.
+        </p>
+        <Warnings texts={warnings} />
+      </>
     ),
     verb: "Retry it",
     act: async () => {

@@ -11,6 +11,7 @@ import { listen } from "../live/connection";
 import { AHEAD, JobRows, type Row } from "../live/rows";
 import { Ago, Badge, Empty, Loading, MARKED, Progress, Took, ErrorMessage } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
+import { Warnings } from "../parts/warnings";
 import { VirtualRows } from "../parts/virtual";
 import { may } from "../rights";
 import { hrefOf, hrefOfJob } from "../router";
@@ -92,7 +93,7 @@ function Bulk({ list }: { list: JobRows }) {
       <div class="bulk" id="selection">
         <span role="status">{plural(chosen, "job")} selected:</span>
         {ACTIONS.map((action) => (
-          <button type="button" key={action.verb} onClick={() => actOnSelected(action, list)}>
+          <button type="button" key={action.verb} onClick={() => void actOnSelected(action, list)}>
             {action.verb} …
           </button>
         ))}
@@ -115,12 +116,19 @@ function Bulk({ list }: { list: JobRows }) {
   );
 }
 
-function actOnSelected(action: Action, list: JobRows): void {
+async function actOnSelected(action: Action, list: JobRows): Promise<void> {
   const ids = [...selected.peek()];
   const jobs = plural(ids.length, "job");
+  const failed = list.rows.filter((row) => row.state === "failed" && selected.peek().has(row.id));
+  const warnings = (await action.warn?.(failed.map((row) => row.id))) ?? [];
   confirmed({
     title: `${action.verb} ${jobs}?`,
-    body: <p>{action.effect}</p>,
+    body: (
+      <>
+        <p>{action.effect}</p>
+        <Warnings texts={warnings} />
+      </>
+    ),
     verb: `${action.verb} ${jobs}`,
     danger: action.danger,
     act: async () => {

@@ -6,6 +6,7 @@ use super::MOVES_MAX;
 use super::workflows::has_no_worker;
 use crate::simulator::Simulation;
 use crate::simulator::events::{Message, ProcessEvent};
+use crate::simulator::late_results::changed_by_late_results;
 use crate::simulator::raft::log::{Payload, Snapshot};
 use crate::simulator::raft::{RaftEffect, RaftMessage};
 use relais_checkers::history::{Digest, StateChange, TermActionKind, TermStart};
@@ -271,6 +272,7 @@ impl Simulation {
                 self.history.reopened.push((Index(index), *job));
             }
         }
+        self.record_late_results(id, Index(index), batch, applied);
         for event in &applied.events {
             self.trace.line(self.now, 0, || format!("#{index} {event:?}"));
             self.cover_event(id, index, batch, event);
@@ -287,6 +289,17 @@ impl Simulation {
             }
         }
         self.check_removed_are_out(id, index);
+    }
+
+    fn record_late_results(&mut self, id: NodeId, index: Index, batch: &Batch, applied: &Effects) {
+        let Some(process) = self.node(id).process.as_deref() else { return };
+        for job in changed_by_late_results(&process.ledger, batch, applied) {
+            let last_step = self.history.steps.iter().rfind(|step| step.job == job);
+            let had_ended = last_step.is_some_and(|step| step.state.is_terminal());
+            if self.history.overruled.insert((index, job)) && had_ended {
+                self.history.reopened.push((index, job));
+            }
+        }
     }
 
     /// Records the digest of a node's current ledger.

@@ -41,7 +41,7 @@ impl Simulation {
             for job in jobs {
                 self.record_webhook(&job);
                 let state = DeliveryState::Delivered { status: 200 };
-                let noticed = DeliveryResult { job: job.id, rerun: job.rerun, state };
+                let noticed = DeliveryResult { job: job.id, rerun: job.webhook_number(), state };
                 let call = self.new_call();
                 self.on_request(node, usize::MAX, call, vec![Record::Delivered(Box::new(noticed))]);
             }
@@ -50,7 +50,7 @@ impl Simulation {
 
     fn record_webhook(&mut self, job: &Job) {
         let state = job.state.name();
-        let before = self.history.notified.insert((job.id, job.rerun), state);
+        let before = self.history.notified.insert((job.id, job.webhook_number()), state);
         if before.is_some_and(|before| before != state) {
             self.report_violation("told-once", format!("{} was told to be {before:?}, then {state:?}", job.id));
         }
@@ -68,7 +68,7 @@ impl Simulation {
             return Vec::new();
         }
         let wanted = |job: &&Job| job.spec.options().notify.is_some() && job.state.is_terminal();
-        let told = |job: &Job| self.history.notified.get(&(job.id, job.rerun)).copied();
+        let told = |job: &Job| self.history.notified.get(&(job.id, job.webhook_number())).copied();
         let wrong = |job: &Job, told: Option<StateName>| {
             (told != Some(job.state.name())).then(|| format!("{} is {:?}, told was {told:?}", job.id, job.state))
         };

@@ -3,6 +3,7 @@
 
 use super::Pair;
 use crate::simulator::Simulation;
+use crate::simulator::late_results::changed_by_late_results;
 use relais_checkers::history::{Digest, StateChange, TermActionKind, TermStart};
 use relais_core::ledger::{Effects, Event, Ledger};
 use relais_protocol::ids::{DispatcherTerm, Fence, Generation, Index, JobId, NodeId};
@@ -26,7 +27,7 @@ pub(crate) struct ObservedHistory {
     pub(crate) digests: Vec<Digest>,
     /// The entries with a merge.
     pub(crate) merges: Vec<Index>,
-    /// The changes by which an end or a decision was taken back after a merge.
+    /// The changes by which an end or a decision was taken back after a merge or a late result.
     pub(crate) taken_back: Vec<(Index, JobId)>,
     /// Deleted jobs, each with its life.
     pub(crate) deleted: Vec<(JobId, u16)>,
@@ -93,9 +94,16 @@ impl Simulation {
             }
             pair.counts.deletes += u64::from(matches!((record, outcome), (Record::Delete { .. }, Outcome::Done)));
         }
+        let overruled = changed_by_late_results(&process.ledger, batch, applied);
+        history.taken_back.extend(overruled.into_iter().map(|job| (Index(index), job)));
         for event in &applied.events {
             self.trace.line(self.now, 0, || format!("{generation}#{index} {event:?}"));
             history.happened(Index(index), event, &process.ledger);
+        }
+        // A client that keeps sending a job would hand it to both sides of a split.
+        let results = batch.records.iter().zip(&applied.outcomes.each);
+        for (record, outcome) in results.filter(|(record, _)| matches!(record, Record::Submit(_))) {
+            self.done(record, outcome);
         }
         if usurped {
             self.record_action(id, TermActionKind::TookEffect { proposed, in_force: before });

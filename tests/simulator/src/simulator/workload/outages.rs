@@ -7,7 +7,7 @@ use crate::simulator::node::worker::Script;
 use crate::simulator::plan::Plan;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::spec::{JobOptions, JobSpec, OnLost, QueueName, RetryPolicy};
+use relais_protocol::spec::{JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
 
 /// Makes these random numbers independent of all others.
 const OWN_SEED: u64 = 0x0a7a_9e5e_5eed_0001;
@@ -30,7 +30,10 @@ pub(super) fn operator(seed: u64, plan: &Plan) -> Operator {
             options: None,
             fields: Default::default(),
         };
-        let options = JobOptions { retry: RetryPolicy { on_lost, ..RetryPolicy::default() }, ..JobOptions::default() };
+        // Both sides of a split pair know a job that was submitted before the outage and becomes due during it.
+        let start = if rng.chance(40) { StartTime::After(rng.range(1_000, 12_000)) } else { StartTime::Now };
+        let retry = RetryPolicy { on_lost, ..RetryPolicy::default() };
+        let options = JobOptions { start, retry, ..JobOptions::default() };
 
         let id = JobId::v7(node::wall(at, 0).0, rng.next_u128());
         let submit = Submit { id, spec: spec.with_options(options), body_hash: 0, submitted_by: NAME.to_owned() };

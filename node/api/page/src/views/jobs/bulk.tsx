@@ -5,6 +5,7 @@ import type { BulkResult } from "../../api/types";
 import { plural } from "../../format";
 import { refresh } from "../../live/data";
 import { confirmed, done } from "../../parts/dialogs";
+import { textsOf, Warnings } from "../../parts/warnings";
 
 /** Counts the matching jobs, asks for confirmation with that number, and then runs the action. */
 export async function bulk(
@@ -15,7 +16,7 @@ export async function bulk(
   if (filter.size === 0) filter.set("all", "true");
   const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
   await done(async () => {
-    const { matched, left_out } = await requestJson<BulkResult>(path(true), { method: "POST" });
+    const { matched, left_out, warnings } = await requestJson<BulkResult>(path(true), { method: "POST" });
     const leftOut = (left_out ?? [])
       .map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`)
       .join("");
@@ -29,12 +30,15 @@ export async function bulk(
     confirmed({
       title: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}?`,
       body: (
-        <p>
-          {verb === "retry"
-            ? `${jobs} will be queued again.`
-            : `${jobs} will be cancelled. Running jobs are told to stop.`}
-          {leftOut} <span class="muted">({about?.words ?? said})</span>
-        </p>
+        <>
+          <p>
+            {verb === "retry"
+              ? `${jobs} will be queued again.`
+              : `${jobs} will be cancelled. Running jobs are told to stop.`}
+            {leftOut} <span class="muted">({about?.words ?? said})</span>
+          </p>
+          <Warnings texts={textsOf(warnings)} />
+        </>
       ),
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",

@@ -2,6 +2,8 @@
 
 import { signal } from "@preact/signals";
 import { requestJson, RequestError } from "../../api/client";
+import type { Explanation } from "../../api/types";
+import { plural } from "../../format";
 
 /** Requests that are sent at the same time. */
 const AT_ONCE = 8;
@@ -37,6 +39,8 @@ export interface Action {
   past: string;
   effect: string;
   danger: boolean;
+  /** Returns the warnings to show before the action is applied to these failed jobs. */
+  warn?: (failed: string[]) => Promise<string[]>;
   apply: (ids: string[]) => Promise<Result>;
 }
 
@@ -59,12 +63,26 @@ async function each(ids: string[], request: (path: string) => Promise<unknown>):
   return result;
 }
 
+/** The most warnings that a dialog lists. */
+const WARNINGS_MAX = 5;
+
+async function retryWarnings(failed: string[]): Promise<string[]> {
+  const warnings: string[] = [];
+  await each(failed, async (path) => {
+    const explanation = await requestJson<Explanation>(`${path}/explain`);
+    warnings.push(...(explanation.warnings ?? []).map((warning) => warning.detail));
+  });
+  const unlisted = warnings.splice(WARNINGS_MAX).length;
+  return unlisted > 0 ? [...warnings, `the same applies to ${plural(unlisted, "other job")}`] : warnings;
+}
+
 export const ACTIONS: readonly Action[] = [
   {
     verb: "Retry",
     past: "queued again",
-    effect: "RequestError, cancelled and expired jobs are queued again. Other jobs stay as they are.",
+    effect: "Failed, cancelled and expired jobs are queued again. Other jobs stay as they are.",
     danger: false,
+    warn: retryWarnings,
     apply: (ids) => each(ids, (path) => requestJson(`${path}:retry`, { method: "POST" })),
   },
   {

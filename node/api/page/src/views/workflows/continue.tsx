@@ -4,6 +4,7 @@ import { type Signal, signal } from "@preact/signals";
 import { errorText, requestJson } from "../../api/client";
 import type { RetryPreview, WorkflowRun } from "../../api/types";
 import { confirmed, done } from "../../parts/dialogs";
+import { Warnings } from "../../parts/warnings";
 import { Prose } from "../../parts/widgets";
 
 interface Wish {
@@ -55,11 +56,7 @@ export function Steps({ plan }: { plan: Omit<Plan, "wish"> }) {
           </li>
         ))}
       </ul>
-      {plan.preview.warnings.map((warning) => (
-        <p key={warning}>
-          <strong>Warning:</strong> <Prose text={warning} />
-        </p>
-      ))}
+      <Warnings texts={plan.preview.warnings} />
     </>
   );
 }

@@ -1,0 +1,60 @@
+//! Alerts about work that may have been done, or done twice.
+
+use super::work::{Target, is_member};
+use crate::ledger::Ledger;
+use relais_protocol::alert::{AlertEvent, Cause, Subject};
+use relais_protocol::alert_state::{AlertState, Work, WorkKind};
+use relais_protocol::feature::Feature;
+use relais_protocol::job::Job;
+
+/// The most jobs that the alert about duplicates lists.
+const LISTED_MAX: u64 = 100;
+/// How long its message waits for the rest of the merge, in ms. The end of the merge releases it earlier.
+const HOLD_MS: u64 = 30_000;
+
+impl Ledger {
+    /// Returns the command to run next for an alert. That is never a retry while an outcome is unknown.
+    #[must_use]
+    pub fn next_command_for(&self, state: &AlertState) -> Option<String> {
+        let whole = state.facts.whole;
+        let has_failed = state.is_open() && state.alert.event == AlertEvent::Failed;
+        match whole.filter(|_| has_failed).and_then(|id| self.unknown_outcome_in(id)) {
+            Some(job) => Some(format!("relais explain {job}")),
+            None => state.next_command(whole.is_some_and(|id| self.group_with_id(id).is_some())),
+        }
+    }
+
+    /// Takes a job's failure out of its alert before it is reported again, with the real error.
+    pub(in crate::ledger) fn uncount_failure_in_alert(&mut self, job: &Job) {
+        let target = self.target_of_job(job);
+        let alert = self.open_alert_of(&target.subject, &target.work);
+        if let Some(mut state) = alert.filter(|state| state.alert.cause.job == Some(job.id) && !is_member(job)) {
+            state.alert.count = state.alert.count.saturating_sub(1);
+            state.told.is_news = true;
+            self.store_alert(&state);
+        }
+    }
+
+    /// Adds a job that both sides of a split started to the alert of this merge.
+    pub(in crate::ledger) fn alert_on_duplicate(&mut self, job: &Job) {
+        if !self.entry_has(Feature::AtMostOnce) || !job.runs_at_most_once() {
+            return;
+        }
+        let subject = Subject::Majority;
+        let work = Work::identified(WorkKind::Duplicates, &self.dispatcher_term().generation.to_string());
+
+        let text = match self.open_alert_of(&subject, &work).map(|state| state.alert) {
+            None => format!("check whether the work of these jobs was done twice: {}", job.id),
+            Some(alert) if alert.count < LISTED_MAX => format!("{}, {}", alert.cause.text, job.id),
+            Some(alert) if alert.count == LISTED_MAX => format!("{}, and more", alert.cause.text),
+            Some(alert) => alert.cause.text,
+        };
+        let target = Target::new(subject.clone(), work.clone(), self.settings().alert_to.clone());
+        self.open_alert(target, AlertEvent::Failed, Cause { text, output: String::new(), job: Some(job.id) });
+
+        if let Some(mut state) = self.open_alert_of(&subject, &work) {
+            state.told.held_until = self.now().plus(HOLD_MS);
+            self.store_alert(&state);
+        }
+    }
+}

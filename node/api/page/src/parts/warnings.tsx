@@ -1,0 +1,20 @@
+// The warnings in a dialog that asks for confirmation.
+
+import { Prose } from "./widgets";
+
+export function Warnings({ texts }: { texts: readonly string[] }) {
+  return (
+    <>
+      {texts.map((text) => (
+        <p key={text}>
+          <strong>Warning:</strong> <Prose text={text} />
+        </p>
+      ))}
+    </>
+  );
+}
+
+/** Returns the texts of a response's `warnings`, which is missing if there are none. */
+export function textsOf(warnings: readonly { detail: string }[] | undefined): string[] {
+  return (warnings ?? []).map((warning) => warning.detail);
+}
