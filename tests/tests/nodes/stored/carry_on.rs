@@ -11,9 +11,16 @@ impl Opened {
         if self.archive.has(Feature::Cursors) {
             self.end_the_work_of_0_8_0();
         }
-        // This part ends with a jump of the clock, so it comes last.
         if self.archive.has(Feature::Pipelines) {
             self.end_the_work_of_0_7_0();
+        }
+        // The dispatcher waits `reassign_after` for lost workers, so the parts above run in the meantime.
+        if self.archive.has(Feature::Cursors) {
+            self.end_the_work_of_lost_workers();
+        }
+        // This part ends with a jump of the clock, so it comes last.
+        if self.archive.has(Feature::Pipelines) {
+            self.end_timers();
         }
         if self.archive.has(Feature::EphemeralNodes) {
             self.await_the_removal_of_ephemeral_nodes();
@@ -39,16 +46,14 @@ impl Opened {
         self.end_runs_with_step_data();
         self.end_changed_jobs();
         self.continue_as_a_queue_admin();
-        self.end_the_work_of_lost_workers();
     }
 
-    fn end_the_work_of_0_7_0(&mut self) {
+    fn end_the_work_of_0_7_0(&self) {
         self.end_pipelines();
         self.use_the_history();
         self.end_the_work_of_teams();
         self.end_deploys();
         self.resolve_alerts();
-        self.end_timers();
     }
 
     fn end_the_work_of_0_6_0(&self) {
