@@ -48,8 +48,11 @@ impl Rejoin {
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Time for the dispatcher to answer one call.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+/// Time for the dispatcher to send its lineage. It is short, because a request that an outage swallowed must be repeated before
+/// the dispatcher gives up on this node's jobs.
+const LINEAGE_LIMIT: Duration = Duration::from_secs(2);
+/// Time for the dispatcher to merge one chunk.
+const MERGE_LIMIT: Duration = Duration::from_secs(10);
 /// Time to apply the last entries of this node's own history.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 /// Interval between checks whether they are applied.
@@ -173,7 +176,7 @@ impl Rejoin {
     /// Returns the dispatcher term of this ledger, and the last point that it has in common with the dispatcher's
     /// ledger.
     async fn common_point_with(&self, dispatcher: NodeId) -> Result<(DispatcherTerm, Stamp), String> {
-        let answer = self.node.call(dispatcher, &Call::Lineage, CALL_LIMIT).await;
+        let answer = self.node.call(dispatcher, &Call::Lineage, self.node.network.limit(LINEAGE_LIMIT)).await;
         let Some(Reply::Lineage { lineage: theirs, applied: reached }) = answer else {
             return Err("the dispatcher did not send the list of its histories".to_owned());
         };
@@ -214,7 +217,7 @@ impl Rejoin {
             let merge = next_chunk(&mut file).map_err(read)?;
             let last = merge.last;
             let call = Call::Propose(vec![Record::Merge(Box::new(merge))]);
-            match self.node.call(dispatcher, &call, CALL_LIMIT).await {
+            match self.node.call(dispatcher, &call, MERGE_LIMIT).await {
                 Some(Reply::Committed { outcomes, .. }) => match outcomes.each.first() {
                     Some(Outcome::Merged(merged)) => {
                         total.jobs += merged.jobs;

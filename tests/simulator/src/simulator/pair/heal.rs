@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 
 /// The pause after a failed step, in ms.
 const PAUSE_MS: u64 = 500;
-/// The time limit for the dispatcher's answer to a request or a chunk, in ms.
-const ANSWER_LIMIT_MS: u64 = 10_000;
+/// The time limits for the dispatcher to send its lineage and to merge a chunk, in ms.
+const LINEAGE_LIMIT_MS: u64 = 2_000;
+const MERGE_LIMIT_MS: u64 = 10_000;
 /// The time limit for applying the last own entries, in ms.
 const APPLY_LIMIT_MS: u64 = 5_000;
 
@@ -86,7 +87,7 @@ impl Simulation {
         let Some(dispatcher) = dispatcher else { return self.give_up_heal(id) };
         let call = self.new_call();
         if let Some(state) = self.pair_state(id) {
-            state.heal = Some(Heal::Asking { dispatcher, call, until: now + ANSWER_LIMIT_MS });
+            state.heal = Some(Heal::Asking { dispatcher, call, until: now + LINEAGE_LIMIT_MS });
         }
         self.send(id, dispatcher, Message::Pair(PairMessage::LineageRequest(call)));
     }
@@ -131,7 +132,7 @@ impl Simulation {
     }
 
     fn send_chunk(&mut self, id: NodeId, dispatcher: NodeId, chunks: VecDeque<Merge>) {
-        let (until, call) = (self.now + ANSWER_LIMIT_MS, self.new_call());
+        let (until, call) = (self.now + MERGE_LIMIT_MS, self.new_call());
         let Some(first) = chunks.front().cloned() else { return };
         if let Some(state) = self.pair_state(id) {
             state.heal = Some(Heal::Sending { dispatcher, call, until, chunks });
