@@ -78,6 +78,8 @@ struct ChildProcess {
     killed: bool,
     claims: Vec<Claim>,
     epilogue: Option<Epilogue>,
+    /// The process has exited, and the attempt ends when its epilogue is committed.
+    is_in_epilogue: bool,
 }
 
 impl ChildProcess {
@@ -191,7 +193,9 @@ impl Simulation {
             child.paused_at = None;
             child.exits_at = now + child.exits_at.saturating_sub(paused_at);
             self.history.executions[child.execution].lease_over = None;
-            exits.push((child.exits_at - now, Event::ChildExits(id, job, fence, child.version)));
+            if !child.is_in_epilogue || child.outcome == AttemptOutcome::Cancelled {
+                exits.push((child.exits_at - now, Event::ChildExits(id, job, fence, child.version)));
+            }
         }
 
         for (delay, exit) in exits {
@@ -270,6 +274,7 @@ impl Simulation {
             killed: false,
             claims,
             epilogue: self.epilogue_of(id, order),
+            is_in_epilogue: false,
         };
         self.node(id).worker_state.children.insert((job, fence), child);
         self.trace.line(self.now, id.0.into(), || format!("starts {job} fence {fence}"));
@@ -327,6 +332,7 @@ impl Simulation {
 
         match child.epilogue.take() {
             Some(rest) if child.outcome == AttemptOutcome::Succeeded => {
+                child.is_in_epilogue = true;
                 self.continue_epilogue(OpenEpilogue { node: id, attempt, rest });
             }
             _ => self.end_attempt(id, attempt),
