@@ -47,15 +47,29 @@ fn switch(cluster: &mut Cluster, fault: Fault, at: &Instance, on: bool) {
     }
 }
 
+/// An unreachable node can't know that its instance was replaced, so it keeps it paused. Otherwise the old process must be gone.
+fn assert_predecessor_was_out_of_the_way(cluster: &Cluster, fault: Fault) {
+    let start = lines(cluster, "starts").pop().expect("a start");
+    let may_be_paused = matches!(fault, Fault::NodePaused | Fault::NodeCutOff);
+    let was_paused = start.ends_with(" beside a paused instance");
+    assert!(start.ends_with(" alone") || (may_be_paused && was_paused), "{fault:?}: {start}");
+}
+
+fn has_exited(instance: &Instance) -> bool {
+    // An orphan can linger as a zombie, which has no command line.
+    !std::fs::read(format!("/proc/{}/cmdline", instance.pid)).is_ok_and(|command| !command.is_empty())
+}
+
 #[test]
 #[ignore = "needs HAProxy"]
 fn a_singleton_never_runs_twice_and_comes_back_after_each_fault() {
     let _turn = tier::alone_if_long();
     let mut cluster = Cluster::start(3, Options { proxy: true, shipped_timers: true, ..Options::default() });
     let port = free_address().port();
+    let check = ["sh", "-c", "exec curl -qsf --noproxy '*' http://127.0.1.${RELAIS_NODE#n}:$RELAIS_PORT/"];
     let service = json!({"command": ["/usr/bin/python3", "-S", "server.py"], "env": {"FOLDER": cluster.folder()}, "port": port,
         "files": [{"path": "server.py", "content": include_str!("server.py")}], "grace": "500ms",
-        "health": {"http": "/", "every": "500ms", "timeout": "500ms", "failures": 2, "start_period": "30s"}});
+        "health": {"command": check, "every": "500ms", "timeout": "500ms", "failures": 2, "start_period": "30s"}});
     send(&cluster, "PUT", "services/web", &service);
     let (haproxy, count) = (HaProxy::start(&cluster, port), tier::size(FAULTS.len(), 50));
     let mut outages: BTreeMap<Fault, Duration> = BTreeMap::new();
@@ -66,13 +80,17 @@ fn a_singleton_never_runs_twice_and_comes_back_after_each_fault() {
         let outage = haproxy.outage(&cluster, &instance, began);
         println!("{fault:?} on {}: {outage:.2?}", cluster.nodes[instance.node].name);
         *longest = outage.max(*longest);
+        assert_predecessor_was_out_of_the_way(&cluster, fault);
+
         switch(&mut cluster, fault, &instance, false);
         cluster.await_whole();
+        cluster.until("the exit of the old instance", |_| has_exited(&instance).then_some(()));
     }
     println!("the longest outages in {count} faults: {outages:.2?}");
     let starts = lines(&cluster, "starts");
     let fences: Vec<u64> = starts.iter().filter_map(|line| line.split(' ').next()?.parse().ok()).collect();
-    assert!(starts.iter().all(|line| line.ends_with(" alone")), "{starts:#?}");
+    assert!(!starts.iter().any(|line| line.ends_with(" beside a running instance")), "{starts:#?}");
+    assert_eq!(lines(&cluster, "overlaps"), Vec::<String>::new(), "{starts:#?}");
     assert!(fences.len() > count && fences.is_sorted_by(|a, b| a < b), "{starts:#?}");
     for (fault, outage) in outages {
         let seconds = match fault {

@@ -1,28 +1,53 @@
-"""A web server that notes whether another instance ran when it started."""
+"""A web server that records whether it ever overlaps with another instance.
+
+The kernel holds an instance's lock for exactly as long as its process exists, even while that process is stopped.
+"""
 
 import fcntl
 import os
-import select
 import socket
+from pathlib import Path
 
-folder, port, node = os.environ["FOLDER"], int(os.environ["RELAIS_PORT"]), os.environ["RELAIS_NODE"]
-me = f"{os.environ['RELAIS_FENCE']} {node} {os.getpid()}"
-# The kernel keeps the lock exactly as long as this process exists, also while it hangs.
-lock = os.open(f"{folder}/lock", os.O_CREAT | os.O_RDWR)
-with open(f"{folder}/starts", "a") as starts:
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        starts.write(f"{me} alone\n")
-    except BlockingIOError:
-        starts.write(f"{me} beside another\n")
+folder = Path(os.environ["FOLDER"])
+node, fence = os.environ["RELAIS_NODE"], int(os.environ["RELAIS_FENCE"])
+me = f"{fence} {node} {os.getpid()}"
 
-# All nodes share one machine, so the server has one more address that stands for its node.
-servers = [socket.create_server((host, port)) for host in (f"127.0.1.{node[1:]}", "127.0.0.1")]
-while True:
-    for server in select.select(servers, [], [])[0]:
+
+def record(file, line):
+    with open(folder / file, "a") as lines:
+        lines.write(f"{line}\n")
+
+
+def state_of(lock):
+    """Returns the kernel's letter for the state of the process that holds a lock, or None if it has exited."""
+    with open(lock) as file:
         try:
-            with server.accept()[0] as client:
-                client.recv(4096)
-                client.sendall(f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {len(me)}\r\n\r\n{me}".encode())
-        except OSError:
-            continue
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            pid = lock.suffix[1:]
+            return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    return None
+
+
+states = {state_of(lock) for lock in folder.glob("lock.*")} - {None}
+if not states:
+    record("starts", f"{me} alone")
+elif states == {"T"}:
+    record("starts", f"{me} beside a paused instance")
+else:
+    record("starts", f"{me} beside a running instance")
+fcntl.flock(os.open(folder / f"lock.{os.getpid()}", os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX)
+
+# All nodes share one machine, so each gets its own address. Otherwise a paused instance would block its successor's port.
+server = socket.create_server((f"127.0.1.{node[1:]}", int(os.environ["RELAIS_PORT"])))
+while True:
+    try:
+        with server.accept()[0] as client:
+            # Requests pile up while an instance is paused, so it gets here immediately if it is wrongly resumed.
+            latest_fence = int((folder / "starts").read_text().splitlines()[-1].split()[0])
+            if latest_fence > fence:
+                record("overlaps", me)
+            client.recv(4096)
+            client.sendall(f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {len(me)}\r\n\r\n{me}".encode())
+    except OSError:
+        continue
