@@ -25,7 +25,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     // The journal and its disk.
     ("sync-skipped", "model of the store", Profile::Any, 13),
     ("failed-sync-ignored", "model of the store", Profile::Journals, 13),
-    ("damage-ignored", "model of the store: votes after damage", Profile::Any, 104),
+    ("damage-ignored", "model of the store: votes after damage", Profile::Any, 347),
     ("raft-id-reused", "model of the store", Profile::Any, 63),
     ("snapshot-without-keys", "model of the store", Profile::Any, 1),
     ("keys-not-kept", "ledger", Profile::Any, 1),
@@ -50,7 +50,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("epoch-ignored", "ledger and dispatcher's core", Profile::Any, 15),
     ("epoch-not-raised", "ledger", Profile::Any, 1),
     ("lease-not-regranted", "dispatcher's core", Profile::Leases, 2),
-    ("lease-without-majority", "dispatcher's core", Profile::Leases, 2),
+    ("lease-without-majority", "dispatcher's core", Profile::Leases, 5),
     ("reassigned-without-patience", "dispatcher's core", Profile::Outages, 1),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
     // A worker makes up for this bug when it is ordered to start the attempt again, so that rule is disabled with it.
@@ -64,9 +64,9 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("retry-returns-to-failed-node", "ledger", Profile::Sick, 1),
     ("cancel-not-kept", "ledger", Profile::Any, 22),
     ("late-report-accepted", "ledger", Profile::Any, 28),
-    ("terminal-overwritten", "ledger", Profile::Any, 287),
+    ("terminal-overwritten", "ledger", Profile::Any, 857),
     ("failure-counted-twice", "ledger", Profile::Any, 1),
-    ("losses-not-counted", "ledger", Profile::Any, 877),
+    ("losses-not-counted", "ledger", Profile::Any, 1166),
     ("restart-not-noticed", "ledger", Profile::Any, 1),
     ("cron-slot-in-memory", "ledger", Profile::Any, 4),
     ("notices-in-memory", "ledger", Profile::Any, 13),
@@ -84,9 +84,9 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("surplus-miscounted", "ledger's retention", Profile::Any, 263),
     // The worker.
     ("worker-ignores-epoch", "worker's core", Profile::Any, 169),
-    ("order-without-incarnation", "worker's core", Profile::Any, 184),
-    ("settled-forgotten", "worker's core", Profile::Any, 9),
-    ("fenced-not-reported", "worker's core", Profile::Any, 21),
+    ("order-without-incarnation", "worker's core", Profile::Any, 472),
+    ("settled-forgotten", "worker's core", Profile::Any, 79),
+    ("fenced-not-reported", "worker's core", Profile::Any, 64),
     ("expired-lease-kills", "worker's core", Profile::Outages, 1),
     ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
