@@ -19,7 +19,8 @@ const SPLIT_PAIR: Plan =
     Plan { nodes: 2, has_proxy: true, in_two_histories: &[Wave::Early, Wave::Late], ..THREE_NODES };
 
 const OUTAGE: Duration = Duration::from_secs(25);
-const STOP_LIMIT: Duration = Duration::from_secs(60);
+/// The deploys are held half done, so a node with a service's last healthy instance waits a full minute before it stops.
+const STOP_LIMIT: Duration = Duration::from_secs(120);
 /// With this delay of each packet, a merge lasts long enough to be interrupted.
 const SLOW_LINK: Duration = Duration::from_millis(150);
 
