@@ -9,6 +9,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::UdpSocket;
 
+/// Linux sends a host about one ICMP error per second, in reply to whichever packet happens to arrive next. QUIC keeps sending to
+/// a dead peer, so a single probe would usually lose that race.
+const RESEND_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -44,10 +48,16 @@ async fn refused(addr: SocketAddr) -> io::Result<bool> {
     let any = if addr.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(addr).await?;
-    socket.send(&[0]).await?;
-    match socket.recv(&mut [0; 16]).await {
-        Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => Ok(true),
-        other => other.map(|_| false),
+    loop {
+        let exchange = async {
+            socket.send(&[0]).await?;
+            socket.recv(&mut [0; 16]).await
+        };
+        match tokio::time::timeout(RESEND_INTERVAL, exchange).await {
+            Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => return Ok(true),
+            Ok(answer) => return answer.map(|_| false),
+            Err(_) => {}
+        }
     }
 }
 
@@ -64,5 +74,14 @@ mod tests {
         drop(held);
         let patient = ClosedPortProbe::new(Duration::from_secs(5));
         assert_eq!(patient.probe(addr).await, Probe::Refused);
+    }
+
+    #[tokio::test]
+    async fn a_probe_continues_after_an_unanswered_packet() {
+        let held = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let addr = held.local_addr().unwrap();
+        let swallow_one_and_close = async move { held.recv(&mut [0; 16]).await.unwrap() };
+        let patient = ClosedPortProbe::new(Duration::from_secs(30));
+        assert_eq!(tokio::join!(patient.probe(addr), swallow_one_and_close).0, Probe::Refused);
     }
 }
