@@ -126,14 +126,20 @@ impl Job {
         self.cancel.as_ref().is_some_and(|cancel| !cancel.follows_failure())
     }
 
-    /// Returns whether the job counts as failed although it may have done its work.
+    /// Returns whether the job counts as failed or cancelled although it may have done its work.
     #[must_use]
     pub fn has_unknown_outcome(&self) -> bool {
-        let Some(error) = self.error.as_ref().filter(|_| self.state == JobState::Failed) else { return false };
-        let is_lost = matches!(error.kind, ErrorKind::Lost | ErrorKind::LostTooOften);
-        // Releases before 0.9.0 didn't write the prefix.
-        let may_have_run = || error.message.starts_with(JobError::OUTCOME_UNKNOWN) || self.lost_attempt().is_some();
-        is_lost && may_have_run() && !self.role().merge_rule().is_replaced_when_it_ends
+        let Some(error) = &self.error else { return false };
+        let may_have_run = match (&self.state, error.kind) {
+            // Releases before 0.9.0 didn't write the prefix.
+            (JobState::Failed, ErrorKind::Lost | ErrorKind::LostTooOften) => {
+                error.message.starts_with(JobError::OUTCOME_UNKNOWN) || self.lost_attempt().is_some()
+            }
+            // The cancellation may never have reached the node. Other jobs are safe to repeat anyway.
+            (JobState::Cancelled, _) => self.runs_at_most_once() && self.lost_attempt().is_some(),
+            _ => false,
+        };
+        may_have_run && !self.role().merge_rule().is_replaced_when_it_ends
     }
 
     /// Returns the fencing token of the newest attempt, if that attempt was lost.

@@ -127,6 +127,30 @@ fn a_retry_warns_and_ends_the_wait_for_the_result() {
 }
 
 #[test]
+fn a_cancelled_run_does_not_repeat_a_lost_payment_without_a_warning() {
+    for does_result_arrive in [false, true] {
+        let mut cluster = RunsInMemory::default();
+        let run = start(&mut cluster, &json!({"pay": payment(&[]), "ship": {"run": ":", "needs": ["pay"]}}));
+        cluster.decide_all();
+        let attempt = cluster.running().remove(0);
+        cluster.apply(vec![Record::Cancel { job: run, reason: String::new() }]);
+        cluster.decide_all();
+        cluster.apply(vec![Record::LeasesExpired(vec![(attempt.id, attempt.attempts[0].fence)])]);
+        assert_eq!(finish(&mut cluster), [""; 0]);
+
+        if does_result_arrive {
+            cluster.apply(vec![RunsInMemory::end_of(&attempt, AttemptOutcome::Succeeded, None)]);
+        }
+        assert_eq!(finish(&mut cluster), [""; 0], "a late result must not undo the cancellation");
+        assert_eq!(job(&cluster, run).state.name(), StateName::Cancelled);
+
+        let warnings = retry(&mut cluster, run);
+        assert_eq!(warnings.len(), usize::from(!does_result_arrive), "{warnings:?}");
+        assert_eq!(finish(&mut cluster), if does_result_arrive { &["ship"][..] } else { &["pay", "ship"] });
+    }
+}
+
+#[test]
 fn after_a_restore_each_at_most_once_step_waits_for_a_person() {
     let steps = json!({"prepare": {"run": ":"}, "pay": payment(&["prepare"]), "tip": payment(&["pay"])});
     let mut cluster = RunsInMemory::default();

@@ -138,22 +138,29 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
     (!marks.is_empty()).then(|| marks.join("; "))
 }
 
-/// Explains a failed job or run that may have done its work, so that nobody retries it without checking.
+/// Explains a failed or cancelled job or run that may have done its work, so that nobody retries it without checking.
 fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Option<String> {
-    let error = message(job).filter(|_| job.state == JobState::Failed)?;
+    let error = message(job).filter(|_| matches!(job.state, JobState::Failed | JobState::Cancelled))?;
     let unknown = if job.has_unknown_outcome() { job.id } else { api.backend.ledger().unknown_outcome_in(job.id)? };
     let whole = job.role().step().map_or(job.id, |step| step.run.id);
     let advice = format!("check whether it did its work before you use `relais retry {whole}`");
 
-    Some(match job.attempts.last() {
-        _ if unknown != job.id => format!("{error}; the outcome of job {unknown} is unknown, so {advice}"),
-        Some(last) if job.lost_attempt().is_some() => {
-            format!(
-                "{error}; the last one was {}, whose result counts if it still arrives; {advice}",
-                attempt_name(last, names)
-            )
-        }
-        _ => format!("{error}; {advice}"),
+    if unknown != job.id {
+        return Some(format!("{error}; the outcome of job {unknown} is unknown, so {advice}"));
+    }
+    let Some(lost) = job.attempts.last().filter(|_| job.lost_attempt().is_some()) else {
+        return Some(format!("{error}; {advice}"));
+    };
+
+    let attempt = attempt_name(lost, names);
+    // A node that stopped the attempt itself has already reported how the process ended.
+    let is_reported = lost.end.as_ref().is_some_and(|end| end.exit_code.is_some() || end.signal.is_some());
+    Some(if job.state == JobState::Cancelled {
+        format!("{error}; {attempt} was lost and its outcome is unknown, so {advice}")
+    } else if is_reported {
+        format!("{error}; the last one was {attempt}; {advice}")
+    } else {
+        format!("{error}; the last one was {attempt}, whose result counts if it still arrives; {advice}")
     })
 }
 

@@ -7,7 +7,11 @@ use relais_protocol::record::{Batch, Outcome, Record};
 
 fn has_overruled_loss(job: &Job) -> bool {
     let earlier_errors = job.endings.iter().filter(|ending| ending.rerun == job.rerun).flat_map(|ending| &ending.error);
-    earlier_errors.map(|error| error.kind).any(|kind| matches!(kind, ErrorKind::Lost | ErrorKind::LostTooOften))
+    earlier_errors.map(|error| error.kind).any(|kind| match kind {
+        ErrorKind::Lost | ErrorKind::LostTooOften => true,
+        ErrorKind::Cancelled => job.runs_at_most_once(),
+        _ => false,
+    })
 }
 
 /// Returns the jobs whose state an entry changed, if it accepted a late result. `ledger` has just applied the entry.

@@ -1,4 +1,4 @@
-//! Results that arrive after their job has failed because its attempt was lost.
+//! Results that arrive after their job ended without one, because its attempt was lost.
 //!
 //! The result replaces the failure, however late it is. Everything that followed from the failure then goes through the same
 //! [review](crate::ledger::merge) as after a merge. A late failure is final, because a person may have done the work by now.
@@ -75,12 +75,18 @@ impl Ledger {
         current != Some(GroupId::of(job.id))
     }
 
-    /// Returns whether `finish` is the real result of the attempt whose loss made the job fail.
+    /// Returns whether `finish` is the real result of the attempt whose loss ended the job.
     pub(super) fn is_late_result(&self, job: &Job, finish: &Finish) -> bool {
+        let changes_outcome = match finish.outcome {
+            AttemptOutcome::Succeeded => true,
+            // A cancelled job stays cancelled when its attempt fails, whether the report is late or not.
+            AttemptOutcome::Failed | AttemptOutcome::TimedOut => job.state == JobState::Failed,
+            AttemptOutcome::Lost | AttemptOutcome::Cancelled => false,
+        };
         self.entry_has(Feature::AtMostOnce)
             && job.has_unknown_outcome()
             && job.lost_attempt() == Some(finish.fence)
-            && !matches!(finish.outcome, AttemptOutcome::Lost | AttemptOutcome::Cancelled)
+            && changes_outcome
             && !self.is_superseded_step(job)
     }
 

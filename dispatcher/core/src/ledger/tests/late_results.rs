@@ -61,6 +61,23 @@ fn a_late_success_replaces_an_unknown_outcome() {
 }
 
 #[test]
+fn a_cancellation_that_never_reached_the_node_leaves_the_outcome_unknown() {
+    for (options, is_unknown) in [(at_most_once(), true), (JobOptions::default(), false)] {
+        let mut fixture = Fixture::new(1);
+        fixture.apply(submit(1, options));
+        fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+        fixture.give_up(1);
+        assert_eq!(fixture.state(1), StateName::Cancelled);
+        assert_eq!(fixture.ledger.unknown_outcome_in(JobId(1)).is_some(), is_unknown);
+
+        assert_eq!(fixture.report(1, Failed), Outcome::Refused(Refusal::JobEnded(StateName::Cancelled)));
+        fixture.report(1, Succeeded);
+        assert_eq!(fixture.state(1), if is_unknown { StateName::Succeeded } else { StateName::Cancelled });
+        assert_eq!(fixture.ledger.unknown_outcome_in(JobId(1)), None);
+    }
+}
+
+#[test]
 fn a_late_failure_is_final_and_counts_once() {
     let retry = RetryPolicy { max_attempts: 3, ..at_most_once().retry };
     let mut fixture = Fixture::with_lost_job(JobOptions { retry, ..JobOptions::default() }, Vec::new());
