@@ -66,15 +66,35 @@ def test_each_copy_of_the_program_comes_with_the_notices(shell, files):
         assert "NOTICES.txt" in shell(f'cd "$FILES"; {listing}')
 
 
+def quickstart_script():
+    """Joins the quickstart's examples into one script, following the test comments that the page uses."""
+    page = (PROJECT / "docs/start/quickstart.md").read_text()
+    script = ""
+    for comment, language, code in re.findall(r"(?:<!-- test: ((?:(?!-->).)*) -->\n)?(?:```(\w+)[^\n]*\n(.*?)```|\n)", page, re.DOTALL):
+        verb, _, argument = comment.partition(" ")
+        if verb == "run":
+            script += argument + "\n"
+        elif verb in ("save", "append"):
+            script += f"cat {'>' if verb == 'save' else '>>'} {argument} <<'END_OF_FILE'\n{code}END_OF_FILE\n"
+        elif verb == "fails":
+            script += f"{code.rstrip()} && exit 1\n"
+        elif verb == "replace":
+            script += code.replace(*argument.split(" with ", 1))
+        elif not verb:
+            script += code if language == "sh" else ""
+        else:
+            assert verb == "skip,", f"unsupported test comment: {comment}"
+    return script
+
+
 def test_the_tutorial_passes_from_the_wheel(shell):
     began = time.monotonic()
     install_wheels(shell)
     assert shell(START_CLUSTER + "relais submit --follow -- echo hello") == "hello\n"
     print(f"from the wheel to the first job: {time.monotonic() - began:.1f} s")
 
-    blocks = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/start/quickstart.md").read_text(), re.DOTALL)
-    printed = shell("mkdir tutorial; cd tutorial" + START_CLUSTER + "".join(blocks))
-    for promised in ("we have sold 7", "sales has failed", "sales has recovered"):
+    printed = shell("mkdir tutorial; cd tutorial" + START_CLUSTER + quickstart_script())
+    for promised in ("we sold 7 items", "sales has failed", "sales has recovered"):
         assert promised in printed
 
 

@@ -6,7 +6,7 @@ mod bench;
 mod certificates;
 mod command_line;
 mod cursors;
-mod docs;
+pub(crate) mod docs;
 mod events;
 mod fields;
 mod first_steps;

@@ -1,28 +1,35 @@
-//! The manual holds what it says: the commands of each page run on a cluster, and print what the page shows.
+//! Runs the commands of each documentation page on a cluster, and checks that they print what the page shows.
 //!
-//! A fenced block `sh` is run by `bash -eu` in a folder of its page, with `relais` on the PATH and a node's address in
-//! `RELAIS_ADDR`. A block that no test can run says why in its fence: `sh no-run: it needs a second machine`. A fence
-//! `text output` has lines that the block before it must print. Besides the base programs of Linux, the blocks use [`PROGRAMS`].
+//! Each `sh` block runs under `bash -eu` in the page's own directory, with `relais` on the PATH and a node's address in
+//! `RELAIS_ADDR`. A `text output` block lists lines that the preceding block must print. Besides the standard Linux utilities,
+//! the blocks use [`PROGRAMS`].
 
+mod examples;
 mod links;
 mod output;
-mod page;
+pub(crate) mod page;
+mod stand_ins;
 
-use page::{Block, Page};
+use examples::Block;
+use page::Page;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit, free_address, program};
 use relais_tests::tier;
+use stand_ins::StandIns;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The page that runs on `relais dev`, because it kills a node.
 const QUICKSTART: &str = "docs/start/quickstart.md";
 /// Seconds that one block may take.
 const BLOCK_LIMIT: &str = "180";
-/// The programs that the README names for the commands of the manual.
+/// How long a block is repeated while it waits for background work.
+const POLL_LIMIT: Duration = Duration::from_secs(120);
+/// The programs that the README lists as needed by the tests.
 const PROGRAMS: [&str; 4] = ["curl", "openssl", "python3", "uptime"];
 
 /// One test for each page.
@@ -52,6 +59,8 @@ pages! {
     guides_environments_and_ci: "docs/guides/environments-and-ci.md",
     guides_cron: "docs/guides/cron.md",
     guides_alerts: "docs/guides/alerts.md",
+    guides_email: "docs/guides/email.md",
+    guides_http: "docs/guides/http.md",
     guides_copy_files: "docs/guides/copy-files.md",
     guides_loads: "docs/guides/loads.md",
     guides_exports: "docs/guides/exports.md",
@@ -136,7 +145,6 @@ pages! {
 /// Runs the blocks of a page one after the other, on a cluster of its own.
 fn run_commands(path: &str) {
     let page = Page::read(path);
-    assert!(page.unexplained.is_empty(), "{path}: write `sh no-run: WHY`, not {:?}", page.unexplained);
     if page.blocks.is_empty() {
         return;
     }
@@ -152,7 +160,9 @@ fn run_commands(path: &str) {
     let is_about_nodes = ["relais drill", "n2", "voters", "--placement"].into_iter().any(mentions);
     let nodes = if is_about_nodes { 3 } else { tier::size(1, 3) };
     let cluster = Cluster::start(nodes, Options { slots: 8, ..Options::default() });
+    let stand_ins = mentions("$STAND_IN_").then(|| StandIns::start(cluster.folder()));
     let blocks = page.blocks.iter().map(|block| block.replacing("relais drill ", drill));
+    let blocks = blocks.map(|block| stand_ins.as_ref().map_or(block.clone(), |servers| servers.fill_in(&block)));
     run_blocks(path, blocks, cluster.folder(), &cluster.nodes[0].http.to_string());
 }
 
@@ -164,20 +174,38 @@ fn run_blocks(path: &str, blocks: impl Iterator<Item = Block>, place: &Path, add
     }
     std::os::unix::fs::symlink(program::program(), programs.join("relais")).expect("`relais` in a folder of the PATH");
     let path_variable = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
-    for Block { code, shown } in blocks {
+    for Block { code, shown, is_polled } in blocks {
         let mut bash = Command::new("timeout");
         bash.args([BLOCK_LIMIT, "bash", "-eu", "-c", &code]).current_dir(&folder).env_remove("RELAIS_TOKEN");
         bash.env("PATH", &path_variable).env("RELAIS_ADDR", addresses);
-        let output = bash.output().expect("`timeout` and `bash` are installed");
-        let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        println!("{code}{}{}", said[0], said[1]);
-        assert!(output.status.success(), "{path}: {} of this block:\n{code}{}{}", output.status, said[0], said[1]);
-        if let Some(line) = output::missing_line(&shown, &said.join("\n")) {
-            panic!("{path} shows `{line}`, but the block has not printed that:\n{code}{}{}", said[0], said[1]);
-        }
-        printed.push_str(&said[0]);
+
+        let deadline = Instant::now() + POLL_LIMIT;
+        let stdout = loop {
+            match run_script(&mut bash, &shown) {
+                Ok(stdout) => break stdout,
+                Err(_) if is_polled && Instant::now() < deadline => std::thread::sleep(Duration::from_millis(200)),
+                Err(problem) => panic!("{path}: this block {problem}\n{code}"),
+            }
+        };
+        println!("{code}{stdout}");
+        printed.push_str(&stdout);
     }
     printed
+}
+
+/// Returns the script's stdout if it succeeds and prints each line of `shown`.
+fn run_script(bash: &mut Command, shown: &str) -> Result<String, String> {
+    let output = bash.output().expect("`timeout` and `bash` are installed");
+    let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let both = format!("{stdout}\n{stderr}");
+
+    if !output.status.success() {
+        return Err(format!("ended with {}:\n{both}", output.status));
+    }
+    match output::missing_line(shown, &both) {
+        Some(line) => Err(format!("didn't print `{line}`:\n{both}")),
+        None => Ok(stdout),
+    }
 }
 
 /// `relais dev`. Its nodes end with it.
@@ -226,7 +254,7 @@ fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
         relais apply ../relais-data/demo
         relais retry "$(relais runs --workflow payments -o quiet | tail -n 1)" --latest --keep-succeeded --follow
     "#;
-    let story = Block { code: story.to_owned(), ..Block::default() };
+    let story = Block::of(story.to_owned());
     let printed = run_blocks("the demo", [story].into_iter(), place.path(), &addresses);
     assert!(printed.contains("booked 518 EUR"), "{printed}");
 }
@@ -234,12 +262,11 @@ fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
 #[test]
 fn start_quickstart() {
     let (_permit, page, place) = (TestPermit::shared(), Page::read(QUICKSTART), tempfile::tempdir().expect("a folder"));
-    assert!(page.unexplained.is_empty(), "{:?}", page.unexplained);
     let (_dev, addresses, free_port) = Dev::start(place.path(), &[], "Ctrl-C stops all nodes");
 
     let blocks = page.blocks.iter().map(|block| block.replacing("8099", &free_port.to_string()));
     let printed = run_blocks(QUICKSTART, blocks, place.path(), &addresses);
-    for promised in ["exit code 3", "we have sold 7", "sales has failed", "sales has recovered"] {
+    for promised in ["exit code 3", "we sold 7 items", "sales has failed", "sales has recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }
 }

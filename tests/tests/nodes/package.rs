@@ -4,6 +4,7 @@ mod containers;
 mod release_files;
 mod upkeep;
 
+use crate::interfaces::docs::page::Page;
 use relais_tests::cluster::TestPermit;
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::until;
@@ -93,8 +94,8 @@ fn the_package_is_installed_started_upgraded_and_removed() {
 
 /// Follows the tutorial as a user without root.
 fn the_tutorial_works(machine: &Machine) {
-    let blocks = include_str!("../../../docs/start/quickstart.md").split("```sh\n").skip(1);
-    let commands: String = blocks.filter_map(|block| block.split("```").next()).collect();
+    let page = Page::parse(include_str!("../../../docs/start/quickstart.md")).expect("valid test comments");
+    let commands: String = page.blocks.iter().map(|block| block.code.as_str()).collect();
     let printed = machine.run(&format!(
         "useradd --create-home learner && cd ~learner && cat > tutorial.sh <<'END'
 relais dev > dev.log 2>&1 &
@@ -106,7 +107,7 @@ cd \"$(mktemp -d)\"
 su learner -c 'timeout {} bash -e tutorial.sh'",
         LIMIT.as_secs()
     ));
-    for promised in ["we have sold 7", "sales has failed", "sales has recovered"] {
+    for promised in ["we sold 7 items", "sales has failed", "sales has recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }
 }
