@@ -48,7 +48,6 @@ use retention::Retention;
 use schedules::Schedules;
 use workers::Workers;
 
-/// The configuration of the dispatcher.
 #[derive(Clone, Copy, Debug)]
 pub struct DispatcherConfig {
     /// How long a worker may run jobs after it sent a heartbeat, in ms. Follows the cluster setting, and the
@@ -270,7 +269,6 @@ impl DispatcherCore {
         self.dispatcher_term
     }
 
-    /// Returns the counters.
     #[must_use]
     pub fn counts(&self) -> DispatcherCounters {
         self.counts
@@ -300,7 +298,6 @@ impl DispatcherCore {
         self.recorder.explain(cause, suspected_at, confirmed_at);
     }
 
-    /// Handles one input.
     pub fn handle(&mut self, now: Now, ledger: &Ledger, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         // Only an entry changes the extension, and to look it up for each submit would cost time.
@@ -402,6 +399,8 @@ impl DispatcherCore {
             }
             if let Some(answer) = self.workers.committed_reply(ticket, &own.outcomes) {
                 effects.push(Effect::Answer(ticket, answer));
+            } else if batches::is_stale(&own.outcomes) {
+                effects.push(Effect::Reply(ticket, Err(Rejection::NotDispatcher)));
             } else {
                 effects.push(Effect::Reply(ticket, Ok(own)));
             }

@@ -88,6 +88,7 @@ fn append(all: &mut Committed, next: Committed) {
     all.outcomes.each.extend(next.outcomes.each);
 }
 
+/// A dispatcher that runs 0.8.0 reports a proposal from an ended term as committed.
 fn is_stale(outcomes: &Outcomes) -> bool {
     outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm))
 }

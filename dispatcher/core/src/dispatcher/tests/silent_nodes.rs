@@ -94,6 +94,19 @@ fn after_a_pause_a_replaced_dispatcher_renews_no_lease() {
 }
 
 #[test]
+fn a_proposal_that_is_committed_after_its_term_is_an_error() {
+    let mut fixture = Fixture::impatient();
+    let mut effects =
+        fixture.core.handle(fixture.now(), &fixture.ledger, Input::Propose(Ticket(7), vec![Record::Tick]));
+    let Some(Effect::Propose(batch)) = effects.pop() else { panic!("{effects:?}") };
+
+    let each = vec![Outcome::Refused(Refusal::StaleTerm); batch.records.len()];
+    let committed = Committed { index: Index(99), outcomes: Outcomes { each, ..Outcomes::default() } };
+    let effects = fixture.core.handle(fixture.now(), &fixture.ledger, Input::Committed(committed));
+    assert_eq!(effects, [Effect::Reply(Ticket(7), Err(Rejection::NotDispatcher))]);
+}
+
+#[test]
 fn a_node_that_is_being_given_up_gets_no_lease_until_the_commit() {
     let (mut fixture, batch) = given_up();
     let report = fixture.reported(5, vec![], vec![]);

@@ -6,7 +6,7 @@ use crate::simulator::events::{Message, ProcessEvent};
 use relais_core::ledger::Event;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
-use relais_protocol::record::{Committed, Outcome, Refusal};
+use relais_protocol::record::Committed;
 use relais_protocol::role::JobRole;
 use relais_workflow::Driver;
 
@@ -59,7 +59,7 @@ impl Simulation {
 
     /// A refusal waits for the time limit, which stands for the pause of a real node.
     pub(crate) fn on_decisions_answer(&mut self, id: NodeId, call: u64, committed: Option<&Committed>) {
-        if committed.is_some_and(|committed| !committed.outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm))) {
+        if committed.is_some() {
             self.end_decisions(id, call, true);
         }
     }
