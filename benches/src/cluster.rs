@@ -1,13 +1,14 @@
 //! A cluster of real processes on loopback. The processes end with their value.
 
 use crate::Failed;
-use crate::http::{Answer, Connection, request};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use relais_test_support::http::{Answer, Http, request};
+use relais_test_support::ports::free_address;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -21,15 +22,11 @@ const JOIN_AT_ONCE: usize = 10;
 /// The time in which all nodes must be online and agree on a dispatcher.
 const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
-/// Ports below the range that the system uses for outgoing connections.
-const PORTS: std::ops::Range<u16> = 11_000..31_000;
 
-/// A node's process.
 #[derive(Debug)]
 pub struct Node {
     /// The name, such as `n1`.
     pub name: String,
-    /// The address of its API.
     pub http: SocketAddr,
     quic: SocketAddr,
     slots: u32,
@@ -47,7 +44,6 @@ pub struct ClusterView {
     pub epoch: u64,
 }
 
-/// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes. This field is before the folder, so that it is dropped first.
@@ -131,7 +127,7 @@ impl Cluster {
             Some(first) => Some(until("the first node's join line", WHOLE_LIMIT, || first.join_line())?),
             None => None,
         };
-        let (http, quic) = (free_address()?, free_address()?);
+        let (http, quic) = (free_address(), free_address());
         let mut node = Node { name, http, quic, slots, folder, join, child: None };
         node.start(&self.program)?;
         self.nodes.push(node);
@@ -200,7 +196,6 @@ impl Cluster {
         whole.then_some(ClusterView { dispatcher, epoch: cluster["epoch"].as_u64()? })
     }
 
-    /// Returns the process ids of the nodes.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(|node| node.child.as_ref()).map(Child::id).collect()
@@ -283,8 +278,8 @@ impl Node {
     ///
     /// # Errors
     /// When it does not listen.
-    pub fn connect(&self) -> io::Result<Connection> {
-        Connection::open(self.http, REQUEST_LIMIT)
+    pub fn connect(&self) -> io::Result<Http> {
+        Http::open(self.http, REQUEST_LIMIT)
     }
 
     /// Sends one request to the node's API.
@@ -293,7 +288,7 @@ impl Node {
     /// When no answer comes.
     pub fn ask(&self, method: &str, target: &str, body: &str) -> Result<Answer, Failed> {
         let headers = if body.is_empty() { "" } else { "Content-Type: application/json\r\n" };
-        Ok(self.connect()?.send(&request(method, target, headers, body.as_bytes()))?)
+        Ok(self.connect()?.send_built(&request(method, target, headers, body.as_bytes()))?)
     }
 
     /// Sends one request for a change, which must succeed.
@@ -358,20 +353,4 @@ fn used(folder: &Path) -> io::Result<u64> {
         sum += if meta.is_dir() { used(&path)? } else { meta.blocks() * 512 };
     }
     Ok(sum)
-}
-
-/// Returns a loopback address whose port is free for TCP and UDP, and which this process has not used before.
-pub(crate) fn free_address() -> io::Result<SocketAddr> {
-    use std::sync::atomic::{AtomicU32, Ordering};
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let count = u32::from(PORTS.end - PORTS.start);
-    for _ in PORTS {
-        let place = std::process::id().wrapping_mul(97).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % count;
-        let port = PORTS.start + u16::try_from(place).unwrap_or(0);
-        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if TcpListener::bind(addr).is_ok() && UdpSocket::bind(addr).is_ok() {
-            return Ok(addr);
-        }
-    }
-    Err(io::ErrorKind::AddrInUse.into())
 }

@@ -17,7 +17,7 @@ pub mod cluster;
 pub mod disk;
 pub mod failover;
 pub mod figure;
-pub mod http;
+pub mod ids;
 pub mod jetstream;
 pub mod load;
 pub mod open_loop;

@@ -3,9 +3,10 @@
 
 use crate::Failed;
 use crate::cluster::{Cluster, until};
-use crate::http::{Connection, request};
+use crate::ids::ids_in;
 use crate::record::Record;
 use crate::workloads::job;
+use relais_test_support::http::{Http, request};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -63,12 +64,11 @@ struct Client {
     number: usize,
     goal: Goal,
     node: usize,
-    connection: Option<Connection>,
+    connection: Option<Http>,
     shared: Arc<Shared>,
 }
 
 impl Load {
-    /// Starts the clients.
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
         let shared = Arc::new(Shared {
@@ -183,11 +183,11 @@ impl Client {
         }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(nodes[self.node % nodes.len()], REQUEST_LIMIT).ok()?,
+            None => Http::open(nodes[self.node % nodes.len()], REQUEST_LIMIT).ok()?,
         };
-        let answer = connection.send(whole).ok().filter(|answer| matches!(answer.status, 200 | 201))?;
+        let answer = connection.send_built(whole).ok().filter(|answer| matches!(answer.status, 200 | 201))?;
         self.connection = Some(connection);
         let come_true = self.goal == Goal::Acknowledged || answer.json()["state"] == "succeeded";
-        answer.ids().next().filter(|_| come_true)
+        ids_in(&answer.body).next().filter(|_| come_true)
     }
 }

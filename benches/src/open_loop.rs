@@ -3,10 +3,10 @@
 
 use crate::Failed;
 use crate::cluster::{Cluster, Node};
-use crate::http::{Connection, request};
 use crate::record::Record;
 use crate::workloads::{created, job};
 use hdrhistogram::Histogram;
+use relais_test_support::http::{Http, request};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,7 +22,6 @@ const LONGEST_US: u64 = 600_000_000;
 pub struct Arrivals {
     /// Requests per second, at equal intervals.
     pub per_second: u32,
-    /// The duration.
     pub time: Duration,
 }
 
@@ -52,7 +51,6 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Adds a latency.
     pub fn note(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
     }
@@ -63,7 +61,6 @@ impl Latencies {
         let _ = self.0.add(&other.0);
     }
 
-    /// Returns the number of latencies.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.len()
@@ -88,16 +85,16 @@ pub fn wait_until(due: Instant) {
 pub fn submit(cluster: &Cluster, record: &Record, arrivals: Arrivals) -> Result<Latencies, Failed> {
     let whole = request("POST", "/v1/jobs", "Content-Type: application/json\r\n", job().as_bytes());
     let nodes = cluster.voters().iter().cycle().take(CONNECTIONS);
-    let connections: Vec<Connection> = nodes.map(Node::connect).collect::<Result<_, _>>()?;
+    let connections: Vec<Http> = nodes.map(Node::connect).collect::<Result<_, _>>()?;
     let start = Instant::now() + Duration::from_millis(50);
     let whole = &whole;
     std::thread::scope(|scope| {
-        let serve = |(first, mut connection): (usize, Connection)| {
+        let serve = |(first, mut connection): (usize, Http)| {
             let (mut latencies, mut ids) = (Latencies::default(), Vec::new());
             for number in (0..arrivals.count()).skip(first).step_by(CONNECTIONS) {
                 let due = start + arrivals.due(number);
                 wait_until(due);
-                let answer = connection.send(whole)?;
+                let answer = connection.send_built(whole)?;
                 latencies.note(due.elapsed());
                 ids.push(created(&answer)?);
             }

@@ -2,7 +2,8 @@
 
 use crate::Failed;
 use crate::cluster::Node;
-use crate::http::{parse_id, request};
+use crate::ids::parse_id;
+use relais_test_support::http::request;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -72,7 +73,7 @@ fn listed(node: &Node) -> Result<BTreeSet<u128>, Failed> {
     // The released program always sends whole jobs.
     let fields = if node.read("/v1/jobs?limit=1&fields=id").is_ok() { "&fields=id" } else { "" };
     loop {
-        let answer = connection.send(&request("GET", &format!("/v1/jobs?limit=500{fields}{cursor}"), "", b""))?;
+        let answer = connection.send_built(&request("GET", &format!("/v1/jobs?limit=500{fields}{cursor}"), "", b""))?;
         let page: Page = serde_json::from_slice(&answer.body)
             .map_err(|error| Failed::Answer(format!("GET /v1/jobs ({}): {error}", answer.status)))?;
         for row in page.jobs {

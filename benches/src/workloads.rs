@@ -4,9 +4,10 @@
 use crate::Failed;
 use crate::cluster::{Cluster, Node, until};
 use crate::figure::{ms, quantile};
-use crate::http::{Answer, AsyncConnection, Connection, request};
+use crate::ids::ids_in;
 use crate::record::Record;
 use futures::future::try_join_all;
+use relais_test_support::http::{Answer, AsyncHttp, Http, request};
 use std::sync::Barrier;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -46,7 +47,6 @@ pub fn job() -> String {
 /// Batches of identical jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct Batches<'a> {
-    /// The job's spec.
     pub spec: &'a str,
     /// Jobs per batch.
     pub jobs: usize,
@@ -72,9 +72,9 @@ pub fn submit_batches_of(cluster: &Cluster, record: &Record, batches: Batches<'_
     let whole = request("POST", "/v1/jobs:batch", "Content-Type: application/x-ndjson\r\n", body.as_bytes());
     together(cluster, BATCH_CONNECTIONS, |connection| {
         for _ in 0..batches.count {
-            let answer = connection.send(&whole)?;
+            let answer = connection.send_built(&whole)?;
             let before = record.len();
-            let ids: Vec<u128> = answer.ids().collect();
+            let ids: Vec<u128> = ids_in(&answer.body).collect();
             if answer.status != 200 || ids.len() != batches.jobs || created_of(&answer.body) != batches.jobs {
                 return Err(unexpected(&answer, &format!("a batch, after {before} jobs")));
             }
@@ -99,19 +99,19 @@ fn created_of(body: &[u8]) -> usize {
 /// When one was not acknowledged.
 pub fn submit_singles(cluster: &Cluster, record: &Record, time: Duration) -> Result<(Duration, usize), Failed> {
     let whole = request("POST", "/v1/jobs", "Content-Type: application/json\r\n", job().as_bytes());
-    let submit = |mut connection: AsyncConnection, start: Instant| {
+    let submit = |mut connection: AsyncHttp, start: Instant| {
         let whole = whole.clone();
         tokio::spawn(async move {
             let mut ids = Vec::new();
             while start.elapsed() < time {
-                ids.push(created(&connection.send(&whole).await?)?);
+                ids.push(created(&connection.send_built(&whole).await?)?);
             }
             Ok::<_, Failed>(ids)
         })
     };
     client_runtime()?.block_on(async {
         let nodes = cluster.voters().iter().cycle().take(SINGLE_CONNECTIONS);
-        let connections = try_join_all(nodes.map(|node| AsyncConnection::open(node.http))).await?;
+        let connections = try_join_all(nodes.map(|node| AsyncHttp::open(node.http))).await?;
         let start = Instant::now();
         let clients = try_join_all(connections.into_iter().map(|connection| submit(connection, start)));
         let ended = tokio::time::timeout(time + END_LIMIT, clients).await.ok().and_then(Result::ok);
@@ -156,7 +156,7 @@ pub fn await_count(node: &Node, done: u64) -> Result<(), Failed> {
     let ask = request("GET", "/v1/jobs:count?group_by=state", "", b"");
     let mut connection = node.connect()?;
     until("all jobs to succeed", END_LIMIT, || {
-        let counts = connection.send(&ask).ok()?.json();
+        let counts = connection.send_built(&ask).ok()?.json();
         (counts["groups"]["succeeded"].as_u64()? >= done).then_some(())
     })
 }
@@ -182,7 +182,7 @@ pub fn one_at_a_time(node: &Node, record: &Record, jobs: usize) -> Result<Sequen
     let mut each = Vec::with_capacity(jobs);
     for _ in 0..jobs {
         let sent = Instant::now();
-        let answer = connection.send(&whole)?;
+        let answer = connection.send_built(&whole)?;
         each.push(ms(sent.elapsed()));
         record.note([created(&answer)?]);
         if answer.json()["state"] != "succeeded" {
@@ -213,7 +213,7 @@ pub fn syncs(cluster: &Cluster) -> Result<f64, Failed> {
 fn together<T: Send>(
     cluster: &Cluster,
     count: usize,
-    work: impl Fn(&mut Connection) -> Result<T, Failed> + Sync,
+    work: impl Fn(&mut Http) -> Result<T, Failed> + Sync,
 ) -> Result<(Duration, Vec<T>), Failed> {
     let mut connections = Vec::with_capacity(count);
     for node in cluster.voters().iter().cycle().take(count) {
@@ -238,19 +238,20 @@ fn together<T: Send>(
 
 /// Returns the id of the created job.
 pub(crate) fn created(answer: &Answer) -> Result<u128, Failed> {
-    let id = answer.ids().next().filter(|_| answer.status == 201);
+    let id = ids_in(&answer.body).next().filter(|_| answer.status == 201);
     id.ok_or_else(|| unexpected(answer, "a submit"))
 }
 
 /// Sends a request that must succeed. Null stands for no body.
 pub(crate) fn call(
-    connection: &mut Connection,
+    connection: &mut Http,
     method: &str,
     target: &str,
     body: &serde_json::Value,
 ) -> Result<Answer, Failed> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let answer = connection.send(&request(method, target, "Content-Type: application/json\r\n", body.as_bytes()))?;
+    let answer =
+        connection.send_built(&request(method, target, "Content-Type: application/json\r\n", body.as_bytes()))?;
     if answer.status < 300 { Ok(answer) } else { Err(unexpected(&answer, target)) }
 }
 

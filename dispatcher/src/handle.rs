@@ -1,10 +1,11 @@
-//! The handle of the dispatcher actor: its input queue and its status.
+//! The dispatcher's interface to the rest of the node.
 
-use super::{DispatcherActor, Wake};
-use actix::Addr;
-use parking_lot::{Mutex, RwLock};
+use super::DispatcherActor;
+use super::messages::{ExplainTerm, Heartbeat, Notify, Propose, ReadProgress, RequestLeases, WorkerReport};
+use parking_lot::Mutex;
 use relais_core::dispatcher::{DispatcherCounters, Input, Rejection};
 use relais_core::ledger::Event;
+use relais_mailbox::Mailbox;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use relais_protocol::message::{Report, ReportAnswer};
@@ -12,159 +13,100 @@ use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::UnixMs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use tokio::sync::oneshot;
 
-/// The most proposals and reports that can wait. Further ones are rejected.
-const QUEUE_MAX: usize = 50_000;
+/// With this many messages waiting, new requests are rejected. Events from the journal are always accepted.
+const DEPTH_MAX: usize = 50_000;
 
-/// An item in the input queue.
-pub(super) enum Item {
-    Propose(Vec<Record>, oneshot::Sender<Result<Committed, Rejection>>),
-    Report(Box<Report>, oneshot::Sender<ReportAnswer>),
-    Ask(Box<LeasePoll>, oneshot::Sender<Result<LeaseGrant, Rejection>>),
-    Heartbeat(Box<LeaseHeartbeat>, oneshot::Sender<HeartbeatAnswer>),
-    Progress(Vec<(JobId, Fence)>, oneshot::Sender<Vec<Option<String>>>),
-    Input(Input),
-    Explain(&'static str, UnixMs, Option<UnixMs>),
-}
-
-/// The input queue.
-#[derive(Default)]
-struct InputQueue {
-    items: Mutex<Vec<Item>>,
-    wake_sent: AtomicBool,
-}
-
-/// The status of the dispatcher, for heartbeats and metrics.
+/// What the dispatcher publishes for heartbeats and metrics. Other threads can read it even if the actor is stuck.
 #[derive(Default)]
 pub struct DispatcherStatus {
-    /// When it last made progress, in ms on the monotonic clock. It stays the same while a batch hangs.
+    /// Monotonic time of the last progress. It doesn't advance while a batch is hanging.
     pub progress_ms: AtomicU64,
-    /// When the actor last handled its queue, on the same clock.
+    /// Monotonic time of the last tick.
     pub last_active_ms: AtomicU64,
-    /// The number of nodes that have a lease from this dispatcher, and the number of leases of external workers.
+    /// The number of leases held by nodes, and by external workers.
     pub leases: (AtomicUsize, AtomicUsize),
-    /// Counters for metrics.
     pub counts: Mutex<DispatcherCounters>,
-    /// Whether the dispatcher term that was applied last belongs to this node.
+    /// Whether the most recently applied dispatcher term belongs to this node.
     may_dispatch: AtomicBool,
 }
 
 /// A handle to the dispatcher actor. It is cheap to clone, and stays valid when the actor restarts.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct DispatcherHandle {
-    queue: Arc<InputQueue>,
-    addr: Arc<RwLock<Option<Addr<DispatcherActor>>>>,
+    pub(super) mailbox: Arc<Mailbox<DispatcherActor>>,
     state: Arc<DispatcherStatus>,
-}
-
-impl Default for DispatcherHandle {
-    fn default() -> Self {
-        Self { queue: Arc::default(), addr: Arc::new(RwLock::new(None)), state: Arc::default() }
-    }
 }
 
 impl DispatcherHandle {
     /// Commits records in one entry. Returns [`Rejection::Unknown`] if the actor restarted before it replied.
     pub async fn propose(&self, records: Vec<Record>) -> Result<Committed, Rejection> {
-        let (tx, rx) = oneshot::channel();
-        if !self.put(Item::Propose(records, tx)) {
+        if self.is_overloaded() {
             return Err(Rejection::NotDispatcher);
         }
-        rx.await.unwrap_or(Err(Rejection::Unknown))
+        self.mailbox.request(Propose(records)).await.unwrap_or(Err(Rejection::Unknown))
     }
 
-    /// Sends a worker's report. Returns the reply once the reported results are committed.
+    /// Delivers a worker's report. Returns once the results in it are committed.
     pub async fn report(&self, report: Report) -> ReportAnswer {
-        let (tx, rx) = oneshot::channel();
-        if !self.put(Item::Report(Box::new(report), tx)) {
+        if self.is_overloaded() {
             return ReportAnswer::Busy;
         }
-        rx.await.unwrap_or(ReportAnswer::Busy)
+        self.mailbox.request(WorkerReport(Box::new(report))).await.unwrap_or(ReportAnswer::Busy)
     }
 
     /// Requests jobs for an external worker. Returns when jobs are available or the request's wait time has passed.
     pub async fn ask(&self, poll: LeasePoll) -> Result<LeaseGrant, Rejection> {
-        let (tx, rx) = oneshot::channel();
-        if !self.put(Item::Ask(Box::new(poll), tx)) {
+        if self.is_overloaded() {
             return Err(Rejection::NotDispatcher);
         }
-        rx.await.unwrap_or(Err(Rejection::Unknown))
+        self.mailbox.request(RequestLeases(Box::new(poll))).await.unwrap_or(Err(Rejection::Unknown))
     }
 
     /// Cancels a lease request whose client has disconnected.
-    pub fn withdraw(&self, ask: LeaseRequestId) {
-        self.put_always(Item::Input(Input::Withdraw(ask)));
+    pub fn withdraw(&self, request: LeaseRequestId) {
+        self.input(Input::Withdraw(request));
     }
 
-    /// Renews a lease of an external worker.
+    /// Renews an external worker's lease.
     pub async fn heartbeat(&self, heartbeat: LeaseHeartbeat) -> HeartbeatAnswer {
-        let (tx, rx) = oneshot::channel();
-        if !self.put(Item::Heartbeat(Box::new(heartbeat), tx)) {
+        if self.is_overloaded() {
             return HeartbeatAnswer::Busy;
         }
-        rx.await.unwrap_or(HeartbeatAnswer::Busy)
+        self.mailbox.request(Heartbeat(Box::new(heartbeat))).await.unwrap_or(HeartbeatAnswer::Busy)
     }
 
-    /// Returns the last progress that external workers reported for these attempts, one for each. Only the dispatcher
-    /// knows it.
+    /// Returns the latest progress that external workers reported for each of these attempts.
     pub async fn progress(&self, attempts: Vec<(JobId, Fence)>) -> Vec<Option<String>> {
-        let (tx, rx) = oneshot::channel();
-        if !self.put(Item::Progress(attempts, tx)) {
+        if self.is_overloaded() {
             return Vec::new();
         }
-        rx.await.unwrap_or_default()
+        self.mailbox.request(ReadProgress(attempts)).await.unwrap_or_default()
     }
 
-    /// Sends any other input.
+    /// Delivers an event that needs no reply.
     pub fn input(&self, input: Input) {
-        self.put_always(Item::Input(input));
+        self.mailbox.tell(Notify(input));
     }
 
-    /// Stores why the next dispatcher term starts, and when the end of the last one was suspected and confirmed.
+    /// Records why the next term is starting, and when the previous dispatcher's failure was suspected and confirmed.
     pub fn explain_term(&self, cause: &'static str, suspected_at: UnixMs, confirmed_at: Option<UnixMs>) {
-        self.put_always(Item::Explain(cause, suspected_at, confirmed_at));
+        self.mailbox.tell(ExplainTerm { cause, suspected_at, confirmed_at });
     }
 
-    /// Returns the status of the dispatcher.
     #[must_use]
     pub fn state(&self) -> &DispatcherStatus {
         &self.state
     }
 
-    /// Returns the number of queued items.
+    /// Returns the number of waiting messages.
     #[must_use]
     pub fn depth(&self) -> usize {
-        self.queue.items.lock().len()
+        self.mailbox.depth()
     }
 
-    fn put(&self, item: Item) -> bool {
-        if self.queue.items.lock().len() >= QUEUE_MAX {
-            return false;
-        }
-        self.put_always(item);
-        true
-    }
-
-    fn put_always(&self, item: Item) {
-        self.queue.items.lock().push(item);
-        if !self.queue.wake_sent.swap(true, Ordering::AcqRel)
-            && let Some(addr) = &*self.addr.read()
-        {
-            // If the mailbox is full, it already contains a wake-up message.
-            let _ = addr.try_send(Wake);
-        }
-    }
-
-    /// Takes all queued items. The next item wakes the actor again.
-    pub(super) fn take(&self) -> Vec<Item> {
-        self.queue.wake_sent.store(false, Ordering::Release);
-        std::mem::take(&mut *self.queue.items.lock())
-    }
-
-    /// Connects the handle to a new actor.
-    pub(super) fn connect(&self, addr: Addr<DispatcherActor>) {
-        *self.addr.write() = Some(addr);
+    fn is_overloaded(&self) -> bool {
+        self.depth() >= DEPTH_MAX
     }
 }
 

@@ -6,12 +6,13 @@ use super::*;
 use futures::FutureExt;
 use relais_core::ledger::Ledger;
 use relais_protocol::feature::RULES;
-use relais_protocol::ids::{ClusterId, Epoch, Generation, Index, JobId};
+use relais_protocol::ids::{ClusterId, Epoch, Generation, Index, JobId, LeaseRequestId};
 use relais_protocol::lease::{EXTERNAL, LeasePoll, LeaseRequest};
 use relais_protocol::record::{Outcome, Record, Submit};
 use relais_protocol::spec::{JobOptions, JobSpec, Labels, QueueName};
 use relais_protocol::state::StateName;
 use relais_protocol::time::{Mono, UnixMs};
+use relais_test_support::wait::eventually;
 use slow_journal::SlowJournal;
 use std::time::Duration;
 
@@ -81,13 +82,7 @@ impl Fixture {
     }
 
     async fn until(&self, what: &str, mut holds: impl FnMut(&Ledger) -> bool) {
-        let waited = tokio::time::timeout(LIMIT, async {
-            // The actor handles its whole queue before other tasks of this thread run.
-            while self.handle.depth() > 0 || !holds(&self.machine.read()) {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        });
-        assert!(waited.await.is_ok(), "timed out after {LIMIT:?} waiting for: {what}");
+        eventually(what, || self.handle.depth() == 0 && holds(&self.machine.read())).await;
     }
 }
 

@@ -20,8 +20,10 @@ mod own_address;
 mod runtime;
 mod service_manager;
 mod services;
+mod signals;
 mod start;
 mod stop;
+mod term;
 mod worker;
 mod worker_settings;
 

@@ -6,24 +6,26 @@
 //! ```
 //!
 //! Tests wait for conditions with a deadline, never for a fixed time. Clusters of several tests run in parallel, so their
-//! nodes tolerate a stall of the dispatcher: see [`Options::shipped_timers`]. If a test fails, the logs of its nodes are
-//! printed.
+//! nodes tolerate a stall of the dispatcher: see [`Options::shipped_timers`]. If a test fails, the end of each node's log
+//! is printed, and the complete logs are saved in `target/test-logs`.
 
 mod actions;
-pub mod http;
+mod dev;
 pub mod jobs;
 pub mod late_messages;
+mod logs;
 mod node;
 pub mod pair;
 mod permit;
 pub mod program;
 pub mod schedules;
-pub mod wait;
 
 pub use actions::Gate;
+pub use dev::Dev;
 pub use node::Node;
-pub use node::free_address;
 pub use permit::TestPermit;
+pub use relais_test_support::ports::free_address;
+pub use relais_test_support::{http, wait};
 
 use crate::network_proxy::NetworkProxy;
 use relais_host::clock::Clock;
@@ -41,10 +43,8 @@ const TOLERATED_STALL_MS: u64 = 10_000;
 /// The number of log lines of each node that a failed test prints.
 const LINES_SHOWN: usize = 60;
 
-/// The options of a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The slots of each node.
     pub slots: u32,
     /// True if a network proxy is between the nodes.
     pub proxy: bool,
@@ -65,9 +65,7 @@ pub struct Options {
 /// The addresses of a node that is not on loopback.
 #[derive(Clone, Debug)]
 pub struct NodeLocation {
-    /// The address of its API.
     pub http: SocketAddr,
-    /// The address of its QUIC socket.
     pub quic: SocketAddr,
     /// A program that starts it, with arguments.
     pub under: Vec<String>,
@@ -94,17 +92,12 @@ pub struct ClusterView {
     pub status: String,
     /// The number of the dispatcher (0 is `n1`).
     pub dispatcher: Option<usize>,
-    /// The epoch.
     pub epoch: u64,
-    /// The number of nodes that are online.
     pub online: u64,
 }
 
-/// A running cluster.
 pub struct Cluster {
-    /// The nodes.
     pub nodes: Vec<Node>,
-    /// The network proxy, if it was requested.
     pub proxy: Option<NetworkProxy>,
     options: Options,
     clock: Clock,
@@ -229,7 +222,6 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Returns the wall-clock time.
     #[must_use]
     pub fn now(&self) -> UnixMs {
         self.clock.unix()
@@ -323,7 +315,6 @@ impl Cluster {
         (0..self.nodes.len()).filter(|number| self.nodes[*number].child.is_some()).collect()
     }
 
-    /// Returns the numbers of all other nodes.
     #[must_use]
     pub fn others(&self, than: usize) -> Vec<usize> {
         (0..self.nodes.len()).filter(|number| *number != than).collect()
@@ -357,6 +348,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.show_logs();
+            logs::keep_logs(self.folder.path());
         }
         self.nodes.clear();
     }

@@ -38,6 +38,7 @@ pub(crate) mod stops;
 mod stored;
 mod surroundings;
 mod survival;
+mod terms;
 mod upgrade;
 mod voters;
 mod without_udp;

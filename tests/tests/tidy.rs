@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 22] = [
+const PACKAGES: [&str; 24] = [
     "protocol/src",
+    "protocol/mailbox/src",
     "protocol/planted/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
@@ -27,6 +28,7 @@ const PACKAGES: [&str; 22] = [
     "tests/checkers/src",
     "tests/features/src",
     "tests/simulator/src",
+    "tests/support/src",
     "benches/src",
 ];
 /// Libraries that one place in the tree uses, so that they can be replaced there. Also a function that would bypass the

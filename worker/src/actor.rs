@@ -1,21 +1,23 @@
-//! The worker's actor. It passes inputs to the [`Worker`] core and carries out the core's effects: it starts and stops
-//! attempts, and sends reports.
-//!
-//! Inputs are collected in an inbox. The actor's mailbox only carries the message that the inbox is not empty.
+//! The worker actor. It feeds [messages] to the [`Worker`] core, which makes every decision, and carries out the core's effects:
+//! it starts and stops attempts, and sends reports to the dispatcher.
 
+mod handle;
+mod messages;
 mod persisted_term;
 mod progress;
 mod results;
 
-use crate::core::{Effect, Input, Worker, WorkerCounts};
+pub use handle::{WorkerHandle, WorkerStatus};
+
+use crate::core::{Effect, Input, Worker};
 use crate::executor::{Executors, Pause, StopReason, Task, origin};
 use crate::output::Output;
 use crate::spawner::Spawner;
 use actix::prelude::*;
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, RwLock};
+use messages::AttemptEnded;
 use persisted_term::PersistedTerm;
-use progress::Progress;
+use relais_mailbox::{Queued, Responder};
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
@@ -26,22 +28,18 @@ use results::finish;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// The tick interval while attempts run or results are unsettled.
 const TICK_INTERVAL: Duration = Duration::from_millis(25);
 /// The tick interval of an idle worker, which only sends heartbeats.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a caller reads the status while it waits for a change.
-const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// If a result stays unsettled for this many ticks, all unsettled results are saved in a file.
 const SAVE_AFTER_TICKS: u32 = 4;
 
 /// The services that the worker needs from its node.
 pub trait WorkerContext: Send + Sync + 'static {
-    /// Returns the time of the monotonic clock.
     fn now(&self) -> Mono;
     /// Sends a report to the dispatcher. Returns `None` if no answer arrived.
     fn report(&self, to: NodeId, report: Report) -> BoxFuture<'static, Option<ReportAnswer>>;
@@ -56,210 +54,83 @@ pub trait WorkerContext: Send + Sync + 'static {
     fn is_alone(&self) -> bool;
 }
 
-enum InboxItem {
-    Orders(Orders, oneshot::Sender<OrdersAnswer>),
-    Input(Input),
-    Terminate { spares_instances: bool },
-}
-
-#[derive(Default)]
-struct Inbox {
-    items: Mutex<Vec<InboxItem>>,
-    wake_sent: AtomicBool,
-}
-
-/// The status of the worker.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct WorkerStatus {
-    /// The number of running attempts.
-    pub running: usize,
-    /// Whether any of them is not the instance of a service.
-    pub runs_jobs: bool,
-    /// The number of results that the dispatcher has not confirmed yet.
-    pub unsettled: usize,
-    /// Whether the worker asks for no more attempts.
-    pub is_finishing: bool,
-    /// When the actor last processed its inbox, by the monotonic clock.
-    pub last_active_at: Mono,
-    /// Counters for metrics.
-    pub counts: WorkerCounts,
-}
-
-/// A handle to the worker. It is cheap to clone.
-#[derive(Clone)]
-pub struct WorkerHandle {
-    inbox: Arc<Inbox>,
-    addr: Arc<RwLock<Option<Addr<WorkerActor>>>>,
-    state: Arc<Mutex<WorkerStatus>>,
-    progress: Progress,
-}
-
-impl Default for WorkerHandle {
-    fn default() -> Self {
-        Self {
-            inbox: Arc::default(),
-            addr: Arc::new(RwLock::new(None)),
-            state: Arc::default(),
-            progress: Progress::default(),
-        }
-    }
-}
-
-impl WorkerHandle {
-    /// Delivers orders and waits for the answer. Returns `None` if the worker has stopped.
-    pub async fn order(&self, orders: Orders) -> Option<OrdersAnswer> {
-        let (tx, rx) = oneshot::channel();
-        self.put(InboxItem::Orders(orders, tx));
-        rx.await.ok()
-    }
-
-    /// Delivers any other input.
-    pub fn input(&self, input: Input) {
-        self.put(InboxItem::Input(input));
-    }
-
-    /// Makes the worker ask for no more attempts. Returns when [`Self::state`] counts all that it has begun.
-    pub async fn finish(&self) {
-        self.input(Input::Finish);
-        while !self.state().is_finishing {
-            tokio::time::sleep(STATUS_POLL_INTERVAL).await;
-        }
-    }
-
-    /// Tells all running attempts that the node stops. Processes get SIGTERM, and SIGKILL after their grace period.
-    pub fn terminate(&self) {
-        self.put(InboxItem::Terminate { spares_instances: false });
-    }
-
-    /// The same, but the instances of services go on.
-    pub fn terminate_jobs(&self) {
-        self.put(InboxItem::Terminate { spares_instances: true });
-    }
-
-    /// Returns the worker's status as of the last time that it processed its inbox.
-    #[must_use]
-    pub fn state(&self) -> WorkerStatus {
-        *self.state.lock()
-    }
-
-    /// Returns the latest progress text of an attempt that runs here.
-    #[must_use]
-    pub fn progress(&self, job: JobId, fence: Fence) -> Option<String> {
-        self.progress.read((job, fence))
-    }
-
-    /// Returns the jobs whose attempts run here.
-    #[must_use]
-    pub fn jobs(&self) -> Vec<JobId> {
-        self.progress.jobs()
-    }
-
-    /// Returns the number of inputs that are not processed yet.
-    #[must_use]
-    pub fn depth(&self) -> usize {
-        self.inbox.items.lock().len()
-    }
-
-    fn put(&self, item: InboxItem) {
-        self.inbox.items.lock().push(item);
-        if !self.inbox.wake_sent.swap(true, Ordering::AcqRel)
-            && let Some(addr) = &*self.addr.read()
-        {
-            // If the mailbox is full, it already contains a wake-up message.
-            let _ = addr.try_send(Wake);
-        }
-    }
-}
-
-/// The parts that the actor is built from.
 pub struct WorkerParts {
-    /// The worker's core.
     pub core: Worker,
-    /// This node's id.
     pub me: NodeId,
-    /// This node's name, for the environment of jobs.
+    /// This node's name, which jobs see in their environment.
     pub name: String,
-    /// The executors that run attempts.
     pub executors: Executors,
-    /// The spawner, which is informed about the lease. `None` if this node starts no processes.
+    /// The process that starts jobs, and pauses them when the lease expires. `None` on a witness.
     pub spawner: Option<Spawner>,
-    /// Stores the output of attempts.
     pub output: Output,
-    /// The folder for the private folders of attempts.
+    /// The parent of each attempt's working directory.
     pub work_dir: PathBuf,
     /// The runtime for executors.
     pub runtime: tokio::runtime::Handle,
-    /// The node's services.
     pub context: Arc<dyn WorkerContext>,
 }
 
-/// The worker's actor. Start it with [`start`].
-pub struct WorkerActor {
+struct WorkerActor {
     parts: WorkerParts,
     handle: WorkerHandle,
-    /// Stop signals of the running attempts.
+    /// The stop signal of each running attempt.
     running: BTreeMap<(JobId, Fence), watch::Sender<Option<StopReason>>>,
-    /// Pauses and resumes the parts of attempts that run inside the node.
+    /// Results that the core hasn't seen yet. It gets them together, so that they go out in one report.
+    ended: Vec<Finish>,
+    /// Pauses and resumes the attempts that run inside the node's process.
     is_leased: watch::Sender<bool>,
-    /// Where to send the answer to the current orders.
-    orders_reply: Option<oneshot::Sender<OrdersAnswer>>,
+    /// The sender of the orders that the core is handling.
+    orders_reply: Option<Responder<OrdersAnswer>>,
     persisted_term: PersistedTerm,
-    /// Whether a timer runs for results that wait for others.
+    /// Whether a timer is set for a report that is waiting for more results.
     is_gathering: bool,
-    /// An unsettled result, and for how many ticks it has been so.
+    /// An unsettled result, and the number of ticks for which it has been unsettled.
     unsettled_ticks: Option<((JobId, Fence), u32)>,
     saved_count: usize,
-    _guard: Box<dyn Send>,
+    _exit_guard: Box<dyn Send>,
 }
 
-/// Starts the actor on the current arbiter and connects it to `handle`. `guard` is dropped when the actor ends, for any
-/// reason.
-pub fn start(parts: WorkerParts, handle: &WorkerHandle, guard: Box<dyn Send>) {
-    let persisted_term = PersistedTerm::new(parts.core.dispatcher_term());
-    let actor = WorkerActor {
+/// Starts the actor on the current arbiter and connects it to `handle`. `exit_guard` is dropped when the actor stops for any reason.
+pub fn start(parts: WorkerParts, handle: &WorkerHandle, exit_guard: Box<dyn Send>) {
+    handle.mailbox.start(WorkerActor {
+        persisted_term: PersistedTerm::new(parts.core.dispatcher_term()),
         parts,
-        persisted_term,
         handle: handle.clone(),
         running: BTreeMap::new(),
+        ended: Vec::new(),
         is_leased: watch::Sender::new(false),
         orders_reply: None,
         is_gathering: false,
         unsettled_ticks: None,
         saved_count: 0,
-        _guard: guard,
-    };
-    let addr = WorkerActor::create(|ctx| {
-        ctx.set_mailbox_capacity(4);
-        actor
+        _exit_guard: exit_guard,
     });
-    *handle.addr.write() = Some(addr);
-}
-
-struct Wake;
-
-impl Message for Wake {
-    type Result = ();
 }
 
 impl Actor for WorkerActor {
     type Context = Context<Self>;
 
-    fn started(&mut self, ctx: &mut Self::Context) {
+    fn started(&mut self, ctx: &mut Context<Self>) {
         self.schedule_tick(ctx);
-        ctx.notify(Wake);
     }
 }
 
-impl Handler<Wake> for WorkerActor {
+impl<M: Message> Handler<Queued<M>> for WorkerActor
+where
+    Self: Handler<M> + Actor<Context = Context<Self>>,
+{
     type Result = ();
 
-    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
-        self.process_inbox(ctx);
+    fn handle(&mut self, message: Queued<M>, ctx: &mut Context<Self>) {
+        message.deliver(self, ctx);
+        if self.handle.depth() == 0 && !std::thread::panicking() {
+            self.hand_over_results(ctx);
+        }
+        self.publish_status();
     }
 }
 
 impl WorkerActor {
-    /// Schedules the next tick.
     fn schedule_tick(&self, ctx: &mut Context<Self>) {
         let core = &self.parts.core;
         let is_idle = core.running() == 0 && core.unsettled().len() == 0;
@@ -269,69 +140,39 @@ impl WorkerActor {
                 actor.step(Input::Alone(is_alone), ctx);
             }
             actor.step(Input::Tick, ctx);
-            actor.process_inbox(ctx);
+            actor.publish_status();
             actor.save_unsettled();
             actor.schedule_tick(ctx);
         });
     }
 
-    /// Processes the inbox, including inputs that arrive meanwhile.
-    fn process_inbox(&mut self, ctx: &mut Context<Self>) {
-        // Twice, for inputs that arrive during the first pass.
-        self.drain_inbox(ctx);
-        self.drain_inbox(ctx);
-        *self.handle.state.lock() = WorkerStatus {
-            running: self.parts.core.running(),
-            runs_jobs: self.parts.core.runs_jobs(),
-            unsettled: self.parts.core.unsettled().len(),
-            is_finishing: self.parts.core.is_finishing(),
-            counts: self.parts.core.counts(),
+    fn publish_status(&self) {
+        let core = &self.parts.core;
+        *self.handle.status.lock() = WorkerStatus {
+            running: core.running(),
+            runs_jobs: core.runs_jobs(),
+            unsettled: core.unsettled().len(),
+            is_finishing: core.is_finishing(),
+            counts: core.counts(),
             last_active_at: self.parts.context.now(),
         };
     }
 
-    fn drain_inbox(&mut self, ctx: &mut Context<Self>) {
-        self.handle.inbox.wake_sent.store(false, Ordering::Release);
-        let items = std::mem::take(&mut *self.handle.inbox.items.lock());
-        let (mut ended, mut rest) = (Vec::new(), Vec::new());
-        for item in items {
-            match item {
-                // This must come before the results: attempts that ended because this node stops must not be started
-                // here again.
-                InboxItem::Input(Input::Finish) => self.step(Input::Finish, ctx),
-                InboxItem::Input(Input::Ended(finish)) => ended.push(*finish),
-                item => rest.push(item),
-            }
-        }
-        if !ended.is_empty() {
-            // Results come first, so that one report contains them all.
+    fn hand_over_results(&mut self, ctx: &mut Context<Self>) {
+        if !self.ended.is_empty() {
+            let ended = std::mem::take(&mut self.ended);
             self.step(Input::AllEnded(ended), ctx);
-        }
-        for item in rest {
-            match item {
-                InboxItem::Orders(orders, tx) => self.handle_orders(orders, tx, ctx),
-                InboxItem::Input(input) => self.step(input, ctx),
-                InboxItem::Terminate { spares_instances } => {
-                    for ((job, _), stop) in &self.running {
-                        let is_spared = spares_instances && self.parts.core.is_instance(*job);
-                        if !is_spared && stop.borrow().is_none() {
-                            stop.send_replace(Some(StopReason::Shutdown));
-                        }
-                    }
-                }
-            }
         }
     }
 
-    /// Orders from a new dispatcher term wait until the term is on disk. Otherwise the worker could obey an older term
-    /// after a crash.
-    fn handle_orders(&mut self, orders: Orders, tx: oneshot::Sender<OrdersAnswer>, ctx: &mut Context<Self>) {
+    /// Orders from a new dispatcher term wait until that term is on disk. Otherwise, the worker could obey an older term after a crash.
+    fn handle_orders(&mut self, orders: Orders, responder: Responder<OrdersAnswer>, ctx: &mut Context<Self>) {
         if self.persisted_term.covers(orders.dispatcher_term) {
-            self.orders_reply = Some(tx);
+            self.orders_reply = Some(responder);
             self.step(Input::Orders(orders), ctx);
         } else {
             self.persist_term(orders.dispatcher_term, ctx);
-            self.persisted_term.hold(orders, tx);
+            self.persisted_term.hold(orders, responder);
         }
     }
 
@@ -339,19 +180,14 @@ impl WorkerActor {
         if self.persisted_term.request(dispatcher_term) {
             let written = self.parts.context.remember(dispatcher_term);
             ctx.spawn(written.into_actor(self).map(move |(), actor, ctx| {
-                for (orders, tx) in actor.persisted_term.mark_persisted(dispatcher_term) {
-                    actor.handle_orders(orders, tx, ctx);
+                for (orders, responder) in actor.persisted_term.mark_persisted(dispatcher_term) {
+                    actor.handle_orders(orders, responder, ctx);
                 }
             }));
         }
     }
 
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
-        if let Input::AllEnded(finishes) = &input {
-            for finish in finishes {
-                self.running.remove(&(finish.job, finish.fence));
-            }
-        }
         // This clock is read first, so a pause anywhere below makes the spawner's lease no longer than the core's.
         let boot_ms = crate::spawner::boot_ms();
         let now = self.parts.context.now();
@@ -401,15 +237,15 @@ impl WorkerActor {
             }
             Effect::Report(to, number, report) => {
                 let sent = self.parts.context.report(to, *report);
-                ctx.spawn(sent.into_actor(self).map(move |answer, actor, ctx| {
-                    actor.process_inbox(ctx);
+                ctx.spawn(sent.into_actor(self).map(move |answer, actor, _| {
+                    // The answer queues behind any waiting results, so that the next report includes them.
                     let input = answer.map_or(Input::Unanswered(number), |answer| Input::Answered(number, answer));
-                    actor.step(input, ctx);
+                    actor.handle.input(input);
                 }));
             }
             Effect::Answer(answer) => {
-                if let Some(tx) = self.orders_reply.take() {
-                    let _ = tx.send(answer);
+                if let Some(responder) = self.orders_reply.take() {
+                    responder.send(answer);
                 }
             }
             Effect::Remember(dispatcher_term) => self.persist_term(dispatcher_term, ctx),
@@ -419,9 +255,7 @@ impl WorkerActor {
 
     fn run(&mut self, order: StartOrder) {
         if let Some(ended) = self.parts.executors.immediate_result(&order.kind, &order.payload, order.fence.number()) {
-            let end = finish(order.job, order.fence, self.parts.me, ended);
-            self.handle.input(Input::Ended(Box::new(end)));
-            return;
+            return self.handle.mailbox.tell(AttemptEnded(finish(order.job, order.fence, self.parts.me, ended)));
         }
         let (stop, stopped) = watch::channel(None);
         self.running.insert((order.job, order.fence), stop);
@@ -462,10 +296,11 @@ impl WorkerActor {
         self.parts.runtime.spawn(async move {
             let ended = executors.run(task, stopped).await;
             handle.progress.end((order.job, order.fence));
+            // The dispatcher must learn that this node is stopping before it gets the result, or it could retry the job here.
             if ended.stopped == Some(StopReason::Shutdown) {
                 handle.input(Input::Finish);
             }
-            handle.input(Input::Ended(Box::new(finish(order.job, order.fence, me, ended))));
+            handle.mailbox.tell(AttemptEnded(finish(order.job, order.fence, me, ended)));
         });
     }
 

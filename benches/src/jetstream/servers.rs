@@ -1,11 +1,12 @@
 //! Three NATS servers as processes on loopback. The processes end with their value.
 
 use super::streams::{self, REPLICAS};
-use crate::cluster::{free_address, until};
+use crate::cluster::until;
 use crate::{Failed, process};
 use async_nats::jetstream;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use relais_test_support::ports::free_address;
 use std::fs::OpenOptions;
 use std::io;
 use std::net::SocketAddr;
@@ -16,13 +17,11 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// The number of servers.
 pub(super) const SERVERS: usize = REPLICAS;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// The limit for one workload.
 const WORK_LIMIT: Duration = Duration::from_secs(300);
 
-/// A running cluster of servers.
 #[derive(Debug)]
 pub struct Servers {
     pub(super) servers: Vec<Server>,
@@ -46,7 +45,7 @@ impl Servers {
         let folder = tempfile::Builder::new().prefix("peer-").tempdir_in(folder)?;
         let runtime = crate::workloads::client_runtime()?;
         let mut all = Self { servers: Vec::new(), runtime, streams: AtomicU32::new(0), folder };
-        let routes = (0..SERVERS).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
+        let routes: Vec<_> = (0..SERVERS).map(|_| free_address()).collect();
         for (number, route) in routes.iter().enumerate() {
             let mut server = all.configure(program, number, *route, &routes)?;
             server.start()?;
@@ -58,7 +57,7 @@ impl Servers {
     }
 
     fn configure(&self, program: &Path, number: usize, route: SocketAddr, routes: &[SocketAddr]) -> io::Result<Server> {
-        let (name, addr, folder) = (format!("s{}", number + 1), free_address()?, self.folder.path());
+        let (name, addr, folder) = (format!("s{}", number + 1), free_address(), self.folder.path());
         let config = folder.join(format!("{name}.conf"));
         let store = folder.join(&name);
         let routes: Vec<String> = routes.iter().map(|route| format!("\"nats://{route}\"")).collect();

@@ -4,10 +4,11 @@
 use super::neighbours::{connect, submits_beside};
 use crate::Failed;
 use crate::figure::{Aim, Figure, ms, quantile};
-use crate::http::{Connection, request};
+use crate::ids::ids_in;
 use crate::run::{RelaisCluster, Run, print_progress};
 use crate::workloads::{self, BATCH_CONNECTIONS, BATCH_JOBS, Batches, call};
 use relais_protocol::ids::JobId;
+use relais_test_support::http::{Http, request};
 use serde_json::{Value, json};
 use std::ops::Range;
 use tokio::time::Instant;
@@ -125,7 +126,7 @@ impl Cases<'_> {
         print_progress(&format!("W10, {what}"));
         let [tenth, whole] = steps(size).map(|numbers| add(self, numbers).and_then(|()| self.read_ms(target)));
         self.add_growth(what, [tenth?, whole?]);
-        let read = |connection: &mut Connection| call(connection, "GET", target, &Value::Null).map(drop);
+        let read = |connection: &mut Http| call(connection, "GET", target, &Value::Null).map(drop);
         let median = submits_beside(self.run, self.ours, 2, read)?.at(0.5);
         self.add_submits(&format!("two clients {what}"), median);
         Ok(())
@@ -164,11 +165,12 @@ impl Cases<'_> {
         while let Some(bytes) = lines.peek().map(String::len) {
             let batch: Vec<String> = lines.by_ref().take((BATCH_BYTES / bytes).clamp(1, BATCH_JOBS)).collect();
             let headers = "Content-Type: application/x-ndjson\r\n";
-            let answer = connection.send(&request("POST", "/v1/jobs:batch", headers, batch.concat().as_bytes()))?;
-            if answer.ids().count() != batch.len() {
+            let answer =
+                connection.send_built(&request("POST", "/v1/jobs:batch", headers, batch.concat().as_bytes()))?;
+            if ids_in(&answer.body).count() != batch.len() {
                 return Err(workloads::unexpected(&answer, "a batch"));
             }
-            ids.extend(answer.ids());
+            ids.extend(ids_in(&answer.body));
         }
         self.ours.record.note(ids.iter().copied());
         Ok(ids)

@@ -4,6 +4,7 @@
 
 use crate::Failed;
 use crate::figure::{Aim, Figure, quantile};
+use crate::ids::ids_in;
 use crate::run::{RelaisCluster, Run, print_progress};
 use crate::workloads::{self, BATCH_CONNECTIONS, BATCH_JOBS};
 use crate::{cluster, open_loop};
@@ -125,7 +126,7 @@ fn restart(run: &mut Run, ours: &mut RelaisCluster) -> Result<(), Failed> {
     let one = workloads::job();
     cluster::until("a submit to be acknowledged after the restart", RESTART_LIMIT, || {
         let answer = ours.cluster.nodes[0].ask("POST", "/v1/jobs", &one).ok()?;
-        answer.ids().next().filter(|_| answer.status == 201).map(|id| ours.record.note([id]))
+        ids_in(&answer.body).next().filter(|_| answer.status == 201).map(|id| ours.record.note([id]))
     })?;
     let what = format!("restart with {} queued until a submit is acknowledged, s", run.scale.queued);
     run.add_figure(Figure::new("W7", what, vec![start.elapsed().as_secs_f64()]).aim(Aim::AtMost(15.0)));

@@ -3,10 +3,10 @@
 use crate::Failed;
 use crate::cluster::until;
 use crate::figure::{Aim, Figure, ms};
-use crate::http::{Connection, request};
 use crate::open_loop::wait_until;
 use crate::run::{RelaisCluster, Run};
 use crate::workloads::{self, SequentialLatencies, call};
+use relais_test_support::http::{Http, request};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -17,8 +17,8 @@ const SUBMIT_INTERVAL: Duration = Duration::from_millis(10);
 const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 
 /// Connects to the dispatcher.
-pub(super) fn connect(ours: &RelaisCluster) -> Result<Connection, Failed> {
-    Ok(Connection::open(ours.cluster.nodes[ours.dispatcher()].http, REQUEST_LIMIT)?)
+pub(super) fn connect(ours: &RelaisCluster) -> Result<Http, Failed> {
+    Ok(Http::open(ours.cluster.nodes[ours.dispatcher()].http, REQUEST_LIMIT)?)
 }
 
 /// Submits one job after the other at the dispatcher, while `clients` others repeat `work` there.
@@ -26,7 +26,7 @@ pub(super) fn submits_beside(
     run: &Run,
     ours: &RelaisCluster,
     clients: usize,
-    work: impl Fn(&mut Connection) -> Result<(), Failed> + Sync,
+    work: impl Fn(&mut Http) -> Result<(), Failed> + Sync,
 ) -> Result<SequentialLatencies, Failed> {
     let ended = AtomicBool::new(false);
     let repeat = || {
@@ -38,7 +38,7 @@ pub(super) fn submits_beside(
     let timed = |number: u32| {
         wait_until(start + SUBMIT_INTERVAL * number);
         let sent = Instant::now();
-        ours.record.note([workloads::created(&connection.send(&submit)?)?]);
+        ours.record.note([workloads::created(&connection.send_built(&submit)?)?]);
         Ok(ms(sent.elapsed()))
     };
     std::thread::scope(|scope| {
@@ -57,7 +57,7 @@ pub(super) fn copy(run: &mut Run) -> Result<(), Failed> {
     let mut file = std::fs::File::create(folder.path().join("large"))?;
     std::io::copy(&mut std::fs::File::open("/dev/urandom")?.take(run.scale.queued as u64 * 1_000), &mut file)?;
     file.sync_all()?;
-    let copy = |connection: &mut Connection| {
+    let copy = |connection: &mut Http| {
         // To replace a file would measure how long the disk takes to discard its blocks.
         let new_folder = tempfile::tempdir_in(target.path())?.keep();
         let payload = json!({"from": {"path": folder.path()}, "to": {"path": new_folder}});

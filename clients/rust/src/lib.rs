@@ -17,6 +17,8 @@
 //!
 //! For any other route, give a [`Request`] to [`Client::send`], and parse the response into one of the [`types`].
 
+#![warn(missing_docs)]
+
 mod client;
 mod error;
 mod jobs;

@@ -1,5 +1,7 @@
 //! The field `alert` of a schedule, a job or a queue, in requests and in responses.
 
+#![warn(missing_docs)]
+
 use crate::fields::{FieldErrors, push};
 use crate::number::text;
 use crate::schema::Duration;

@@ -1,5 +1,7 @@
 //! Why a text is refused.
 
+#![warn(missing_docs)]
+
 use serde::Serialize;
 use utoipa::ToSchema;
 

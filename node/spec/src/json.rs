@@ -1,5 +1,7 @@
 //! Parsing of JSON bodies, with the JSON pointer of the first error. [`Json`] holds the values that users choose.
 
+#![warn(missing_docs)]
+
 mod outline;
 
 pub use relais_protocol::json_text::Json;

@@ -1,6 +1,8 @@
 //! Named JSON schemas for the values in jobs and schedules. Where Relais has a list of the valid values, the schema is generated
 //! from it.
 
+#![warn(missing_docs)]
+
 use relais_protocol::ids::JobId;
 use relais_protocol::schedule::{Missed as MissedName, Overlap as OverlapName};
 use relais_protocol::time::{UnixMs, duration_text};

@@ -1,5 +1,7 @@
 //! Warnings: hints that an accepted text may not mean what its author thinks.
 
+#![warn(missing_docs)]
+
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -43,6 +43,8 @@ pub(crate) struct ElectionHandle {
     pub(crate) inputs: Arc<Mutex<Option<Receiver<Message>>>>,
     pub(crate) view: Arc<RwLock<Arc<ElectionView>>>,
     pub(crate) dispatcher: watch::Sender<(Option<NodeId>, DispatcherTerm)>,
+    /// The current term, while this node is the dispatcher.
+    pub(crate) own_term: watch::Sender<Option<DispatcherTerm>>,
     /// Notified after the view has got another dispatcher or other voters.
     pub(crate) roles_changed: watch::Sender<()>,
     /// Inputs that the thread has not handled yet.
@@ -69,6 +71,7 @@ impl ElectionHandle {
             inputs: Arc::new(Mutex::new(Some(inputs))),
             view: Arc::default(),
             dispatcher,
+            own_term: watch::Sender::default(),
             roles_changed: watch::Sender::default(),
             depth: Arc::default(),
             last_active_ms: Arc::default(),
@@ -88,7 +91,6 @@ impl ElectionHandle {
         self.view.read().clone()
     }
 
-    /// Changes the view.
     pub(crate) fn change(&self, change: impl FnOnce(&mut ElectionView)) {
         change(Arc::make_mut(&mut self.view.write()));
     }

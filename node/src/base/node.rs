@@ -29,7 +29,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, Reply};
 use relais_protocol::node::{NodeFacts, NodeRow};
-use relais_protocol::record::{Outcome, Record, Refusal, split};
+use relais_protocol::record::{Record, split};
 use relais_protocol::time::Mono;
 use relais_transport::identity::Identity;
 use relais_transport::{CallError, Net, Purpose};
@@ -60,11 +60,9 @@ pub(crate) struct Node {
     pub name: String,
     /// This run of the process.
     pub incarnation: Incarnation,
-    /// The clock.
     pub clock: Clock,
     /// The runtime for the services' tasks.
     pub runtime: Handle,
-    /// The ledger.
     pub ledger: Arc<SharedLedger>,
     /// The events of each applied entry.
     pub events: broadcast::Sender<Arc<(Index, Vec<Event>)>>,
@@ -117,7 +115,6 @@ pub(crate) struct NodeParts {
     pub name: String,
     /// This run of the process.
     pub incarnation: Incarnation,
-    /// The clock.
     pub clock: Clock,
     /// The runtime for the services' tasks.
     pub runtime: Handle,
@@ -282,7 +279,6 @@ impl Node {
         self.known_name_of(node).unwrap_or_else(|| node.to_string())
     }
 
-    /// The name of a node, if it is known.
     pub(crate) fn known_name_of(&self, node: NodeId) -> Option<String> {
         if node == self.id {
             return Some(self.name.clone());
@@ -334,12 +330,7 @@ impl Node {
     /// Commits records, if this node is the dispatcher.
     pub(crate) async fn commit_here(&self, records: Vec<Record>) -> Result<(), String> {
         for part in split(records) {
-            let committed = self.dispatcher.propose(part).await;
-            if !committed
-                .is_ok_and(|committed| !committed.outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm)))
-            {
-                return Err("the dispatcher could not write to the journal".to_owned());
-            }
+            self.dispatcher.propose(part).await.map_err(|_| "the dispatcher could not write to the journal")?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 use crate::base::exit::give_up;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::runtime::Handle;
@@ -22,11 +23,14 @@ pub(crate) fn has_stopped() -> bool {
 
 /// Starts a task that the node needs. The task may return when it has nothing more to do.
 pub(crate) fn spawn(runtime: &Handle, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-    runtime.spawn(AssertUnwindSafe(task.boxed()).catch_unwind().map(move |ended| {
-        if ended.is_err() {
-            died(part);
-        }
-    }));
+    runtime.spawn(guard(part, task.boxed()));
+}
+
+/// Runs a task, and ends the process if it panics.
+pub(crate) async fn guard(part: &'static str, task: BoxFuture<'static, ()>) {
+    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+        died(part);
+    }
 }
 
 /// Starts a thread that the node needs.

@@ -107,17 +107,12 @@ fn find_problems(node: &Node, lasting: &mut LastingProblems) {
     *node.network.problems.lock() = lasting.update(node.clock.mono(), problems(&links, &up, &view.voters));
 }
 
-/// Stores how much longer leases must be, whenever this node is the dispatcher.
+/// Stores how much longer leases must be.
 pub(crate) async fn extend_leases(node: Arc<Node>) {
     let mut extension = LeaseExtension::default();
     loop {
-        node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
+        node.next_tick(INTERVAL).await;
         let view = node.election.view();
-        if !view.is_dispatcher {
-            extension = LeaseExtension::default();
-            continue;
-        }
-
         let links = node.network.links.read().clone();
         let Some(record) = extension.next(node.clock.mono(), &node.ledger.read(), &links, &view.voters) else {
             continue;

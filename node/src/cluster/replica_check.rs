@@ -23,13 +23,14 @@ pub(crate) fn last(node: &Node) -> Option<RowHash> {
     hashed.map(|at| (at.index, at.rows, at.hash))
 }
 
-/// Compares the voters after each new hash, as long as the node runs.
+/// Compares the voters after each new hash.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(journal) = node.journal() else { return };
     let mut hashes = journal.hashed_checkpoint();
+    hashes.mark_unchanged();
     while hashes.changed().await.is_ok() {
         let view = node.election.view();
-        let Some(own) = last(&node).filter(|_| view.is_dispatcher) else { continue };
+        let Some(own) = last(&node) else { continue };
         for other in view.voters.iter().copied().filter(|other| *other != node.id) {
             compare(&node, other, own).await;
         }

@@ -17,14 +17,18 @@ pub(crate) fn apply_rules(node: &Node) {
     node.state_file.require_rules(required);
 }
 
-/// Follows the rules of the cluster. Commits the steps of an upgrade when they are due, while this node is the dispatcher.
-pub(crate) async fn run(node: Arc<Node>) {
+/// Runs on every node.
+pub(crate) async fn follow_rules(node: Arc<Node>) {
     loop {
         apply_rules(&node);
         node.next_tick(INTERVAL).await;
-        if !node.election.view().is_dispatcher {
-            continue;
-        }
+    }
+}
+
+/// Commits each step of an upgrade when it is due.
+pub(crate) async fn finish_when_due(node: Arc<Node>) {
+    loop {
+        node.next_tick(INTERVAL).await;
         let Some(record) = node.ledger.read().continue_upgrade(node.clock.unix()) else { continue };
         if let Err(error) = node.dispatcher.propose(vec![record]).await {
             tracing::debug!(?error, "the next step of the upgrade was not stored; trying again");

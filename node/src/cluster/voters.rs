@@ -62,17 +62,15 @@ fn log_failure<E: std::fmt::Display>(result: Result<(), E>, what: &str) {
 }
 
 impl Voters {
-    /// Keeps the voters up to date, as long as the node runs.
+    /// Keeps the voters up to date during this node's term as the dispatcher.
     pub(crate) async fn run(self: Arc<Self>) {
+        // Nobody here was watching for absent nodes before this term.
+        self.reconciler.lock().not_dispatcher();
         loop {
-            if self.node.election.view().is_dispatcher {
-                self.clone().bootstrap().await;
-                self.reconcile().await;
-                self.tell_placement().await;
-            } else {
-                self.reconciler.lock().not_dispatcher();
-            }
-            self.node.next_check(INTERVAL).await;
+            self.clone().bootstrap().await;
+            self.reconcile().await;
+            self.tell_placement().await;
+            self.node.next_tick(INTERVAL).await;
         }
     }
 

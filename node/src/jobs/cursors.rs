@@ -11,24 +11,19 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Lists the cursors of earlier versions when this node is the dispatcher for the first time.
-pub(crate) async fn discover_once(node: Arc<Node>) {
+/// Adds the cursors that earlier versions created to the list of cursors.
+pub(crate) async fn discover(node: Arc<Node>) {
     loop {
-        node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
-        if !node.election.view().is_dispatcher {
-            continue;
-        }
-
         let shared = node.clone();
         let search = move || cursors::discover(&|| shared.ledger.read(), &Versions::default());
-        match tokio::task::spawn_blocking(search).await.unwrap_or_else(|panic| Err(panic.to_string())) {
-            Ok(records) => {
-                if node.commit_here(records).await.is_ok() {
-                    return;
-                }
-            }
+        let records = match tokio::task::spawn_blocking(search).await.unwrap_or_else(|panic| Err(panic.to_string())) {
+            Ok(records) => records,
             Err(why) => return tracing::warn!("some cursors are listed only after their next run, because {why}"),
+        };
+        if node.commit_here(records).await.is_ok() {
+            return;
         }
+        node.next_tick(INTERVAL).await;
     }
 }
 

@@ -29,14 +29,9 @@ const START_MS_MAX: u64 = 1_800_000;
 /// How the names of the lists of taken files begin.
 const LIST_PREFIX: &str = "files_";
 
-/// Runs as long as the node does.
 pub(crate) async fn submit_when_due(node: Arc<Node>) {
     let mut troubles = BTreeMap::new();
     loop {
-        node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
-        if !node.election.view().is_dispatcher {
-            continue;
-        }
         let watching: Vec<ScheduleName> = {
             let ledger = node.ledger.read();
             let active = ledger.schedules().map(|(row, _)| row).filter(|row| !row.paused && !ledger.settings().paused);
@@ -55,6 +50,7 @@ pub(crate) async fn submit_when_due(node: Arc<Node>) {
             }
             troubles.insert(name, trouble);
         }
+        node.next_tick(INTERVAL).await;
     }
 }
 
@@ -77,7 +73,7 @@ async fn submit_if_due(node: &Node, name: &ScheduleName) -> Result<(), NotSubmit
     let Some(records) = records_if_due(node, &node.ledger.read(), name).transpose()? else { return Ok(()) };
     match node.dispatcher.propose(records).await {
         Ok(committed) => match committed.outcomes.each.first() {
-            Some(Outcome::Refused(why)) if *why != Refusal::StaleTerm => Err(NotSubmitted::Refused(why.clone())),
+            Some(Outcome::Refused(why)) => Err(NotSubmitted::Refused(why.clone())),
             _ => Ok(()),
         },
         Err(Rejection::TooLong) => Err(NotSubmitted::TooLong),

@@ -54,7 +54,13 @@ struct WebhookSender {
     in_progress: JoinSet<(Receipt, bool)>,
 }
 
-/// Sends the pending webhooks whenever this node is the dispatcher, as long as it runs.
+impl Drop for WebhookSender {
+    fn drop(&mut self) {
+        // The API reads these counts, and the next dispatcher starts from zero.
+        self.tries.clear();
+    }
+}
+
 pub(crate) async fn deliver(
     node: Arc<Node>,
     client: Arc<DispatcherClient>,
@@ -74,6 +80,7 @@ pub(crate) async fn deliver(
     };
     let node = sender.node.clone();
     loop {
+        sender.check();
         let mut entries = node.events.subscribe();
         let is_idle = node.ledger.read().pending_webhooks().next().is_none();
         let mut pause = pin!(async {
@@ -82,12 +89,11 @@ pub(crate) async fn deliver(
                 drop(entries.recv().await);
             }
             drop(entries);
-            node.next_check_if(CHECK_INTERVAL, |view| view.is_dispatcher).await;
+            node.next_tick(CHECK_INTERVAL).await;
         });
         while let Some((receipt, is_done)) = next_before(pause.as_mut(), &mut sender.in_progress).await {
             sender.handle_result(&receipt, is_done);
         }
-        sender.check();
     }
 }
 
@@ -110,11 +116,6 @@ async fn next_before<T: 'static>(
 
 impl WebhookSender {
     fn check(&mut self) {
-        if !self.node.election.view().is_dispatcher {
-            // The new dispatcher has its own counts. Deliveries that are under way end by themselves.
-            self.tries.clear();
-            return;
-        }
         let now = self.node.clock.mono();
         let mut chosen = Vec::new();
         {

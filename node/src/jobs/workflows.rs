@@ -5,7 +5,7 @@ use crate::base::node::Node;
 use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Event;
 use relais_protocol::ids::Index;
-use relais_protocol::record::{Committed, Outcome, Record, Refusal, split};
+use relais_protocol::record::{Committed, Record, split};
 use relais_workflow::{Driver, failure_in_place_of};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,7 +32,6 @@ enum Stored {
     Later(Rejection),
 }
 
-/// Runs as long as the node does.
 pub(crate) async fn drive(node: Arc<Node>) {
     let mut events = node.events.subscribe();
     let mut driver = Driver::default();
@@ -40,12 +39,11 @@ pub(crate) async fn drive(node: Arc<Node>) {
     let mut was_full = false;
 
     loop {
-        let is_dispatcher = node.ledger.read().dispatcher() == Some((node.id, node.incarnation));
-        if retry_stuck_at.take_if(|at| *at <= Instant::now()).is_some() || !is_dispatcher {
+        if retry_stuck_at.take_if(|at| *at <= Instant::now()).is_some() {
             driver = Driver::default();
         }
 
-        if is_dispatcher && driver.has_work() {
+        if driver.has_work() {
             let shared = node.clone();
             let Ok((records, used)) = tokio::task::spawn_blocking(move || decide(&shared, driver)).await else {
                 tracing::error!("the steps of workflows could not be decided; trying again");
@@ -72,7 +70,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
             }
         }
 
-        if !is_dispatcher || !driver.has_work() {
+        if !driver.has_work() {
             let received = match retry_stuck_at {
                 Some(at) => timeout_at(at, events.recv()).await.ok(),
                 None => Some(events.recv().await),
@@ -110,9 +108,6 @@ where
 
     while let Some(part) = parts.pop_front() {
         let why = match propose(part.clone()).await {
-            Ok(committed) if committed.outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm)) => {
-                return Stored::Later(Rejection::NotDispatcher);
-            }
             Ok(_) => continue,
             Err(rejection @ (Rejection::NotDispatcher | Rejection::Unknown | Rejection::Full)) => {
                 return Stored::Later(rejection);

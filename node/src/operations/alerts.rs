@@ -6,7 +6,7 @@
 
 mod formats;
 mod losses;
-mod lost_majority;
+pub(crate) mod lost_majority;
 mod missing_files;
 mod missing_workers;
 mod notice;
@@ -26,7 +26,7 @@ use relais_protocol::alert_message::AlertMessage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinSet};
 use transport::{Progress, Transport};
 
 /// How often the dispatcher looks for messages.
@@ -43,29 +43,31 @@ const TEST_KEPT_MS: u64 = 60_000;
 /// The pauses before further tries for the addresses that a mail server has put off, in seconds.
 const DEFERRED_PAUSES_S: [u64; 5] = [5, 60, 300, 900, 3_600];
 
-/// Sends the messages of the ledger whenever this node is the dispatcher, as long as it runs.
+/// Sends the ledger's messages, with one task per channel.
 pub(crate) async fn deliver(node: Arc<Node>, keys: Arc<SecretKeys>) {
     let transport = Arc::new(Transport::new(node.clone(), keys));
     // The line in which each message waits, and the task that serves each line.
     let mut lines: BTreeMap<String, String> = BTreeMap::new();
-    let mut tasks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+    let mut tasks: BTreeMap<String, AbortHandle> = BTreeMap::new();
+    // Dropping the set at the end of the term cancels its tasks.
+    let mut serving = JoinSet::new();
     loop {
-        node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
+        while serving.try_join_next().is_some() {}
         tasks.retain(|_, task| !task.is_finished());
-        if !node.election.view().is_dispatcher {
-            continue;
-        }
-        let ledger = node.ledger.read();
-        let line = |name: &String| Some((name.clone(), lines.remove(name).or_else(|| line_of(&ledger, name))?));
-        lines = ledger.message_names().filter_map(line).collect();
-        drop(ledger);
+
+        lines = {
+            let ledger = node.ledger.read();
+            let line = |name: &String| Some((name.clone(), lines.remove(name).or_else(|| line_of(&ledger, name))?));
+            ledger.message_names().filter_map(line).collect()
+        };
         let mut waiting: BTreeMap<&String, Vec<String>> = BTreeMap::new();
         for (name, line) in lines.iter().filter(|(_, line)| !tasks.contains_key(*line)) {
             waiting.entry(line).or_default().push(name.clone());
         }
         for (line, names) in waiting {
-            tasks.insert(line.clone(), node.runtime.spawn(serve(node.clone(), transport.clone(), names)));
+            tasks.insert(line.clone(), serving.spawn(serve(node.clone(), transport.clone(), names)));
         }
+        node.next_tick(INTERVAL).await;
     }
 }
 
@@ -76,7 +78,7 @@ fn line_of(ledger: &Ledger, name: &str) -> Option<String> {
         .map(|message| if message.alert.event == AlertEvent::Test { format!("/{name}") } else { message.channel })
 }
 
-/// Sends these messages in order, for as long as this node is the dispatcher.
+/// Sends these messages in order.
 async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
     for name in names {
         let mut pause_ms = PAUSE_MS;
@@ -89,7 +91,7 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
             let Some(message) = message else { break };
             let is_test = message.alert.event == AlertEvent::Test;
             let age_ms = node.clock.unix().since(message.at);
-            if !node.election.view().is_dispatcher || is_paused && !is_test {
+            if is_paused && !is_test {
                 return;
             }
             if is_test && message.error.is_some() {
@@ -119,6 +121,7 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                     losses::note(&node, &message.channel, &reason).await;
                     remove(&node, &name).await;
                     if let Remedy::RetryOnly { deferred, .. } = remedy {
+                        // This outlives the term, because the next dispatcher won't find the message in the ledger.
                         node.runtime.spawn(send_deferred(transport.clone(), name.clone(), message, deferred));
                     }
                     break;
@@ -155,7 +158,7 @@ async fn send_deferred(transport: Arc<Transport>, name: String, message: AlertMe
 
 /// Removes a message. While the journal takes nothing, it waits, so that the message is not sent again and again.
 async fn remove(node: &Node, name: &str) {
-    while node.commit_here(vec![AlertMessage::remove(name)]).await.is_err() && node.election.view().is_dispatcher {
+    while node.commit_here(vec![AlertMessage::remove(name)]).await.is_err() {
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -440,6 +440,8 @@ impl ElectionThread {
         if has_other_roles {
             self.handle.roles_changed.send_replace(());
         }
+        let own_term = self.election.leads().then_some(dispatcher_term);
+        self.handle.own_term.send_if_modified(|current| std::mem::replace(current, own_term) != own_term);
         self.handle.dispatcher.send_if_modified(|current| {
             std::mem::replace(current, (dispatcher, dispatcher_term)) != (dispatcher, dispatcher_term)
         });

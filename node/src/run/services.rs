@@ -1,4 +1,4 @@
-//! All services of a node, each made from those that it needs.
+//! Creates a node's services, and connects each one to those that it depends on.
 
 use crate::base::client::DispatcherClient;
 use crate::base::clocks::Clocks;
@@ -22,20 +22,17 @@ use crate::cluster::fitness::{self, FitnessWatch};
 use crate::cluster::forwarding::Forwarding;
 use crate::cluster::links;
 use crate::cluster::removal::Removal;
-use crate::cluster::replica_check;
 use crate::cluster::secret_keys::SecretKeys;
 use crate::cluster::shortage_watch::ShortageWatch;
 use crate::cluster::upgrade;
 use crate::cluster::voters::Voters;
 use crate::jobs::copy_tunnels::CopyTunnels;
-use crate::jobs::cursors;
 use crate::jobs::external_output::ExternalOutput;
 use crate::jobs::inputs::JobInputs;
-use crate::jobs::kept_transfers;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
-use crate::jobs::{instances, scans, webhooks, workflows};
+use crate::jobs::{instances, kept_transfers};
 use crate::operations::alerts;
 use crate::operations::backup::Backups;
 use crate::operations::status::Status;
@@ -45,67 +42,38 @@ use relais_worker::output::Output;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The services of a node.
 pub(crate) struct Services {
-    /// The parts that all services share.
     pub node: Arc<Node>,
-    /// What this node lacks, such as disk space.
     pub shortages: Arc<Shortages>,
-    /// The disk space that is set aside for a full disk.
     pub reserve: Arc<DiskReserve>,
-    /// Watches what it lacks.
     pub shortage_watch: Arc<ShortageWatch>,
-    /// Publishes whether it is fit.
     pub fitness_watch: Arc<FitnessWatch>,
-    /// This node's replica of the journal.
     pub replica: Arc<Replica>,
-    /// Gossip with the other nodes.
     pub gossip: Arc<Gossip>,
-    /// Compares wall clocks.
     pub clocks: Arc<Clocks>,
-    /// Sends requests to the dispatcher.
     pub client: Arc<DispatcherClient>,
-    /// Hands the dispatcher role over.
     pub handover: Arc<Handover>,
-    /// Keeps the right number of voters.
     pub voters: Arc<Voters>,
-    /// Takes over in a pair.
     pub takeover: Arc<PairTakeover>,
-    /// Returns this node to a higher history.
     pub rejoin: Arc<Rejoin>,
-    /// Recovers the cluster without its lost voters.
     pub recovery: Arc<Recovery>,
-    /// Removes nodes for good.
     pub removal: Arc<Removal>,
-    /// Admits new nodes.
     pub admission: Arc<Admission>,
-    /// The last steps before this node stops.
     pub departure: Arc<Departure>,
-    /// The output of jobs.
     pub output: Arc<JobOutput>,
-    /// The output that external workers send.
     pub external_output: Arc<ExternalOutput>,
-    /// The secrets and checkpoints of jobs.
     pub inputs: Arc<JobInputs>,
-    /// Connects the two nodes of a copy.
     pub tunnels: Arc<CopyTunnels>,
-    /// The progress of running attempts.
     pub progress: Arc<Progress>,
-    /// Forwards HTTP requests.
     pub forwarding: Arc<Forwarding>,
-    /// The status of the cluster.
     pub status: Arc<Status>,
-    /// Writes backups.
     pub backups: Arc<Backups>,
-    /// Stops a node that runs on a copied data directory.
     pub duplicate_guard: Arc<DuplicateGuard>,
-    /// Keeps the certificates of this node valid.
     pub certificates: Arc<Certificates>,
 }
 
 /// The parts that services are made from, beside the node.
 pub(crate) struct ServicesParts {
-    /// The data directory.
     pub dir: Arc<Mutex<DataDir>>,
     /// The operator declared a copied data directory to be the original.
     pub is_moved: bool,
@@ -188,7 +156,7 @@ impl Services {
         })
     }
 
-    /// Starts the loops of the services. They end with the process.
+    /// Starts the loops that run on every node until the process exits. The dispatcher's tasks are in [`super::term`].
     pub(crate) fn run(&self) {
         // A node that starts unfit must say so in its first report.
         self.fitness_watch.publish();
@@ -202,10 +170,7 @@ impl Services {
         vital::spawn(runtime, "addresses", Addresses::new(self.node.clone(), self.replica.clone()).run());
         vital::spawn(runtime, "links", links::run(self.node.clone(), self.replica.clone()));
         vital::spawn(runtime, "worker settings", super::worker_settings::follow(self.node.clone()));
-        vital::spawn(runtime, "lease extension", links::extend_leases(self.node.clone()));
-        vital::spawn(runtime, "voters", self.voters.clone().run());
         vital::spawn(runtime, "removal", self.removal.clone().run());
-        vital::spawn(runtime, "ephemeral nodes", self.removal.clone().remove_lost_ephemeral_nodes());
         vital::spawn(runtime, "shortages", self.shortage_watch.clone().run());
         vital::spawn(runtime, "takeover", self.takeover.clone().run());
         vital::spawn(runtime, "rejoin", self.rejoin.clone().run());
@@ -213,7 +178,6 @@ impl Services {
         vital::spawn(runtime, "secret keys", self.inputs.secrets.keys.clone().run());
         vital::spawn(runtime, "job inputs", self.inputs.clone().run());
         vital::spawn(runtime, "checkpoints", self.inputs.checkpoints.clone().run());
-        vital::spawn(runtime, "replica check", replica_check::run(self.node.clone()));
         vital::spawn(runtime, "backups", self.backups.clone().run());
         vital::spawn(runtime, "clocks", self.clocks.clone().run());
         vital::spawn(runtime, "certificates", self.certificates.clone().run());
@@ -222,29 +186,14 @@ impl Services {
         vital::spawn(runtime, "output quota", self.output.clone().enforce_quota());
         vital::spawn(runtime, "output copies", self.output.clone().copy_to_others());
         vital::spawn(runtime, "external output", self.external_output.clone().run());
-        vital::spawn(runtime, "workflows", workflows::drive(self.node.clone()));
-        runtime.spawn(cursors::discover_once(self.node.clone()));
-        vital::spawn(runtime, "scans", scans::submit_when_due(self.node.clone()));
         vital::spawn(
             runtime,
             "kept files",
             kept_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()),
         );
         vital::spawn(runtime, "instances", instances::report_health(self.node.clone(), self.client.clone()));
-        vital::spawn(runtime, "upgrade", upgrade::run(self.node.clone()));
-        vital::spawn(runtime, "alerts", alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));
+        vital::spawn(runtime, "rules", upgrade::follow_rules(self.node.clone()));
         vital::spawn(runtime, "outages", alerts::outages::run(self.node.clone(), self.client.clone()));
-        vital::spawn(runtime, "alert watch", alerts::watch::run(self.node.clone(), self.client.clone()));
-        vital::spawn(
-            runtime,
-            "webhooks",
-            webhooks::deliver(
-                self.node.clone(),
-                self.client.clone(),
-                self.replica.clone(),
-                self.progress.deliveries.clone(),
-                self.inputs.secrets.clone(),
-            ),
-        );
+        vital::spawn(runtime, "lost majority", alerts::lost_majority::run(self.node.clone(), self.client.clone()));
     }
 }

@@ -60,10 +60,11 @@ pub(super) fn start_worker(
     spawner: Option<Spawner>,
     custom: Option<CustomHandlers<'_>>,
     setup: JobSetup,
-    (work_dir, dispatcher_term): (PathBuf, relais_protocol::ids::DispatcherTerm),
+    dispatcher_term: relais_protocol::ids::DispatcherTerm,
     shutdown: &Shutdown,
 ) {
     let node = &services.node;
+    let work_dir = node.folders.work();
     let clock = node.clock.clone();
     let clock: relais_worker::executor::Clock = Arc::new(move || clock.unix());
     // A witness has no executors: it reports itself, but accepts no orders.

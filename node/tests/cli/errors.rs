@@ -155,11 +155,8 @@ fn dev_reports_ports_in_use_and_starts_nothing() {
         "{}",
         result.err
     );
-    // Another process may take a free port in the meantime, but not five times in a row.
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let reported =
-        (0..5).any(|_| dev(&free(), &quic.0.to_string()).err.contains("is in use, and n1 needs it for QUIC"));
-    assert!(reported);
+    let result = dev(&relais_test_support::ports::free_address().to_string(), &quic.0.to_string());
+    assert!(result.err.contains("is in use, and n1 needs it for QUIC"), "{}", result.err);
     let result = dev("0.0.0.0:7700", "127.0.0.1:7800");
     assert_eq!(result.code, 2);
 }

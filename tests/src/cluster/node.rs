@@ -8,11 +8,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// The time limit for one request.
@@ -25,19 +24,15 @@ const BUSY_LIMIT: Duration = Duration::from_secs(30);
 pub struct Node {
     /// Its name. The first node is `n1`.
     pub name: String,
-    /// The address of its API.
     pub http: SocketAddr,
-    /// The address of its QUIC socket.
     pub quic: SocketAddr,
     /// The address that it advertises: `quic`, or its port of the network proxy.
     pub advertise: SocketAddr,
     /// A name that it advertises in place of that IP address.
     pub host_name: Option<String>,
-    /// Its data directory.
     pub data_dir: PathBuf,
     pub(crate) folder: PathBuf,
     pub(crate) slots: u32,
-    /// True if it is a witness.
     pub witness: bool,
     pub(crate) tolerated_stall_ms: u64,
     /// More environment variables.
@@ -91,7 +86,6 @@ impl Node {
         }
     }
 
-    /// Returns the command that starts it.
     #[must_use]
     pub fn command(&self) -> Command {
         let own = self.program.clone().unwrap_or_else(program);
@@ -203,12 +197,10 @@ impl Node {
         })
     }
 
-    /// Returns whether its process runs.
     pub fn runs(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| child.try_wait().is_ok_and(|ended| ended.is_none()))
     }
 
-    /// Returns a client of its API.
     #[must_use]
     pub fn client(&self) -> Http {
         Http::new(self.http, BUSY_LIMIT)
@@ -269,28 +261,4 @@ impl Drop for Node {
             let _ = child.wait();
         }
     }
-}
-
-const FIRST_PORT: u32 = 11_000;
-const COUNT: u32 = 20_000;
-
-/// Returns a loopback address whose port is free for TCP and UDP and was not returned before by this process. The port
-/// is below the range for outgoing connections, so no one takes it while its node is down.
-///
-/// # Panics
-/// When there is none.
-#[must_use]
-pub fn free_address() -> SocketAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Several test programs can run at once, so each one starts at another port.
-    let start = std::process::id().wrapping_mul(7_919);
-    for _ in 0..COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST_PORT + start.wrapping_add(step) % COUNT;
-        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, u16::try_from(port).unwrap_or(u16::MAX)));
-        if TcpListener::bind(addr).is_ok() && UdpSocket::bind(addr).is_ok() {
-            return addr;
-        }
-    }
-    panic!("no port is free between {FIRST_PORT} and {}", FIRST_PORT + COUNT);
 }

@@ -8,21 +8,20 @@
 //! emptied for many such tests at once. The number of test threads decides how many tests wait: see `.cargo/config.toml`.
 
 use std::cell::RefCell;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 
-/// The number of tests that run in parallel.
-const PERMITS: usize = 8;
+/// The number of tests that run in parallel. A test mostly waits for its cluster, so several fit on each core.
+static PERMITS: LazyLock<usize> = LazyLock::new(|| 4 * std::thread::available_parallelism().map_or(1, usize::from));
 
 struct State {
-    /// The number of free permits.
-    free: usize,
+    taken: usize,
     /// The number of tests that have one permit, or wait for it.
     shared: usize,
     /// The number of tests that wait for all permits.
     exclusive: usize,
 }
 
-static STATE: Mutex<State> = Mutex::new(State { free: PERMITS, shared: 0, exclusive: 0 });
+static STATE: Mutex<State> = Mutex::new(State { taken: 0, shared: 0, exclusive: 0 });
 static CHANGED: Condvar = Condvar::new();
 
 thread_local! {
@@ -48,13 +47,13 @@ impl TestPermit {
     /// # Panics
     /// When the thread already has a single permit.
     pub fn exclusive() -> Self {
-        Self::of_thread(PERMITS)
+        Self::of_thread(*PERMITS)
     }
 
     /// Returns whether the test has the whole machine.
     #[must_use]
     pub fn is_exclusive(&self) -> bool {
-        self.permits.0 == PERMITS
+        self.permits.0 == *PERMITS
     }
 
     fn of_thread(wanted: usize) -> Self {
@@ -77,16 +76,16 @@ struct HeldPermits(usize);
 impl HeldPermits {
     fn take(wanted: usize) -> Self {
         let mut state = state();
-        let is_alone = wanted == PERMITS;
+        let is_alone = wanted == *PERMITS;
         *(if is_alone { &mut state.exclusive } else { &mut state.shared }) += 1;
         // This test may complete the number that the others wait for.
         CHANGED.notify_all();
         let must_wait = |state: &mut State| {
-            let are_enough = state.shared >= PERMITS;
-            state.free < wanted || if is_alone { are_enough } else { state.exclusive > 0 && !are_enough }
+            let are_enough = state.shared >= *PERMITS;
+            state.taken + wanted > *PERMITS || if is_alone { are_enough } else { state.exclusive > 0 && !are_enough }
         };
         state = CHANGED.wait_while(state, must_wait).unwrap_or_else(PoisonError::into_inner);
-        state.free -= wanted;
+        state.taken += wanted;
         state.exclusive -= usize::from(is_alone);
         Self(wanted)
     }
@@ -95,8 +94,8 @@ impl HeldPermits {
 impl Drop for HeldPermits {
     fn drop(&mut self) {
         let mut state = state();
-        state.free += self.0;
-        state.shared -= usize::from(self.0 < PERMITS);
+        state.taken -= self.0;
+        state.shared -= usize::from(self.0 < *PERMITS);
         CHANGED.notify_all();
     }
 }
@@ -116,11 +115,11 @@ mod tests {
     fn waiting_tests_run_in_parallel_and_exclusive_tests_alone() {
         let (shared, exclusive) = (AtomicUsize::new(0), AtomicUsize::new(0));
         std::thread::scope(|scope| {
-            for _ in 0..4 * PERMITS {
+            for _ in 0..4 * *PERMITS {
                 scope.spawn(|| {
                     let _permit = TestPermit::shared();
                     let _nested = TestPermit::shared();
-                    assert!(shared.fetch_add(1, Ordering::SeqCst) < PERMITS);
+                    assert!(shared.fetch_add(1, Ordering::SeqCst) < *PERMITS);
                     assert_eq!(exclusive.load(Ordering::SeqCst), 0);
                     std::thread::yield_now();
                     shared.fetch_sub(1, Ordering::SeqCst);
@@ -136,9 +135,9 @@ mod tests {
             }
         });
         // The barrier opens only if all of them run at once.
-        let met = Barrier::new(PERMITS);
+        let met = Barrier::new(*PERMITS);
         std::thread::scope(|scope| {
-            for _ in 0..PERMITS {
+            for _ in 0..*PERMITS {
                 scope.spawn(|| {
                     let _permit = TestPermit::shared();
                     met.wait();

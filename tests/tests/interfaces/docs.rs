@@ -12,14 +12,12 @@ mod stand_ins;
 
 use examples::Block;
 use page::Page;
-use relais_tests::cluster::wait::until;
-use relais_tests::cluster::{Cluster, Options, TestPermit, free_address, program};
+use relais_tests::cluster::{Cluster, Dev, Options, TestPermit, free_address, program};
 use relais_tests::tier;
 use stand_ins::StandIns;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -208,41 +206,18 @@ fn run_script(bash: &mut Command, shown: &str) -> Result<String, String> {
     }
 }
 
-/// `relais dev`. Its nodes end with it.
-struct Dev(Child);
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ =
-            nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.0.id() as i32), nix::sys::signal::Signal::SIGINT);
-        let _ = self.0.wait();
-    }
-}
-
-impl Dev {
-    /// Starts it in `place`, and waits for a line with `last_words`. Returns the addresses of its nodes, and a further free port.
-    fn start(place: &Path, options: &[&str], last_words: &str) -> (Self, String, u16) {
-        let ports = until("ports in a row", Duration::from_secs(60), || {
-            let ports = [(); 7].map(|()| free_address().port());
-            ports.windows(2).all(|pair| pair[0] + 1 == pair[1]).then_some(ports)
-        });
-        let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
-
-        let mut command = Command::new(program::program());
-        command.args(["dev", "--http", &addresses[0], "--listen", &addresses[3]]).args(options);
-        command.current_dir(place).env_remove("RELAIS_TOKEN");
-        let mut dev = Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the binary runs"));
-
-        let mut lines = BufReader::new(dev.0.stdout.as_mut().expect("an output")).lines().map_while(Result::ok);
-        assert!(lines.any(|line| line.contains(last_words)), "it ended before it was up");
-        (dev, addresses[..3].join(","), ports[6])
-    }
+/// Starts `relais dev`, and returns it with the value for `RELAIS_ADDR`.
+fn start_dev(place: &Path, options: &[&str]) -> (Dev, String) {
+    let mut dev = Dev::spawn(place, 3, options);
+    dev.await_ready();
+    let addresses: Vec<String> = dev.addresses.iter().map(ToString::to_string).collect();
+    (dev, addresses.join(","))
 }
 
 #[test]
 fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
     let (_permit, place) = (TestPermit::shared(), tempfile::tempdir().expect("a folder"));
-    let (_dev, addresses, _) = Dev::start(place.path(), &["--demo"], "Ctrl-C stops all nodes");
+    let (_dev, addresses) = start_dev(place.path(), &["--demo"]);
 
     let story = r#"
         until [ "$(relais runs --workflow orders --state succeeded -o quiet | wc -l)" -ge 6 ]; do sleep 0.5; done
@@ -262,7 +237,8 @@ fn the_demo_runs_and_its_failure_is_mended_as_its_script_says() {
 #[test]
 fn start_quickstart() {
     let (_permit, page, place) = (TestPermit::shared(), Page::read(QUICKSTART), tempfile::tempdir().expect("a folder"));
-    let (_dev, addresses, free_port) = Dev::start(place.path(), &[], "Ctrl-C stops all nodes");
+    let (_dev, addresses) = start_dev(place.path(), &[]);
+    let free_port = free_address().port();
 
     let blocks = page.blocks.iter().map(|block| block.replacing("8099", &free_port.to_string()));
     let printed = run_blocks(QUICKSTART, blocks, place.path(), &addresses);

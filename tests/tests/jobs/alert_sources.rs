@@ -135,13 +135,16 @@ fn tasks_lack_a_worker_through_a_failover_but_not_while_their_worker_is_busy() {
     hears(&cluster, &receiver, "/ops", "queue orphans have no worker");
 
     cluster.fail_over();
-    // The new dispatcher gets time for a wrong message.
-    std::thread::sleep(Duration::from_secs(3));
-    let told = format!("{:?}", receiver.of("/ops"));
-    assert!(!told.contains("queue busy") && !told.contains("no longer wait"), "{told}");
-
+    // The passing time is the input: a dispatcher only reports a missing worker after 30 seconds.
+    std::thread::sleep(Duration::from_secs(33));
+    let worker_arrives_at = cluster.now().to_string();
     lease(&cluster, "orphans");
-    hears(&cluster, &receiver, "/ops", "no longer wait for a worker");
+
+    // The same check produces both messages, and a channel gets them in order. So a false alarm would have arrived by now.
+    let recovery = hears(&cluster, &receiver, "/ops", "no longer wait for a worker");
+    assert!(recovery["timestamp"].as_str().expect("a time") >= worker_arrives_at.as_str(), "too early: {recovery}");
+    let told = format!("{:?}", receiver.of("/ops"));
+    assert!(!told.contains("queue busy"), "{told}");
 }
 
 #[test]

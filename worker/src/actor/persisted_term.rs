@@ -1,10 +1,10 @@
 //! Tracks which dispatcher term is on disk, and holds back orders of newer terms. It does no IO.
 
+use relais_mailbox::Responder;
 use relais_protocol::ids::DispatcherTerm;
 use relais_protocol::message::{Orders, OrdersAnswer};
-use tokio::sync::oneshot;
 
-type HeldOrders = (Orders, oneshot::Sender<OrdersAnswer>);
+type HeldOrders = (Orders, Responder<OrdersAnswer>);
 
 /// The highest term on disk, the highest term being written, and the orders that wait for it.
 pub(super) struct PersistedTerm {
@@ -32,8 +32,8 @@ impl PersistedTerm {
     }
 
     /// Holds back orders until their term is on disk.
-    pub(super) fn hold(&mut self, orders: Orders, tx: oneshot::Sender<OrdersAnswer>) {
-        self.waiting.push((orders, tx));
+    pub(super) fn hold(&mut self, orders: Orders, responder: Responder<OrdersAnswer>) {
+        self.waiting.push((orders, responder));
     }
 
     /// Registers that this term is on disk. Returns the orders that can be processed now, in their order. Orders whose
@@ -43,7 +43,7 @@ impl PersistedTerm {
         let (ready, waiting) = self.waiting.drain(..).partition(|(orders, _)| orders.dispatcher_term <= self.persisted);
         self.waiting = waiting;
         let mut ready: Vec<HeldOrders> = ready;
-        ready.retain(|(_, tx)| !tx.is_closed());
+        ready.retain(|(_, responder)| !responder.is_abandoned());
         ready
     }
 }

@@ -3,16 +3,16 @@
 use super::*;
 use crate::core::WorkerConfig;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use relais_protocol::ids::{Epoch, Generation, Incarnation};
 use relais_protocol::message::Order;
 use relais_protocol::node::NodeFacts;
 use relais_protocol::time::UnixMs;
-use std::sync::atomic::AtomicU64;
+use relais_test_support::wait::eventually;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The clock advances by this much each time it is read, in ms.
 const TICK_MS: u64 = 25;
-/// How long a condition may take to become true.
-const LIMIT: Duration = Duration::from_secs(20);
 
 /// A node whose disk completes writes on command, and whose dispatcher confirms every report.
 struct Node {
@@ -102,15 +102,6 @@ fn started(node: Arc<Node>, folder: &std::path::Path) -> WorkerHandle {
     start(parts, &handle, Box::new(()));
     handle.input(Input::Facts(NodeFacts { name: "n1".to_owned(), ..NodeFacts::default() }));
     handle
-}
-
-async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let waited = tokio::time::timeout(LIMIT, async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "not within {LIMIT:?}: {what}");
 }
 
 #[test]

@@ -296,24 +296,30 @@ mod tests {
             let all: Vec<u8> = lines.iter().flat_map(|(_, line)| line.clone()).collect();
             let (kept, dropped) = (end.bytes(), end.dropped.unwrap() as usize);
             prop_assert_eq!(kept.len() + dropped, all.len());
-            prop_assert_eq!(dropped == 0, all.len() <= TAIL_BYTES);
+            // One more byte of each stream is packed, to show whether the first line is whole.
+            prop_assert!(if dropped == 0 { all.len() <= TAIL_BYTES + 2 } else { all.len() > TAIL_BYTES });
             prop_assert!(all.ends_with(&kept) && (dropped == 0 || all[..dropped].ends_with(b"\n")));
             prop_assert!(kept.len() + 310 > TAIL_BYTES.min(all.len()), "only the line that was cut is missing");
             prop_assert_eq!(copy.lengths(), lengths);
         }
 
         #[test]
-        fn damaged_copies_are_errors(place: usize, byte: u8, length: usize) {
+        fn damaged_copies_are_errors_or_stay_within_the_read_limit(place: usize, byte: u8, length: usize) {
             let (original, lengths) = written(&[(false, vec![b'x'; 1_000]), (true, b"oh\n".to_vec())]);
             let mut packed = pack(&original).unwrap().unwrap();
+            let folder = tempfile::tempdir().unwrap();
+            let read_copy = |content: &[u8]| {
+                let path = folder.path().join("copy");
+                std::fs::write(&path, content).unwrap();
+                read::read(&PackedFile::open(&path)?, View::Merged, Start::Offset(0), 5_000, Some(lengths))
+            };
+            prop_assert!(read_copy(&packed[..length % packed.len()]).is_err(), "a truncated copy was accepted");
+
+            // Copies have no checksum, so a changed byte is only certain to be noticed in the magic number.
             let place = place % packed.len();
             packed[place] = byte;
-            packed.truncate(length % (packed.len() + 1));
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join("copy");
-            std::fs::write(&path, packed).unwrap();
-            if let Ok(copy) = PackedFile::open(&path) {
-                let _ = read::read(&copy, View::Merged, Start::Offset(0), 5_000, Some(lengths));
+            if let Ok(chunk) = read_copy(&packed) {
+                prop_assert!(packed.starts_with(&MAGIC) && chunk.bytes().len() <= 5_000);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use relais_protocol::ids::{Epoch, Fence, JobId};
 use relais_protocol::time::UnixMs;
+pub(crate) use relais_test_support::wait::eventually as until;
 use relais_worker::executor::{AttemptResult, Clock, Exec, Executors, Grace, StopReason, Task};
 use relais_worker::output::{Output, StreamLimits};
 use relais_worker::spawner::Spawner;
@@ -124,16 +125,6 @@ impl Node {
         tokio::time::resume();
         ended.await.unwrap()
     }
-}
-
-/// Waits until `condition` holds.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let waited = tokio::time::timeout(TIMEOUT, async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "not within {TIMEOUT:?}: {what}");
 }
 
 /// Returns the process ids in a file, one on each line.

@@ -124,13 +124,17 @@ async fn a_slow_body_does_not_outlast_its_token() {
     let (server, _, guest, id) = started().await;
     let mut client = TcpStream::connect(server.url.strip_prefix("http://").unwrap()).await.unwrap();
     let head = format!(
-        "POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {guest}\r\nContent-Length: {}\r\n\r\n",
+        "POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {guest}\r\nExpect: 100-continue\r\n\
+         Content-Length: {}\r\n\r\n",
         WAITING.len()
     );
     client.write_all(head.as_bytes()).await.unwrap();
-    sleep(Duration::from_millis(100)).await;
+    // The server only sends this once its handler has accepted the token and is waiting for the body.
+    let mut interim = [0; 25];
+    client.read_exact(&mut interim).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
+
     server.node.apply(vec![Record::TokenRevoked { id }]);
-    sleep(Duration::from_millis(400)).await;
     client.write_all(WAITING.as_bytes()).await.unwrap();
     let mut answer = [0; 12];
     client.read_exact(&mut answer).await.unwrap();

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 pub enum Origin {
     /// A command-line flag, like `--slots`.
     Flag(&'static str),
-    /// An environment variable.
     Variable(&'static str),
     /// A line of the config file, from 1.
     Line(PathBuf, usize),
@@ -20,13 +19,11 @@ pub enum Origin {
 pub struct RawSetting {
     /// The value as text. Switches have `true` or `false`.
     pub text: String,
-    /// The origin of the value.
     pub origin: Origin,
 }
 
 /// The settings of one source. Settings that it does not contain are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each field is the setting of its name, see StartConfig")]
 pub struct Layer {
     pub name: Option<RawSetting>,
     pub data_dir: Option<RawSetting>,

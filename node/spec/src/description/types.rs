@@ -1,5 +1,7 @@
 //! The types that descriptions are written with.
 
+#![warn(missing_docs)]
+
 use super::model::{Component, Field, Form, Spelling, Type};
 use crate::schema;
 use serde_json::{Map, Value, json};

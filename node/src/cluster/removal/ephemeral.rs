@@ -12,14 +12,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LEAVE_LIMIT: Duration = Duration::from_secs(10);
 
 impl Removal {
-    /// Removes lost ephemeral nodes whenever this node is the dispatcher.
     pub(crate) async fn remove_lost_ephemeral_nodes(self: Arc<Self>) {
         loop {
-            self.node.next_check_if(CHECK_INTERVAL, |view| view.is_dispatcher).await;
-            if !self.node.election.view().is_dispatcher {
-                continue;
-            }
-
+            self.node.next_tick(CHECK_INTERVAL).await;
             let mut lost = lost_ephemeral_nodes(&self.node.ledger.read(), self.node.clock.unix());
             // A node with a connection is about to report.
             lost.retain(|node| self.node.transport().is_some_and(|net| !net.is_connected(*node)));

@@ -25,9 +25,8 @@ struct Tries {
 pub(crate) struct DeliveryTries(Mutex<BTreeMap<JobId, Tries>>);
 
 impl DeliveryTries {
-    /// Forgets the tries that are not under way, because another node is the dispatcher.
     pub(super) fn clear(&self) {
-        self.0.lock().retain(|_, tries| tries.in_progress);
+        self.0.lock().clear();
     }
 
     /// Returns whether it is time for the next try.

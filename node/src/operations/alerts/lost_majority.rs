@@ -1,10 +1,16 @@
 //! Notices the times in which a running voter knew no dispatcher. [`outages`](super::outages) has those that began before its start.
 
 use super::outages::OUTAGE_MS_MIN;
+use crate::base::client::DispatcherClient;
+use crate::base::node::Node;
 use relais_protocol::failover::Failover;
 use relais_protocol::ids::DispatcherTerm;
+use relais_protocol::record::Record;
 use relais_protocol::time::{Mono, UnixMs};
+use std::sync::Arc;
+use std::time::Duration;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct LostMajority {
     /// When this voter last knew a dispatcher, if it knows none now.
@@ -52,6 +58,29 @@ impl LostMajority {
 
     pub(super) fn forget(&mut self) {
         self.unreported = None;
+    }
+}
+
+/// Runs on every node, because there is no dispatcher during the outage that it measures.
+pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
+    let mut majority = LostMajority::default();
+    loop {
+        node.next_check(CHECK_INTERVAL).await;
+        let view = node.election.view();
+        let now = node.clock.mono();
+        if view.dispatcher.is_none() && view.is_voter {
+            majority.note_no_dispatcher(now);
+            continue;
+        }
+        majority.note_dispatcher(view.dispatcher_term, now, node.clock.unix());
+
+        let Some(ms) = majority.due(node.ledger.read().failovers()) else { continue };
+        let has_channel = !node.ledger.read().settings().alert_to.is_empty();
+        if has_channel && let Err(error) = client.clone().propose(vec![Record::MajorityWasLost(ms)]).await {
+            tracing::warn!(%error, "could not yet report that the cluster had lost its majority");
+            continue;
+        }
+        majority.forget();
     }
 }
 

@@ -1,9 +1,8 @@
-//! Reports the trouble that the ledger can't see itself: a time without a majority, overdue backups, unfit nodes, late followers,
-//! and missing workers and files.
+//! Reports the trouble that the ledger can't see itself: overdue backups, unfit nodes, late followers, and
+//! missing workers and files.
 //!
 //! For the trouble that no node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
 
-use super::lost_majority::LostMajority;
 use super::missing_files::MissingFiles;
 use super::missing_workers::MissingWorkers;
 use super::unfit_nodes::UnfitNodes;
@@ -29,7 +28,6 @@ struct Watch {
     node: Arc<Node>,
     client: Arc<DispatcherClient>,
     http: Arc<HttpClient>,
-    majority: LostMajority,
     overdue_since: Option<Mono>,
     /// The last heartbeat, and where it went.
     heartbeat: Option<(Mono, String)>,
@@ -39,14 +37,12 @@ struct Watch {
     periods: PeriodAlerts,
 }
 
-/// Watches as long as the node runs.
 pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
     let http = Arc::new(HttpClient::new(Some(HEARTBEAT_LIMIT)));
     let mut watch = Watch {
         node,
         client,
         http,
-        majority: LostMajority::default(),
         overdue_since: None,
         heartbeat: None,
         workers: MissingWorkers::default(),
@@ -55,38 +51,20 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
         periods: PeriodAlerts::default(),
     };
     loop {
-        watch.node.next_check(INTERVAL).await;
-        watch.check_majority().await;
-        if watch.node.election.view().is_dispatcher && !watch.node.ledger.read().settings().paused {
-            watch.check_backups().await;
-            watch.check_conditions().await;
-            watch.send_heartbeat();
-        } else {
+        watch.node.next_tick(INTERVAL).await;
+        if watch.node.ledger.read().settings().paused {
+            // Time spent paused mustn't count towards an alert.
             watch.workers = MissingWorkers::default();
             watch.unfit = UnfitNodes::default();
+            continue;
         }
+        watch.check_backups().await;
+        watch.check_conditions().await;
+        watch.send_heartbeat();
     }
 }
 
 impl Watch {
-    async fn check_majority(&mut self) {
-        let (view, now) = (self.node.election.view(), self.node.clock.mono());
-        if view.dispatcher.is_none() && view.is_voter {
-            return self.majority.note_no_dispatcher(now);
-        }
-        self.majority.note_dispatcher(view.dispatcher_term, now, self.node.clock.unix());
-
-        let Some(ms) = self.majority.due(self.node.ledger.read().failovers()) else { return };
-        if self.node.ledger.read().settings().alert_to.is_empty() {
-            return self.majority.forget();
-        }
-
-        match self.client.clone().propose(vec![Record::MajorityWasLost(ms)]).await {
-            Ok(_) => self.majority.forget(),
-            Err(error) => tracing::warn!(%error, "could not yet report that the cluster had lost its majority"),
-        }
-    }
-
     async fn check_backups(&mut self) {
         let (record, now) = (|why| vec![Record::BackupOverdue(why)], self.node.clock.mono());
         let records = {

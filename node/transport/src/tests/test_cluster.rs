@@ -6,6 +6,7 @@ use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use relais_host::clock::Clock;
 use relais_protocol::ids::{ClusterId, Incarnation, NodeId};
+pub(crate) use relais_test_support::wait::eventually;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -191,16 +192,6 @@ pub(crate) fn introduce(nodes: &[Node]) {
     for node in nodes {
         node.net.set_peers(peers.clone());
     }
-}
-
-/// Waits until `condition` holds.
-pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let waited = tokio::time::timeout(LIMIT, async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "not within {LIMIT:?}: {what}");
 }
 
 /// Starts a relay to `target` that delays packets by `delay` and drops every `lost`th packet in each direction. It

@@ -25,11 +25,7 @@ pub(crate) fn size(variable: &str, default: u64) -> u64 {
 
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(900), "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    relais_test_support::wait::until(what, Duration::from_secs(900), || holds().then_some(()));
 }
 
 /// A connection with its secrets, and a path in it.

@@ -12,7 +12,6 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 pub(crate) const KEY: &str = "a2V5LW9mLXRoZS10ZXN0cw==";
@@ -30,16 +29,8 @@ pub(crate) fn program(name: &str) -> PathBuf {
     found.unwrap_or_else(|| panic!("{name} is not on PATH; worker/copy/tests/install-servers installs it"))
 }
 
-/// Returns a port below those that the kernel hands out, so that no client takes it.
 pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let next = || 11_000 + (std::process::id() % 80) as u16 * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
-    // It does not listen, so it can't block the server if a child process holds it for a moment.
-    let is_free = |port: &u16| {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], *port).into())).is_ok()
-    };
-    std::iter::repeat_with(next).find(is_free).unwrap()
+    relais_test_support::ports::free_address().port()
 }
 
 impl Server {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::output::Format;
+use relais_test_support::wait::eventually;
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,12 +28,7 @@ fn start_count(folder: &tempfile::TempDir) -> usize {
 }
 
 async fn until_started(folder: &tempfile::TempDir, times: usize) {
-    let started = async {
-        while start_count(folder) < times {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(TIMEOUT, started).await.expect("the node is started");
+    eventually("the node is started", || start_count(folder) >= times).await;
 }
 
 #[tokio::test]

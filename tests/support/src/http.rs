@@ -1,15 +1,16 @@
-//! A small blocking HTTP/1.1 client: one connection, one request at a time, no redirects, no TLS.
+//! A small HTTP/1.1 client: one connection, one request at a time, no redirects, no TLS.
 //!
-//! It never sends a request twice, so a test knows when its request left and what became of it.
+//! It never sends a request twice, so a test knows when its request left and what became of it. Benchmarks can build a request
+//! once and send it many times, which leaves more CPU for the cluster that they measure.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The time limit for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
-/// A client with one connection to a node, opened when needed.
+/// A blocking client, which connects when needed.
 #[derive(Debug)]
 pub struct Http {
     addr: SocketAddr,
@@ -17,19 +18,22 @@ pub struct Http {
     stream: Option<BufReader<TcpStream>>,
 }
 
-/// An answer.
+/// For benchmarks that need more connections than they could have threads.
+#[derive(Debug)]
+pub struct AsyncHttp {
+    stream: tokio::net::TcpStream,
+    buffer: Vec<u8>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// The status code.
     pub status: u16,
-    /// The headers, with names in lower case.
+    /// The names are in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// Returns the value of a header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
@@ -41,7 +45,6 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// Returns the body as text.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
@@ -55,24 +58,22 @@ impl Http {
         Self { addr, limit, stream: None }
     }
 
-    /// Sends a request and reads its answer.
-    ///
-    /// # Errors
-    /// When the connection fails; whether the request was carried out is then not known.
+    /// Like [`Self::new`], but connects immediately.
+    pub fn open(addr: SocketAddr, limit: Duration) -> io::Result<Self> {
+        let client = Self::new(addr, limit);
+        Ok(Self { stream: Some(client.connect()?), ..client })
+    }
+
+    /// After an error, it is unknown whether the request was carried out.
     pub fn send(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Answer> {
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => self.connect()?,
-        };
-        let mut head =
-            format!("{method} {target} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n", self.addr, body.len());
-        for (name, value) in headers {
-            head.push_str(&format!("{name}: {value}\r\n"));
-        }
-        head.push_str("\r\n");
-        let mut bytes = head.into_bytes();
-        bytes.extend_from_slice(body);
-        stream.get_mut().write_all(&bytes)?;
+        let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        self.send_built(&request_to(&self.addr.to_string(), method, target, &headers, body))
+    }
+
+    /// Sends a request that was built with [`request`].
+    pub fn send_built(&mut self, request: &[u8]) -> io::Result<Answer> {
+        let mut stream = self.stream.take().map_or_else(|| self.connect(), Ok)?;
+        stream.get_mut().write_all(request)?;
         let answer = read_answer(&mut stream)?;
         if answer.header("connection") != Some("close") {
             self.stream = Some(stream);
@@ -89,13 +90,45 @@ impl Http {
     }
 }
 
+impl AsyncHttp {
+    pub async fn open(addr: SocketAddr) -> io::Result<Self> {
+        let stream = tokio::net::TcpStream::connect(addr).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, buffer: Vec::with_capacity(4 << 10) })
+    }
+
+    pub async fn send_built(&mut self, request: &[u8]) -> io::Result<Answer> {
+        self.buffer.clear();
+        self.stream.write_all(request).await?;
+        while self.stream.read_buf(&mut self.buffer).await? > 0 {
+            match read_answer(&mut self.buffer.as_slice()) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                complete => return complete,
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
+/// Builds a request that can be sent repeatedly, to any node. Each header ends with `\r\n`.
+#[must_use]
+pub fn request(method: &str, target: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+    request_to("localhost", method, target, headers, body)
+}
+
+fn request_to(host: &str, method: &str, target: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+    let head = format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {}\r\n{headers}\r\n", body.len());
+    [head.as_bytes(), body].concat()
+}
+
 fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
 }
 
 fn line(stream: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
-    if stream.read_line(&mut line)? == 0 {
+    stream.read_line(&mut line)?;
+    if !line.ends_with('\n') {
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
     }
     Ok(line.trim_end().to_owned())

@@ -29,6 +29,18 @@ pub fn until<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) ->
     look_for(limit, look).unwrap_or_else(|| panic!("waited {limit:?} in vain for: {what}"))
 }
 
+/// Waits until `condition` holds, in an async test.
+///
+/// # Panics
+/// When it doesn't within a minute.
+pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !condition() {
+        assert!(began.elapsed() < Duration::from_secs(60), "waited a minute in vain for: {what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}
+
 /// Checks for `time` that nothing is wrong.
 ///
 /// # Panics
