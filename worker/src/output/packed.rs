@@ -297,7 +297,8 @@ mod tests {
             let (kept, dropped) = (end.bytes(), end.dropped.unwrap() as usize);
             prop_assert_eq!(kept.len() + dropped, all.len());
             // One more byte of each stream is packed, to show whether the first line is whole.
-            prop_assert!(if dropped == 0 { all.len() <= TAIL_BYTES + 2 } else { all.len() > TAIL_BYTES });
+            prop_assert!(dropped > 0 || all.len() <= TAIL_BYTES + 2);
+            prop_assert!(dropped == 0 || all.len() > TAIL_BYTES);
             prop_assert!(all.ends_with(&kept) && (dropped == 0 || all[..dropped].ends_with(b"\n")));
             prop_assert!(kept.len() + 310 > TAIL_BYTES.min(all.len()), "only the line that was cut is missing");
             prop_assert_eq!(copy.lengths(), lengths);
