@@ -30,7 +30,7 @@ pub enum Subject {
     Majority,
     /// The scheduled backups.
     Backup,
-    /// The channel with this name, in a test.
+    /// The channel with this name.
     Channel(String),
     /// The workflow with this name.
     Workflow(String),
@@ -148,6 +148,8 @@ impl fmt::Display for Alert {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use AlertEvent::{Failed, Late, Recovered};
         match (&self.subject, self.event) {
+            (Subject::Channel(name), Failed) => write!(f, "channel {name} can't deliver alerts"),
+            (Subject::Channel(name), Recovered) => write!(f, "channel {name} is delivering alerts again"),
             (Subject::Channel(name), _) => write!(f, "test of the channel {name}"),
             (Subject::Majority, _) => f.write_str("the cluster had lost its majority, and has recovered"),
             (Subject::Backup, Recovered) => f.write_str("the scheduled backups have recovered"),

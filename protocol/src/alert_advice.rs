@@ -16,29 +16,51 @@ impl AlertState {
         let subject = &self.alert.subject;
         let arguments = match (self.work.kind, self.facts.whole) {
             (WorkKind::Approval, run) => format!("approve {} {}", run?, self.work.step.as_ref()?),
-            (WorkKind::Fitness, _) => format!("node show {}", subject.name()?),
+            (WorkKind::Fitness | WorkKind::Drain, _) => format!("node show {}", subject.name()?),
             (WorkKind::Duplicates, _) => format!("show {}", self.alert.cause.job?),
             (WorkKind::Worker, _) => "workers".to_owned(),
-            (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode, Some(id)) => match subject {
-                _ if self.alert.event == AlertEvent::Failed => format!("retry {id}"),
-                Subject::Workflow(_) => format!("runs show {id}"),
-                _ if is_array => format!("jobs --group {id}"),
-                _ => format!("explain {id}"),
+            (WorkKind::MissedRuns, _) => match (subject, self.failed_times.first()) {
+                (Subject::Schedule(name), Some(time)) => format!("schedules trigger {name} --time {time}"),
+                (Subject::Workflow(name), Some(time)) => format!("run {name} --time {time}"),
+                _ => return Some(self.overview_command()),
             },
-            _ => arguments_to_show(subject)?,
+            (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode, Some(id)) => {
+                if self.alert.event != AlertEvent::Failed {
+                    return self.inspect_command(is_array);
+                }
+                format!("retry {id}")
+            }
+            _ => return Some(self.overview_command()),
         };
         Some(format!("relais {arguments}"))
     }
+
+    /// Returns the command that shows the alert's job, array or run.
+    #[must_use]
+    pub fn inspect_command(&self, is_array: bool) -> Option<String> {
+        let id = self.facts.whole?;
+        Some(match self.alert.subject {
+            Subject::Workflow(_) => format!("relais runs show {id}"),
+            _ if is_array => format!("relais jobs --group {id}"),
+            _ => format!("relais explain {id}"),
+        })
+    }
+
+    /// Returns a command that shows the alert's subject, and works without its job.
+    #[must_use]
+    pub fn overview_command(&self) -> String {
+        format!("relais {}", arguments_to_show(&self.alert.subject))
+    }
 }
 
-fn arguments_to_show(subject: &Subject) -> Option<String> {
-    Some(match subject {
+fn arguments_to_show(subject: &Subject) -> String {
+    match subject {
         Subject::Schedule(name) => format!("schedules show {name}"),
         Subject::Workflow(name) => format!("workflows show {name}"),
         Subject::Service(name) => format!("services show {name}"),
         Subject::Queue(queue) | Subject::Job { queue, .. } => format!("jobs --queue {queue} --state failed,expired"),
         Subject::Node(_) | Subject::Backup => "cluster status".to_owned(),
         Subject::Majority => "cluster failovers".to_owned(),
-        Subject::Channel(_) => return None,
-    })
+        Subject::Channel(name) => format!("channels test {name}"),
+    }
 }

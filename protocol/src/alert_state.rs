@@ -1,6 +1,7 @@
 //! The alert of one piece of work. It keeps what is wrong apart from what the channels have heard of it.
 
 use crate::alert::{Alert, AlertEvent, Cause, Subject};
+use crate::alert_jobs::JobsWithoutSuccess;
 use crate::ids::JobId;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -40,11 +41,15 @@ pub enum WorkKind {
     Follower,
     /// The at-most-once jobs that both sides of a split started. Only a person can close this alert.
     Duplicates,
+    /// The scheduled times of a schedule or a workflow that never got a run.
+    MissedRuns,
+    /// A node that has been drained for a long time.
+    Drain,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 13] = [
+    pub const NAMES: [&str; 15] = [
         "subject",
         "scheduled_runs",
         "run",
@@ -58,6 +63,8 @@ impl WorkKind {
         "on_node",
         "follower",
         "duplicates",
+        "missed_runs",
+        "drain",
     ];
 
     /// Returns the name that the API uses.
@@ -174,7 +181,8 @@ pub struct AlertState {
     pub failed_at: UnixMs,
     /// The last scheduled times whose runs have failed, and have not succeeded since.
     pub failed_times: BTreeSet<UnixMs>,
-    /// Of a service that is healthy again: when it has been so for long enough.
+    /// When the alert closes unless the work fails again. It is set for a service that is healthy again, and for a task that
+    /// is succeeding with other arguments.
     pub mended_at: Option<UnixMs>,
     /// `None` while it is open.
     pub closure: Option<Closure>,
@@ -182,6 +190,9 @@ pub struct AlertState {
     pub to: Vec<String>,
     /// What they have heard.
     pub told: Told,
+    /// Of an alert about jobs: the jobs that still have to succeed.
+    #[serde(default, skip_serializing_if = "JobsWithoutSuccess::is_empty")]
+    pub jobs: JobsWithoutSuccess,
 }
 
 impl AlertState {
@@ -199,6 +210,7 @@ impl AlertState {
             closure: None,
             to,
             told: Told::default(),
+            jobs: JobsWithoutSuccess::default(),
         }
     }
 
@@ -269,6 +281,11 @@ impl AlertState {
             (WorkKind::Fitness, _) => format!("{what} is unfit"),
             (WorkKind::Others, _) => format!("{what} has had trouble {} times", current.count),
             (WorkKind::Duplicates, _) => format!("both sides of a split started {what}"),
+            (WorkKind::MissedRuns, AlertEvent::Recovered) => format!("{what} succeeded"),
+            (WorkKind::MissedRuns, _) if current.count == 1 => format!("{} missed a run", self.owner()),
+            (WorkKind::MissedRuns, _) => format!("{} missed {} runs", self.owner(), current.count),
+            (WorkKind::Drain, AlertEvent::Recovered) => format!("{} is no longer drained", self.owner()),
+            (WorkKind::Drain, _) => format!("{} has been drained for more than a day", self.owner()),
             (_, AlertEvent::Waiting) => match &self.facts.params {
                 Some(params) => format!("{what} waits for an approval, with {params}"),
                 None => format!("{what} waits for an approval"),
@@ -278,11 +295,15 @@ impl AlertState {
         }
     }
 
+    /// Names the subject, such as `schedule nightly`.
+    fn owner(&self) -> String {
+        let subject = &self.alert.subject;
+        subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()))
+    }
+
     /// Names the work.
     fn what(&self, time: Option<&str>) -> String {
-        let subject = &self.alert.subject;
-        let owner =
-            subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()));
+        let (subject, owner) = (&self.alert.subject, self.owner());
         let Facts { name, queue, params, node, .. } = &self.facts;
 
         let whole = match self.work.kind {
@@ -300,6 +321,8 @@ impl AlertState {
                 let work = name.as_ref().map_or(owner, |name| format!("job {name}"));
                 format!("{work} on node {}", node.as_deref().unwrap_or_default())
             }
+            WorkKind::MissedRuns => format!("the missed runs of {owner}"),
+            WorkKind::Drain => format!("the drain of {owner}"),
             WorkKind::Follower => format!("the start of {owner}"),
             WorkKind::Scan => format!("the scan for files of {owner}"),
             WorkKind::ExpectedFile => format!("the expected file of {owner}"),

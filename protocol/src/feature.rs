@@ -158,6 +158,9 @@ pub enum Feature {
     /// A job that failed because its attempt was lost still accepts that attempt's result. At-most-once work doesn't start
     /// while the other side of a split may start it too, or if the cluster before a restore may have run it.
     AtMostOnce,
+    /// Alerts cover missed runs, every late run, each call of a task, absent nodes and broken channels. A reinstalled node keeps
+    /// its overrides, and a scheduled job may take no slot.
+    MissingWork,
 }
 
 impl Feature {
@@ -232,7 +235,7 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
-            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce => 9,
+            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce | Self::MissingWork => 9,
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub mod alert;
 pub mod alert_advice;
+pub mod alert_jobs;
 pub mod alert_message;
 pub mod alert_rule;
 pub mod alert_state;

@@ -417,6 +417,15 @@ impl Record {
             | Self::LeaseEnd(_)
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
+            Self::AlertCondition(
+                _,
+                crate::alert_state::WorkKind::Drain | crate::alert_state::WorkKind::MissedRuns,
+                _,
+            ) => Some(Feature::MissingWork),
+            Self::AlertCondition(subject, ..) if matches!(**subject, crate::alert::Subject::Channel(_)) => {
+                Some(Feature::MissingWork)
+            }
+            Self::ScheduleSet(set) if set.schedule.takes_no_slot() => Some(Feature::MissingWork),
             Self::AlertCondition(_, crate::alert_state::WorkKind::Fitness, _) => Some(Feature::Fitness),
             Self::AlertCondition(_, crate::alert_state::WorkKind::OnNode, _) => Some(Feature::NodeOutcomes),
             Self::AlertCondition(_, crate::alert_state::WorkKind::Follower, _) | Self::WorkRedone(..) => {

@@ -179,6 +179,14 @@ pub struct Schedule {
     pub fields: Fields<of::Schedule>,
 }
 
+impl Schedule {
+    /// Returns whether this is a plain schedule whose runs start even if all slots of their node are taken.
+    #[must_use]
+    pub fn takes_no_slot(&self) -> bool {
+        self.kind() == DefinitionKind::Schedule && self.job.options().requires.slots == 0
+    }
+}
+
 /// Creates or replaces a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleSet {

@@ -1,5 +1,6 @@
 //! Jobs, queues, schedules, retries, groups, external workers and webhooks on clusters of real processes.
 
+mod alert_defaults;
 mod alert_list;
 mod alert_receivers;
 mod alert_refusals;

@@ -370,6 +370,9 @@ impl Client {
         if let Some(key) = &request.idempotency_key {
             http = http.header("Idempotency-Key", key);
         }
+        if let Some(preference) = request.preference {
+            http = http.header("Prefer", preference);
+        }
         if let Some(body) = &request.body {
             http = http.header(CONTENT_TYPE, "application/json").body(body.clone());
         }

@@ -33,6 +33,8 @@ pub struct Request {
     pub(crate) path: String,
     pub(crate) body: Option<Bytes>,
     pub(crate) idempotency_key: Option<String>,
+    /// The value of the `Prefer` header.
+    pub(crate) preference: Option<&'static str>,
     pub(crate) retry: RetryPolicy,
     pub(crate) response_timeout: Duration,
     /// Replaces the client's retry time.
@@ -67,6 +69,7 @@ impl Request {
             path: path.into(),
             body: None,
             idempotency_key: None,
+            preference: None,
             retry,
             response_timeout: RESPONSE_TIMEOUT,
             retry_for: None,
@@ -136,6 +139,12 @@ impl Request {
     /// Adds an `Idempotency-Key`, which makes the request safe to repeat.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         Self { idempotency_key: Some(key.into()), retry: RetryPolicy::UntilTimeout, ..self }
+    }
+
+    /// Adds a `Prefer` header. Nodes ignore preferences that they don't know.
+    #[must_use]
+    pub fn prefer(self, preference: &'static str) -> Self {
+        Self { preference: Some(preference), ..self }
     }
 
     /// Makes a `POST` that changes nothing as patient as a submit with a key.

@@ -20,7 +20,7 @@ mod pacing;
 mod pause;
 mod promotion;
 mod retention;
-mod schedules;
+pub(crate) mod schedules;
 mod space;
 mod workers;
 

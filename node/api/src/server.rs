@@ -100,6 +100,7 @@ async fn handle(
     let peer = auth::Peer::of(peer, headers);
     let mut caller = auth::identify(api, peer, token, route).await?;
     caller.details.prefers_brief_leases = prefers(headers, "lease=brief");
+    caller.details.prefers_delayed_alert = prefers(headers, "alert=delayed");
     if route.id == hooks::ROUTE {
         caller.details.signed = Signed::of(headers).map(Box::new);
     }

@@ -1,8 +1,10 @@
 //! `relais alerts`: lists what is wrong, dismisses it, and silences its messages.
 
+mod at_terminal;
 mod rule;
 mod show;
 
+pub(crate) use at_terminal::Follower;
 pub(crate) use rule::AlertOptions;
 pub(crate) use show::{headline, lines_about};
 

@@ -1,5 +1,6 @@
 //! `relais connections`: names the stores that copy jobs read and write.
 
+use crate::alerts::Follower;
 use crate::args::{ClientOptions, label};
 use crate::definitions::{self, secret_for, setting};
 use crate::failure::Failure;
@@ -168,7 +169,9 @@ async fn test(printer: Printer, client: &Client, name: &str, queue: Option<Strin
         "placement": "every", "priority": 100, "timeout": "1m", "retry": {"on_lost": "fail"},
         "expires_at": now.map(|now| now.plus(TEST_WAIT_MS).rfc3339())});
     let (mut table, mut rows) = (Table::new(printer, &["NODE", "RESULT"]), Vec::new());
-    for id in submit_spec(client, &spec).await? {
+    let follower = Follower::new(printer, true);
+    let (submitted, ids) = submit_spec(client, &spec, follower).await?;
+    for id in ids {
         let (_, job) = until_ended(client, &id).await?;
         let error = match job.state.as_str() {
             "expired" => Some("a node is down, drained or without a free slot; see `relais nodes`".to_owned()),
@@ -185,5 +188,9 @@ async fn test(printer: Printer, client: &Client, name: &str, queue: Option<Strin
         Format::Jsonl => rows.iter().try_for_each(|row| printer.line(&row.to_string()))?,
         Format::Quiet => {}
     }
-    Ok(u8::from(rows.iter().any(|row| row["ok"] != true)))
+    let has_failed = rows.iter().any(|row| row["ok"] != true);
+    if has_failed {
+        follower.acknowledge(client, &submitted).await;
+    }
+    Ok(u8::from(has_failed))
 }

@@ -169,11 +169,17 @@ fn damaged(error: &str) -> Failure {
     Failure::Usage(format!("the context is damaged: {error}; run `relais login` again"))
 }
 
-fn file() -> Result<PathBuf, Failure> {
+/// Returns the directory for this user's configuration files.
+pub(crate) fn config_dir() -> Result<PathBuf, Failure> {
     let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
-    let folder = folder.ok_or_else(|| Failure::Usage("there is no home folder for contexts; set HOME".to_owned()))?;
-    Ok(folder.join("relais/contexts.json"))
+    let folder = folder
+        .ok_or_else(|| Failure::Usage("there is no home directory for configuration files; set HOME".to_owned()))?;
+    Ok(folder.join("relais"))
+}
+
+fn file() -> Result<PathBuf, Failure> {
+    Ok(config_dir()?.join("contexts.json"))
 }
 
 /// Reads a PEM file that the user has named.

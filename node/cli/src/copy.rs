@@ -3,7 +3,7 @@
 mod figures;
 mod tables;
 
-use crate::alerts::AlertOptions;
+use crate::alerts::{AlertOptions, Follower};
 use crate::args::{ClientOptions, label};
 use crate::definitions;
 use crate::failure::{Failure, one_line};
@@ -165,7 +165,8 @@ impl CopyData {
         }
         let mut spec = self.spec();
         self.alert.add_to(&mut spec);
-        let ids = submit_spec(&client, &spec).await?;
+        let follower = Follower::new(printer, !self.no_wait);
+        let (submitted, ids) = submit_spec(&client, &spec, follower).await?;
         if self.no_wait {
             return ids.iter().try_for_each(|id| printer.line(id)).map(|()| 0);
         }
@@ -189,6 +190,9 @@ impl CopyData {
             }
         }
         jobs.iter().for_each(wait::print_error);
+        if jobs.iter().any(|job| job.error.is_some()) {
+            follower.acknowledge(&client, &submitted).await;
+        }
         // The engine's exit code 2 would say that the arguments are invalid.
         Ok(jobs.iter().map(wait::exit_code).find(|code| *code != 0).map_or(0, |code| if code == 2 { 1 } else { code }))
     }

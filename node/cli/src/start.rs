@@ -2,6 +2,7 @@
 //!
 //! This module collects and checks the settings. The caller's `run_node` does the rest.
 
+mod network;
 mod unit;
 
 use crate::config::environment;
@@ -233,12 +234,15 @@ fn write_unit(config: &StartConfig) -> Result<(), Failure> {
     let arguments = std::env::args_os().skip(1).filter(|argument| argument != "--print-unit");
     let uid = nix::unistd::geteuid();
     let user = nix::unistd::User::from_uid(uid).ok().flatten();
+    let network = network::carry_over(config.name.as_str())?;
+    let own_variables = environment().filter(|(name, _)| is_variable(name) || name == "RELAIS_LOG");
     let unit = unit::unit(&unit::Place {
         user: user.map_or_else(|| uid.to_string(), |user| user.name),
         folder: &folder,
         program: &program,
         arguments: arguments.map(|argument| argument.to_string_lossy().into_owned()).collect(),
-        variables: environment().filter(|(name, _)| is_variable(name) || name == "RELAIS_LOG").collect(),
+        variables: own_variables.chain(network.public).collect(),
+        environment_file: network.private_file.as_deref(),
         stop_timeout_ms: config.stop_timeout_ms,
     });
     Ok(std::io::stdout().write_all(unit.as_bytes())?)

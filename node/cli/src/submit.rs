@@ -11,8 +11,9 @@ mod start_time;
 mod warnings;
 pub(crate) mod work;
 
+use crate::alerts::Follower;
 use crate::args::ClientOptions;
-use crate::failure::{Failure, one_line};
+use crate::failure::{EXIT_INTERRUPTED, Failure, one_line};
 use crate::job_files::transfer::send_as_set;
 use crate::jobs::group;
 use crate::jobs::job_ref::{JobRef, Owner};
@@ -117,7 +118,9 @@ impl Submit {
         let client = self.options.client()?;
         let job = self.with_files_sent(&client, job).await?;
         let path = if self.dry_run { "/v1/jobs?dry_run=true" } else { "/v1/jobs" };
-        let response = client.send(&Request::post(path, job).idempotency_key(key)).await.map_err(files_unknown)?;
+        let follower = Follower::new(printer, self.waits());
+        let request = follower.announce(Request::post(path, job).idempotency_key(key));
+        let response = client.send(&request).await.map_err(files_unknown)?;
         if printer.format == Format::Table {
             Warnings::of(&response.body).print(None);
         }
@@ -127,21 +130,31 @@ impl Submit {
             Format::Table => return printer.line("the job is valid; nothing was submitted").map(|()| 0),
             Format::Quiet => return Ok(0),
         }
-        if let Some(group) = group::submitted(&response) {
-            let last = LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) };
-            last.remember(&client);
-            if !self.waits() || printer.format == Format::Table {
-                group::print_submitted(&group, printer, &response)?;
-            }
-            return if self.waits() { group::wait(&client, printer, &group.group, self.progress).await } else { Ok(0) };
+
+        let code = self.print_and_wait(&client, printer, &response).await?;
+        if code != 0 && code != EXIT_INTERRUPTED {
+            follower.acknowledge(&client, &response).await;
         }
-        let id = job_id(&response)?;
-        LastSubmit { job: id.clone(), group: None }.remember(&client);
+        Ok(code)
+    }
+
+    /// Prints what was submitted, and waits for it if that was asked for. Returns the exit code.
+    async fn print_and_wait(&self, client: &Client, printer: Printer, response: &Response) -> Result<u8, Failure> {
+        if let Some(group) = group::submitted(response) {
+            let last = LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) };
+            last.remember(client);
+            if !self.waits() || printer.format == Format::Table {
+                group::print_submitted(&group, printer, response)?;
+            }
+            return if self.waits() { group::wait(client, printer, &group.group, self.progress).await } else { Ok(0) };
+        }
+        let id = job_id(response)?;
+        LastSubmit { job: id.clone(), group: None }.remember(client);
         if !self.waits() {
-            return print_submitted(printer, &response, &id).map(|()| 0);
+            return print_submitted(printer, response, &id).map(|()| 0);
         }
         let hinted = self.hint_at_unread_input();
-        let code = self.wait_for(&client, printer, &id).await;
+        let code = self.wait_for(client, printer, &id).await;
         if !hinted {
             // A slow program may have written to the pipe only after the submit.
             self.hint_at_unread_input();
@@ -219,18 +232,23 @@ impl Submit {
     }
 }
 
-/// Submits a job or a group, and prints its warnings. Returns the ids of its jobs.
-pub(crate) async fn submit_spec(client: &Client, spec: &Value) -> Result<Vec<String>, Failure> {
-    let response = client.send(&Request::post("/v1/jobs", spec.to_string()).idempotency_key(random_key()?)).await?;
+/// Submits a job or a group, and prints its warnings. Returns the response and the ids of the jobs.
+pub(crate) async fn submit_spec(
+    client: &Client,
+    spec: &Value,
+    follower: Follower,
+) -> Result<(Response, Vec<String>), Failure> {
+    let request = Request::post("/v1/jobs", spec.to_string()).idempotency_key(random_key()?);
+    let response = client.send(&follower.announce(request)).await?;
     Warnings::of(&response.body).print(None);
     let Some(group) = group::submitted(&response) else {
         let job = job_id(&response)?;
         LastSubmit { job: job.clone(), group: None }.remember(client);
-        return Ok(vec![job]);
+        return Ok((response, vec![job]));
     };
     LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) }.remember(client);
     let members = client.send(&Request::get(format!("/v1/jobs?group={}&limit=500", group.group))).await?;
-    Ok(members.rows::<types::Job>("jobs")?.into_iter().rev().map(|job| job.id).collect())
+    Ok((response, members.rows::<types::Job>("jobs")?.into_iter().rev().map(|job| job.id).collect()))
 }
 
 /// A job that must end first.

@@ -28,6 +28,7 @@ use relais_protocol::codec;
 use relais_protocol::fields::field;
 use relais_protocol::json_text::fields_of;
 use relais_protocol::kind::JobKind;
+use relais_protocol::run::GroupSize;
 use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -108,7 +109,28 @@ fn check_length(text: &[u8]) -> Result<(), SpecError> {
 /// # Errors
 /// As [`check`].
 pub fn check_single(text: &[u8], key: Option<String>) -> Result<ValidSpec, SpecError> {
-    let valid = check(text, key)?;
+    reject_references(check(text, key)?)
+}
+
+/// Checks the job of a schedule. Unlike other jobs it may require no slots, because its timetable limits how many start.
+pub(crate) fn check_scheduled(text: &[u8]) -> Result<ValidSpec, SpecError> {
+    let mut raw = read_raw(text)?;
+    let no_slots = raw.requires.as_mut().and_then(|requires| requires.0.slots.take_if(|slots| *slots == 0));
+    let mut valid = reject_references(check_raw(raw, None)?)?;
+    if no_slots.is_none() {
+        return Ok(valid);
+    }
+
+    let is_large_array = valid.array.as_ref().is_some_and(|array| array.size != GroupSize::EveryNode);
+    if is_large_array {
+        let detail = "must be at least 1 for an array, or all of its jobs would start at once";
+        return Err(SpecError::field(Cause::Invalid, "/requires/slots", detail));
+    }
+    valid.spec.options.get_or_insert_default().requires.slots = 0;
+    Ok(valid)
+}
+
+fn reject_references(valid: ValidSpec) -> Result<ValidSpec, SpecError> {
     let mut errors = Vec::new();
     if valid.references.name.is_some() {
         push(&mut errors, "/ref", "is only valid in a batch; remove it");

@@ -251,7 +251,7 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
         push(errors, "/job", "is missing; use a job spec, as in POST /v1/jobs");
         return None;
     };
-    let checked = job::check_single(text.get().as_bytes(), None);
+    let checked = job::check_scheduled(text.get().as_bytes());
     let valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
     if let Some(array) = &valid.array {
         check_array(array, &valid.spec, errors);

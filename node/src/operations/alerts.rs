@@ -105,6 +105,7 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                 if is_test {
                     losses::forget(&node, &message.channel).await;
                 }
+                report_channel(&node, &message.channel, None).await;
                 remove(&node, &name).await;
                 break;
             };
@@ -119,6 +120,9 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                         "a channel has missed an alert"
                     );
                     losses::note(&node, &message.channel, &reason).await;
+                    // An email that reached some of its recipients shows that the channel works.
+                    let is_broken = !matches!(remedy, Remedy::RetryOnly { .. });
+                    report_channel(&node, &message.channel, is_broken.then_some(reason)).await;
                     remove(&node, &name).await;
                     if let Remedy::RetryOnly { deferred, .. } = remedy {
                         // This outlives the term, because the next dispatcher won't find the message in the ledger.
@@ -137,6 +141,13 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
             pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
         }
     }
+}
+
+/// Opens the alert about a channel that dropped a message, or closes it if there is no `error`.
+async fn report_channel(node: &Node, channel: &str, error: Option<String>) {
+    let Some(record) = node.ledger.read().report_channel(channel, error) else { return };
+    // If this fails, the channel's next message tries again.
+    drop(node.commit_here(vec![record]).await);
 }
 
 /// Tries a mail again outside the line of its channel, so that one full mailbox holds up no other.

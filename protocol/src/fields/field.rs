@@ -319,4 +319,8 @@ fields! {
     pub(crate) LateSteps(Vec<String>) as late_steps, since AtMostOnce, hidden in [JobSpec];
     /// Of a queued job: it is set aside until the other side of a split is merged or given up.
     pub(crate) HeldForPeer(()) as held_for_peer, since AtMostOnce, hidden in [JobSpec];
+    /// Of a drained node: when the drain began.
+    pub DrainingSince(UnixMs) as draining_since, since MissingWork, of [NodeRow];
+    /// Of a job: somebody is following it, so its alert waits briefly to let the client dismiss it.
+    pub Followed(()) as followed, since MissingWork, of [JobSpec];
 }

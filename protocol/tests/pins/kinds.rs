@@ -28,10 +28,10 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
-         held_for_peer",
+         held_for_peer followed",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
-    ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard probations"),
+    ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard probations draining_since"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots ceiling"),
     ("QueueRow", "set_at paused_by_queue_admin"),
     ("Requires", "resources image task container confined failed_on excluded_nodes"),
@@ -63,7 +63,7 @@ pub(crate) struct Kind {
     /// Its name in the files.
     pub(crate) name: &'static str,
     pub(crate) sample: fn(&mut Sampler) -> Forms,
-    pub(crate) read: fn(&[u8]) -> Result<Forms, CodecError>,
+    pub(crate) read: fn(&[u8], &str) -> Result<Forms, CodecError>,
 }
 
 fn forms<T: Serialize>(value: &T) -> Forms {
@@ -74,8 +74,17 @@ fn kind<T: Serialize + DeserializeOwned>(name: &'static str) -> Kind {
     Kind {
         name,
         sample: |sampler| forms(&T::deserialize(sampler).expect("a sample")),
-        read: |bytes| codec::decode::<T>(codec::FORMAT, bytes, bytes.len()).map(|value| forms(&value)),
+        read: |bytes, _| codec::decode::<T>(codec::FORMAT, bytes, bytes.len()).map(|value| forms(&value)),
     }
+}
+
+/// Returns a kind that nodes only store as the JSON text of a document, so that is what must stay readable.
+fn json_document<T: Serialize + DeserializeOwned>(name: &'static str) -> Kind {
+    let read = |bytes: &[u8], json: &str| {
+        let value: T = serde_json::from_str(json).expect("the pinned JSON is readable");
+        Ok((bytes.to_vec(), forms(&value).1))
+    };
+    Kind { read, ..kind::<T>(name) }
 }
 
 /// Returns all kinds. A part is sampled in the first kind that has it, so small kinds come first.
@@ -104,12 +113,11 @@ pub(crate) fn kinds() -> Vec<Kind> {
         kind::<schedule::FiringLog>("firings_row"),
         kind::<audit::AuditRow>("audit_row"),
         kind::<document::DocumentRow>("document_row"),
-        // The JSON of these two is the text of a document.
-        kind::<alert::Incident>("incident"),
-        kind::<alert::IncidentMessage>("alert_message"),
-        kind::<alert_message::AlertMessage>("grouped_alert_message"),
-        kind::<alert_state::AlertState>("alert_state"),
-        kind::<alert_state::Pace>("alert_pace"),
+        json_document::<alert::Incident>("incident"),
+        json_document::<alert::IncidentMessage>("alert_message"),
+        json_document::<alert_message::AlertMessage>("grouped_alert_message"),
+        json_document::<alert_state::AlertState>("alert_state"),
+        json_document::<alert_state::Pace>("alert_pace"),
         kind::<retention::DeletedJob>("deleted_job_row"),
         kind::<idempotency::HashedKey>("hashed_key_row"),
         kind::<retention::RunSummary>("run_summary_row"),

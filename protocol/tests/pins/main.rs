@@ -93,7 +93,7 @@ fn pinned_bytes_keep_their_meaning_and_are_written_as_before() {
         let name = format!("the {} with {}", pin.kind, pin.parts.join(", "));
         let kind = kinds.iter().find(|kind| kind.name == pin.kind).unwrap_or_else(|| panic!("{name} has no type"));
 
-        let (bytes, json) = (kind.read)(&pin.bytes()).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let (bytes, json) = (kind.read)(&pin.bytes(), &pin.json).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(json, pin.json, "{name} is read as something else");
         assert_eq!(hex(&bytes), pin.hex, "{name} is written differently");
     }

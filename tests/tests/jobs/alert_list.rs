@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Sends all alerts of a cluster to a new receiver.
-fn listen(cluster: &Cluster) -> Receiver {
+pub(crate) fn listen(cluster: &Cluster) -> Receiver {
     let receiver = Receiver::start();
     send(cluster, "PUT", "channels/ops", &json!({"type": "webhook", "url": receiver.url("/ops")}));
     send(cluster, "PATCH", "cluster/settings", &json!({"alert_to": "ops"}));
@@ -18,19 +18,19 @@ fn listen(cluster: &Cluster) -> Receiver {
 }
 
 /// Returns the data of the messages about the subject with this name.
-fn heard(receiver: &Receiver, name: &str) -> Vec<Value> {
+pub(crate) fn heard(receiver: &Receiver, name: &str) -> Vec<Value> {
     let bodies =
         receiver.of("/ops").into_iter().map(|message| serde_json::from_str::<Value>(&message.body).expect("JSON"));
     bodies.map(|body| body["data"].clone()).filter(|data| data["name"] == name).collect()
 }
 
-fn await_message(cluster: &Cluster, receiver: &Receiver, name: &str, event: &str) -> Value {
+pub(crate) fn await_message(cluster: &Cluster, receiver: &Receiver, name: &str, event: &str) -> Value {
     cluster.until(&format!("the message `{event}` of {name}"), |_| {
         heard(receiver, name).into_iter().find(|data| data["event"] == event)
     })
 }
 
-fn await_alerts(cluster: &Cluster, count: usize) -> Vec<Value> {
+pub(crate) fn await_alerts(cluster: &Cluster, count: usize) -> Vec<Value> {
     cluster.until(&format!("{count} open alerts"), |cluster| {
         get(cluster, "alerts")["alerts"].as_array().filter(|alerts| alerts.len() == count).cloned()
     })

@@ -21,13 +21,19 @@ fn shell(script: &str) -> Value {
 fn f21_a_job_that_kills_its_node_fails_and_others_run() {
     let mut cluster = Cluster::start(3, Options { slots: 4, ..Options::default() });
     // The parent of a job is its node's process supervisor, whose parent is the node.
-    let mut poison = shell("kill -9 $(cut -d ' ' -f 4 /proc/$PPID/stat); sleep 60");
+    let kill_node = "kill -9 $(cut -d ' ' -f 4 /proc/$PPID/stat); sleep 60";
+    // Without the gate, the job could kill the node that has yet to acknowledge it.
+    let gate = cluster.folder().join("gate");
+    let mut poison = shell(&format!("until [ -e '{}' ]; do sleep 0.05; done; {kill_node}", gate.display()));
     poison["retry"] = json!({"max_lost": 2, "max_attempts": 5});
     let ids: Vec<String> = (0..6).map(|n| cluster.nodes[n % 3].submit(&shell("sleep 1; echo done"))).collect();
     let poison = cluster.nodes[0].submit(&poison);
+    std::fs::write(gate, "").expect("the gate opens");
     let mut falls = Vec::new();
     let started = Instant::now();
     let job = until("the poison job to be given up", LIMIT, || {
+        // The job is read first, so that the last node to fall is restarted even if this read is slow.
+        let seen = cluster.nodes.iter().find_map(|node| node.job(&poison));
         for node in &mut cluster.nodes {
             // Restarts the node, as a service manager would.
             if !node.runs() {
@@ -36,7 +42,6 @@ fn f21_a_job_that_kills_its_node_fails_and_others_run() {
                 node.start();
             }
         }
-        let seen = cluster.nodes.iter().find_map(|node| node.job(&poison));
         seen.filter(Job::has_ended)
     });
     println!("F21: {falls:?} fell, given up after {:?}", started.elapsed());

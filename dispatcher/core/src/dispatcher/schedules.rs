@@ -34,7 +34,7 @@ const RECORDS_MAX: usize = 100;
 
 /// The active schedules, ordered by their next time.
 #[derive(Default)]
-pub(super) struct Schedules {
+pub(crate) struct Schedules {
     active: BTreeMap<ScheduleName, ActiveSchedule>,
     next: BTreeSet<(UnixMs, ScheduleName)>,
 }
@@ -151,14 +151,9 @@ impl ActiveSchedule {
     }
 }
 
-/// Returns when the last pause of the cluster ended.
-fn resumed_at(ledger: &Ledger) -> UnixMs {
-    ledger.setting_row("paused").and_then(|row| row.fields.set_at().copied()).unwrap_or(UnixMs(0))
-}
-
 impl Schedules {
     /// Reloads all schedules from the ledger.
-    pub(super) fn begin(&mut self, ledger: &Ledger) {
+    pub(crate) fn begin(&mut self, ledger: &Ledger) {
         *self = Self::default();
         for (row, log) in ledger.schedules() {
             self.schedule(row, log);
@@ -192,14 +187,14 @@ impl Schedules {
 
     /// Returns the records for all schedules that are due at `now`, in chunks of limited size. It is cheap if none is
     /// due.
-    pub(super) fn due(&mut self, ledger: &Ledger, now: UnixMs) -> Vec<Vec<Record>> {
+    pub(crate) fn due(&mut self, ledger: &Ledger, now: UnixMs) -> Vec<Vec<Record>> {
         let (mut records, mut budget) = (Vec::new(), TIMES_PER_STEP);
         while budget > 0
             && let Some((_, name)) = self.next.first().filter(|(next, _)| *next <= now).cloned()
         {
             self.next.pop_first();
             let Some(schedule) = self.active.get_mut(&name) else { continue };
-            records.extend(schedule.due(&name, now, resumed_at(ledger), &mut budget));
+            records.extend(schedule.due(&name, now, ledger.resumed_at(), &mut budget));
             self.next.extend(schedule.next.map(|next| (next, name)));
         }
         let mut chunks = Vec::new();

@@ -23,7 +23,7 @@ pub(crate) struct AlertPage {
 pub(crate) struct AlertView {
     /// The same work always has the same id.
     id: String,
-    /// `schedule`, `workflow`, `service`, `job`, `queue`, `node`, `majority` or `backup`.
+    /// `schedule`, `workflow`, `service`, `job`, `queue`, `node`, `majority`, `backup` or `channel`.
     subject: &'static str,
     name: Option<String>,
     #[schema(value_type = schema::AlertEvent)]
@@ -61,6 +61,8 @@ pub(crate) struct AlertView {
     params: Option<String>,
     /// The last scheduled times whose runs have failed, and have not succeeded since.
     times_without_success: Vec<Time>,
+    /// The last 20 jobs that failed or are late, and whose work has not succeeded since.
+    jobs_without_success: Vec<Id>,
     silenced_until: Option<Time>,
     /// The command that continues the work.
     command: Option<String>,
@@ -102,6 +104,7 @@ impl AlertView {
             job_name: facts.name.clone(),
             params: facts.params.clone(),
             times_without_success: state.failed_times.iter().copied().map(Time).collect(),
+            jobs_without_success: state.jobs.ids().map(Id).collect(),
             silenced_until: ledger.silenced_until(state).map(Time),
             command: ledger.next_command_for(state),
             closed_at: closure.as_ref().map(|closure| Time(closure.at)),

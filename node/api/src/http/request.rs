@@ -62,6 +62,9 @@ pub(crate) struct CallerDetails {
     /// Whether the request has `Prefer: lease=brief`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) prefers_brief_leases: bool,
+    /// Whether the request has `Prefer: alert=delayed`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) prefers_delayed_alert: bool,
 }
 
 /// The headers with which the sender of a webhook has signed its request.

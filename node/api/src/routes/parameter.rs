@@ -280,10 +280,12 @@ pub(crate) const LEASE_KEY: Parameter = parameter(
     "A new random key for each request. If the answer is lost, a request with the same key gets the same leases.",
     || json!({"type": "string", "minLength": 1, "maxLength": 256}),
 );
-pub(crate) const PREFER: Parameter =
-    parameter("Prefer", "`return=minimal` requests a response with only the id and state of the job.", || {
-        one_of(&["return=minimal"])
-    });
+pub(crate) const PREFER: Parameter = parameter(
+    "Prefer",
+    "`return=minimal` requests a response with only the id and state of the job. For a single job or array, `alert=delayed` \
+     holds the message about its failure for ten seconds, so that a client can dismiss an alert that a person has already seen.",
+    || one_of(&["return=minimal", "alert=delayed"]),
+);
 pub(crate) const TRACEPARENT: Parameter = parameter(
     "traceparent",
     "W3C trace context. It is stored as `metadata.traceparent` of each job, unless the job has its own, and passed to \

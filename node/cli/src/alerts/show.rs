@@ -106,6 +106,9 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
     table.field("since", &alert.since);
     table.field("count", &alert.count.to_string());
     table.field("no success for", &alert.times_without_success.join(", "));
+    if alert.jobs_without_success.len() > 1 {
+        table.field("affected jobs", &alert.jobs_without_success.join(", "));
+    }
     table.field("goes to", &joined_or(&alert.channels, "nobody"));
     for (name, value) in [
         ("time", if alert.local_time.is_some() { &alert.local_time } else { &alert.time }),

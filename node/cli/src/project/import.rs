@@ -23,6 +23,8 @@ use std::path::{Path, PathBuf};
 const SYSTEM_FILE: &str = "/etc/crontab";
 /// Cron gets variables from these files through PAM.
 const SYSTEM_VARIABLES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
+/// Cron never makes up for the time that its machine was off. A minute still covers a failover or a short network outage.
+const START_DEADLINE: &str = "1m";
 const PASSWORD_ADVICE: &str = "store it with `relais secrets set NAME`, pass it in `env` as `{secret: NAME}`, and remove it \
     from the output before you share that";
 
@@ -169,7 +171,10 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         let zone = json!(time_zone(&entry, machine));
         let job = job(&entry, machine).map_err(wrong)?;
         let name = json!(names.add(&entry, &job["payload"]));
-        let json = format!(r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"job":{job}}}"#, json!(cron));
+        let json = format!(
+            r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"start_deadline":"{START_DEADLINE}","job":{job}}}"#,
+            json!(cron)
+        );
         documents.push(document + &writer::write(&yaml::read(&json).map_err(wrong)?[0]));
     }
 
@@ -273,5 +278,7 @@ fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, Strin
     if !entry.input.is_empty() {
         payload["stdin"] = entry.input.as_str().into();
     }
-    Ok(json!({"kind": "exec", "payload": payload, "requires": {"labels": {"node": machine.node()}}}))
+    // Cron starts each line however busy the machine is, ignores the network, and never repeats a run.
+    Ok(json!({"kind": "exec", "payload": payload, "requires": {"labels": {"node": machine.node()}, "slots": 0},
+        "on_disconnect": "continue", "retry": {"on_lost": "fail"}}))
 }

@@ -18,6 +18,8 @@ pub(super) struct Place<'a> {
     pub(super) program: &'a Path,
     pub(super) arguments: Vec<String>,
     pub(super) variables: Vec<(String, String)>,
+    /// A file with further variables that must not appear in the unit.
+    pub(super) environment_file: Option<&'a Path>,
     pub(super) stop_timeout_ms: u64,
 }
 
@@ -44,6 +46,9 @@ fn command(place: &Place<'_>) -> String {
     for (name, value) in &place.variables {
         // Writing to a string can't fail.
         let _ = writeln!(lines, "Environment={}", quoted(&format!("{name}={value}")));
+    }
+    if let Some(file) = place.environment_file {
+        let _ = writeln!(lines, "EnvironmentFile={}", escaped(&file.to_string_lossy()));
     }
     lines += "ExecStart=";
     lines += &quoted(&place.program.to_string_lossy());
@@ -81,6 +86,7 @@ mod tests {
             program: Path::new("/opt/relais 5/relais"),
             arguments: ["start", "--label", "price=5$ 100%", "--name", "n1", ""].map(str::to_owned).into(),
             variables: vec![("RELAIS_LABELS".to_owned(), "a=\"b\"".to_owned())],
+            environment_file: Some(Path::new("/home/ops/100%.env")),
             stop_timeout_ms: 600_001,
         });
         for line in [
@@ -88,6 +94,7 @@ mod tests {
             "WorkingDirectory=/srv/my jobs",
             r#"Environment="RELAIS_LABELS=a=\"b\"""#,
             r#"ExecStart="/opt/relais 5/relais" start --label "price=5$$ 100%%" --name n1 """#,
+            "EnvironmentFile=/home/ops/100%%.env",
             "TimeoutStopSec=661",
             "Type=notify",
             "Delegate=yes",

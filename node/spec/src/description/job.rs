@@ -115,7 +115,11 @@ fn requires() -> Type {
     let cores = plain("number").with("minimum", 0.001).with("maximum", 65_536);
     let resources = map(plain("integer")).shown_as::<schema::Resources>();
     record(vec![
-        Field::new("slots", integer(1..=65_535), "The slots that it takes: by default 1, and none for a service."),
+        Field::new(
+            "slots",
+            integer(0..=65_535),
+            "The slots that it takes: by default 1, and none for a service. Only the job of a schedule may ask for 0.",
+        ),
         Field::new("cpu", cores, "The cores that it reserves."),
         Field::new("memory", text().shown_as::<schema::Size>(), "The memory that it reserves."),
         Field::new("labels", labels(), "The labels that its node must have."),

@@ -109,6 +109,7 @@ pub(super) fn fields_of(entry: &Entry) -> Value {
         "error": alert.cause.text,
         "output": alert.cause.output,
         "job": alert.cause.job.map(|id| id.to_string()),
+        "jobs_without_success": state.jobs.ids().map(|id| id.to_string()).collect::<Vec<_>>(),
         "queue": state.facts.queue,
         "time": state.facts.time.map(|time| time.rfc3339()),
         "params": state.facts.params,

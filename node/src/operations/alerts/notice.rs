@@ -60,6 +60,8 @@ impl Entry {
             }
             _ => current.cause.job,
         };
+        // Retention may have deleted the job since.
+        let shown = shown.filter(|id| ledger.job(*id).is_some() || ledger.group_with_id(*id).is_some());
 
         Self {
             state: state.clone(),
@@ -82,6 +84,7 @@ impl Entry {
             return Vec::new();
         }
 
+        let jobs = self.several_jobs();
         let known = [
             ("Question", &self.question),
             ("Run for", &self.local_time),
@@ -89,9 +92,18 @@ impl Entry {
             ("Step", &work.step),
             ("Item", &self.item),
             ("Node", &facts.node),
+            ("Jobs without a success", &jobs),
             ("Next", &self.command),
         ];
         known.into_iter().filter_map(|(name, value)| Some(format!("{name}: {}", value.as_ref()?))).collect()
+    }
+
+    /// Lists the alert's jobs, unless the suggested command already names the only one.
+    fn several_jobs(&self) -> Option<String> {
+        let jobs = &self.state.jobs;
+        let mut ids: Vec<String> = jobs.ids().map(|id| id.to_string()).collect();
+        ids.extend(jobs.has_unlisted().then(|| "and earlier ones".to_owned()));
+        (ids.len() > 1).then(|| ids.join(", "))
     }
 
     fn in_brief(&self) -> String {

@@ -1,7 +1,7 @@
-//! Reports the trouble that the ledger can't see itself: overdue backups, unfit nodes, late followers, and
-//! missing workers and files.
+//! Reports the problems that no journal entry reveals: overdue backups, absent and unfit nodes, broken channels, late downstream
+//! workflows, and missing workers and files.
 //!
-//! For the trouble that no node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
+//! It also calls the `heartbeat_url`, so that an external monitor notices when the cluster can't report anything.
 
 use super::missing_files::MissingFiles;
 use super::missing_workers::MissingWorkers;
@@ -21,6 +21,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A backup gets so long to finish before it counts as overdue, in ms, unless backups are more frequent.
 const BACKUP_GRACE_MS: u64 = 600_000;
+/// After a restart of the whole cluster, the other nodes get this long to start before they count as absent, in ms.
+const STARTUP_MS: u64 = 15_000;
 const HEARTBEAT_MS: u64 = 60_000;
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(15);
 
@@ -28,6 +30,7 @@ struct Watch {
     node: Arc<Node>,
     client: Arc<DispatcherClient>,
     http: Arc<HttpClient>,
+    term_started_at: Mono,
     overdue_since: Option<Mono>,
     /// The last heartbeat, and where it went.
     heartbeat: Option<(Mono, String)>,
@@ -40,6 +43,7 @@ struct Watch {
 pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
     let http = Arc::new(HttpClient::new(Some(HEARTBEAT_LIMIT)));
     let mut watch = Watch {
+        term_started_at: node.clock.mono(),
         node,
         client,
         http,
@@ -89,6 +93,10 @@ impl Watch {
         let mut records = self.workers.check(&self.node.ledger.read(), &workers, self.node.clock.mono());
         records.extend(self.files.check(&self.node));
         records.extend(self.unfit.check(&self.node.ledger.read()));
+        if self.node.clock.mono().since(self.term_started_at) >= STARTUP_MS {
+            records.extend(self.node.ledger.read().review_nodes(self.node.clock.unix()));
+        }
+        records.extend(self.node.ledger.read().review_channels(self.node.clock.unix()));
         records.extend(self.periods.check(&|| self.node.ledger.read(), self.node.clock.unix()));
         if !records.is_empty() {
             // If this fails, the next check finds the same.
@@ -103,6 +111,10 @@ impl Watch {
             return;
         }
         self.heartbeat = Some((now, url.clone()));
+        if self.node.ledger.read().are_all_channels_broken() {
+            tracing::warn!("skipping the heartbeat because no channel can deliver alerts; see `relais alerts`");
+            return;
+        }
         let (node, http) = (self.node.clone(), self.http.clone());
         self.node.runtime.spawn(async move {
             // Only a cluster that can commit is alive.

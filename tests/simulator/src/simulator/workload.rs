@@ -47,11 +47,14 @@ impl PlannedLoad {
 
         let nodes = plan.nodes;
         // Most of a run on a planned network is waiting, and a schedule would fill that time with thousands of jobs.
-        let schedules = if profile.is_pair() || profile == Profile::Networks {
+        let mut schedules = if profile.is_pair() || profile == Profile::Networks {
             Vec::new()
         } else {
             schedules::of_seed(seed, nodes)
         };
+        if matches!(profile, Profile::Workflows | Profile::Services) {
+            schedules.iter_mut().for_each(|set| set.schedule.fields.set(alerts::stored_rule()));
+        }
         let mut planned_submits = groups::of_seed(seed);
         let is_any = matches!(profile, Profile::Any | Profile::Outside);
         let every = if is_any { groups::each_node_groups(seed) } else { Vec::new() };

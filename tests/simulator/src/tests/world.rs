@@ -111,6 +111,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("refused-alert-removed", "model of the sender", Profile::Services, 2),
     ("later-failures-untold", "ledger's alerts", Profile::Workflows, 1),
     ("any-success-mends", "ledger's alerts", Profile::Workflows, 1),
+    ("missed-runs-untold", "ledger's alerts", Profile::Services, 1),
     // Services and units.
     ("next-instance-starts-early", "ledger's services", Profile::Services, 1),
     ("next-instance-gets-no-node", "ledger's services", Profile::Services, 1),

@@ -3,7 +3,7 @@
 use super::work::{Target, is_member};
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Cause, Subject};
-use relais_protocol::alert_state::{AlertState, Work, WorkKind};
+use relais_protocol::alert_state::{Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
 
@@ -13,17 +13,6 @@ const LISTED_MAX: u64 = 100;
 const HOLD_MS: u64 = 30_000;
 
 impl Ledger {
-    /// Returns the command to run next for an alert. That is never a retry while an outcome is unknown.
-    #[must_use]
-    pub fn next_command_for(&self, state: &AlertState) -> Option<String> {
-        let whole = state.facts.whole;
-        let has_failed = state.is_open() && state.alert.event == AlertEvent::Failed;
-        match whole.filter(|_| has_failed).and_then(|id| self.unknown_outcome_in(id)) {
-            Some(job) => Some(format!("relais explain {job}")),
-            None => state.next_command(whole.is_some_and(|id| self.group_with_id(id).is_some())),
-        }
-    }
-
     /// Takes a job's failure out of its alert before it is reported again, with the real error.
     pub(in crate::ledger) fn uncount_failure_in_alert(&mut self, job: &Job) {
         let target = self.target_of_job(job);

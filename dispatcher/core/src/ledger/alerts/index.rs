@@ -22,6 +22,8 @@ pub(in crate::ledger) struct Alerts {
     pub(super) messages: BTreeMap<String, Waiting>,
     /// The unfinished jobs that can become late.
     pub(super) late_jobs: BTreeSet<(UnixMs, JobId)>,
+    /// The unfinished jobs of scheduled runs, by schedule and scheduled time.
+    open_runs: BTreeSet<(String, UnixMs, JobId)>,
     /// The messages that the current entry has made.
     pub(super) made: u32,
 }
@@ -71,6 +73,12 @@ impl Group {
         self.due.remove(&key);
         self.settled.remove(&key);
     }
+}
+
+fn as_open_run(job: &Job) -> Option<(String, UnixMs, JobId)> {
+    let run = job.role().scheduled().filter(|_| !job.state.is_terminal())?;
+    let is_on_schedule = job.submitted_by.strip_prefix("schedule/") == Some(&run.schedule);
+    is_on_schedule.then(|| (run.schedule.clone(), run.time, job.id))
 }
 
 impl Alerts {
@@ -142,11 +150,28 @@ impl Alerts {
         {
             self.late_jobs.insert((at, job.id));
         }
+        self.open_runs.extend(as_open_run(job));
     }
 
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
         if let Some(at) = job.late_at() {
             self.late_jobs.remove(&(at, job.id));
         }
+        if let Some(run) = as_open_run(job) {
+            self.open_runs.remove(&run);
+        }
+    }
+
+    /// Returns a schedule's unfinished jobs whose scheduled time is `from` or later, oldest first.
+    pub(in crate::ledger) fn open_runs(&self, name: &str, from: UnixMs) -> impl Iterator<Item = (UnixMs, JobId)> {
+        let following = self.open_runs.range((name.to_owned(), from, JobId(0))..);
+        following.take_while(move |(schedule, ..)| schedule == name).map(|(_, time, job)| (*time, *job))
+    }
+
+    /// Compares the index of open runs with the rows.
+    pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
+        let expected: BTreeSet<_> = jobs.iter().filter_map(as_open_run).collect();
+        (expected != self.open_runs)
+            .then(|| format!("the open runs are {expected:?}, but the index has {:?}", self.open_runs))
     }
 }

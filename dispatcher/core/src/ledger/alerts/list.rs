@@ -4,6 +4,7 @@ use super::timing::{HOUR_MS, is_settled};
 use super::work::Target;
 use crate::ledger::Ledger;
 use relais_protocol::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
+use relais_protocol::alert_jobs::JobsWithoutSuccess;
 use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::record::Outcome;
@@ -14,6 +15,8 @@ const GROUP_MAX: usize = 1_000;
 const GROUP_MAX_WHEN_FULL: usize = 20;
 /// An alert keeps so many scheduled times that have failed.
 pub(super) const FAILED_TIMES_MAX: usize = 100;
+/// How long a client has to dismiss a failure that it showed at a terminal. If the client is gone, the message is sent after all.
+const FOLLOWER_GRACE_MS: u64 = 10_000;
 
 /// Returns the target that counts the failures for which a group has no room. Its error names the last of them.
 fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
@@ -25,7 +28,7 @@ fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
         Subject::Job { queue, .. } => Subject::Queue(queue),
         other => other,
     };
-    Target { subject, work: Work::identified(WorkKind::Others, &target.to.join(",")), ..target }
+    Target { subject, work: Work::identified(WorkKind::Others, &target.to.join(",")), listed: None, ..target }
 }
 
 impl Ledger {
@@ -64,9 +67,18 @@ impl Ledger {
         }
         let mut state = self.going_on(&target).unwrap_or_else(|| self.new_alert(&target, event));
 
+        let is_new_job = self.list_job(&mut state, &target);
+
         // That it is late, too, adds nothing to a failure. And the jobs of an array become late one by one.
         let is_known = state.alert.event == AlertEvent::Failed || state.alert.cause.job == cause.job;
-        if event != AlertEvent::Failed && is_known && state.is_open() && state.alert.count > 0 {
+        let is_missed = state.work.kind == WorkKind::MissedRuns;
+        if event != AlertEvent::Failed && is_known && !is_missed && state.is_open() && state.alert.count > 0 {
+            if is_new_job {
+                state.told.untold += u64::from(!state.to.is_empty());
+                state.failed_at = self.now();
+                state.mended_at = None;
+                self.store_alert(&state);
+            }
             return;
         }
 
@@ -74,7 +86,8 @@ impl Ledger {
         state.told.is_news |= is_unheard || event != state.alert.event || state.work.kind == WorkKind::Others;
         state.told.is_news &= !target.to.is_empty();
         state.told.untold += u64::from(!target.to.is_empty());
-        state.told.held_until = UnixMs(0);
+        let waits_for_follower = target.is_followed && event == AlertEvent::Failed && state.alert.count == 0;
+        state.told.held_until = if waits_for_follower { self.now().plus(FOLLOWER_GRACE_MS) } else { UnixMs(0) };
         state.to = target.to;
 
         if target.is_scheduled && event == AlertEvent::Failed {
@@ -98,6 +111,20 @@ impl Ledger {
         state.mended_at = None;
         state.closure = None;
         self.store_alert(&state);
+    }
+
+    /// Adds the target's job to an alert's list. Returns whether it wasn't listed before.
+    fn list_job(&self, state: &mut AlertState, target: &Target) -> bool {
+        let Some((job, input)) = target.listed else { return false };
+        if !state.is_open() {
+            state.jobs = JobsWithoutSuccess::default();
+        } else if state.alert.count > 0 {
+            self.list_last_job(state);
+        }
+
+        let is_new = state.jobs.ids().all(|listed| listed != job);
+        state.jobs.add(job, input);
+        is_new
     }
 
     /// Returns the alert that a failure adds to: one that is open, or of whose end the channels have not heard.

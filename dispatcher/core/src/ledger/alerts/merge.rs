@@ -21,6 +21,15 @@ fn join(one: AlertState, other: AlertState) -> AlertState {
         return later;
     }
 
+    // A recovery on one side says nothing about the tasks that failed with other arguments on the other.
+    if earlier.is_open() && later.dismissed_by().is_none() && !earlier.jobs.is_empty() {
+        later.jobs.merge(&earlier.jobs);
+        if later.closure.take().is_some() {
+            (later.alert, later.facts) = (earlier.alert.clone(), earlier.facts.clone());
+            later.told.is_news = !later.to.is_empty();
+        }
+    }
+
     // Each side has had failures of its own. If the channels have heard of an end that is none, they must hear more.
     let is_reopened = later.is_open() && !earlier.is_open();
     later.told.is_news |= !later.to.is_empty() && (earlier.told.is_news || is_reopened);
@@ -85,6 +94,9 @@ impl Ledger {
                 self.recover_run(state, member, time);
             }
             (WorkKind::ScheduledRuns, _) if state.alert.event == AlertEvent::Late => {}
+            (WorkKind::Job, _) if !state.jobs.is_empty() && (has_succeeded || !self.is_overruled(&state)) => {
+                self.resolve_merged_jobs(state);
+            }
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if has_succeeded => {
                 let whole = state.facts.whole;
                 let time = state.facts.time;
@@ -128,6 +140,8 @@ impl Ledger {
 
             if state != before {
                 state.facts.time = state.facts.time.min(Some(now));
+                // The next success of a task sets its expiry again.
+                state.mended_at = state.mended_at.filter(|_| state.work.kind != WorkKind::Job);
                 state.mended_at = state.mended_at.min(Some(now.plus(relais_protocol::service::STABLE_MS)));
                 self.store_alert(&state);
             }

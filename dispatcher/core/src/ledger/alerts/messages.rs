@@ -1,5 +1,6 @@
 //! Makes the messages of a group: one for each channel and event, with all alerts that are due.
 
+use super::jobs::expiry_note;
 use super::timing::{self, DAY_MS};
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
@@ -64,13 +65,17 @@ impl Ledger {
         }
     }
 
-    /// Closes the alert of a service that has stayed healthy, and holds back trouble that must not be told now.
+    /// Closes an alert whose work has been healthy for long enough, and holds back trouble that must not be told now.
     fn prepare_for_message(&mut self, state: &mut AlertState) {
         let now = self.now();
         if state.mended_at.take_if(|at| *at <= now).is_some() {
-            let instance = state.alert.subject.name().and_then(|name| self.instances(name).pop());
-            let reason = ClosedBy::Recovery(instance.map(|(job, _)| job.id));
-            state.closure = Some(Closure { at: now, reason, note: String::new() });
+            let (reason, note) = if state.work.kind == WorkKind::Job {
+                (ClosedBy::Lapse, expiry_note(&state.jobs))
+            } else {
+                let instance = state.alert.subject.name().and_then(|name| self.instances(name).pop());
+                (ClosedBy::Recovery(instance.map(|(job, _)| job.id)), String::new())
+            };
+            state.closure = Some(Closure { at: now, reason, note });
             self.store_alert(state);
         }
 
@@ -110,7 +115,8 @@ impl Ledger {
             }
 
             if pace.recent == 0 || !is_planted("later-failures-untold") {
-                self.make_message(channel, contents, alerts.iter().all(|state| !state.told.is_news));
+                let is_reminder = alerts.iter().all(|state| !state.told.is_news && !state.jobs.has_unreported());
+                self.make_message(channel, contents, is_reminder);
             }
         }
 
@@ -118,6 +124,7 @@ impl Ledger {
             state.told.has_own_key |= with_own_key.contains(&state.id());
             state.told.repeats = if state.told.is_news { 0 } else { state.told.repeats.saturating_add(1) };
             state.told.is_news = false;
+            state.jobs.mark_reported();
             state.told.untold = 0;
             state.told.at = now;
             state.told.channels.extend(state.to.iter().cloned());

@@ -8,15 +8,21 @@
 //! The entry with a failure also stores its alert, and the entry that makes a message marks its alerts as told. So a failover
 //! loses no message and makes none twice.
 
+mod advice;
 mod at_most_once;
 mod causes;
+mod channels;
 mod incidents;
 mod index;
+mod jobs;
 mod list;
 mod merge;
 mod messages;
+mod missed_runs;
+mod nodes;
 mod on_nodes;
 mod runs;
+mod silenced_nodes;
 mod silences;
 mod sources;
 mod timing;
@@ -119,6 +125,7 @@ impl Ledger {
             }
             Subject::Node(name) => self.nodes().any(|row| row.name == *name),
             Subject::Backup => true,
+            Subject::Channel(name) => self.document(&DocumentKind::Channel.named(name)).is_some(),
             _ => false,
         }
     }

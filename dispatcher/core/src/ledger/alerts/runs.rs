@@ -1,22 +1,22 @@
-//! The trouble of runs, and which success mends it.
+//! Opens the alerts of runs, and decides which success resolves them.
 //!
-//! | what has failed | is mended by |
+//! | failure | resolved by |
 //! |---|---|
-//! | a scheduled run | a success for its time, or of a later run without an input of its own |
-//! | a run with its own parameters or time | its own success, or that of a run with the same |
+//! | a scheduled run | a success for its time, or of a later run with the default input |
+//! | a run with its own parameters or time | its own success, or that of a run with the same input |
 //! | any run of a workflow | a success with the same period and parameters. The dispatcher's node finds it, since periods need cron |
-//! | a job | a success of the same name, task or command in its queue |
 
 use super::list::FAILED_TIMES_MAX;
 use super::work::Target;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
-use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
+use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::run::Run;
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 
 /// A recovery names so many times that still have no success.
@@ -120,6 +120,7 @@ impl Ledger {
         let target = self.target_of_stored_run(run);
         if self.alerts_by_work() {
             self.mend(&target);
+            self.resolve_missed_runs(&target);
         } else if is_well {
             self.resolve(&target.subject, Some(run.id));
         }
@@ -201,14 +202,21 @@ impl Ledger {
 
     /// The end of one job does not help another one that is late, or a schedule that owes further times.
     fn is_still_late(&self, state: &AlertState, ended: &Target) -> bool {
-        if state.work.kind == WorkKind::ScheduledRuns && state.work.step.is_none() {
-            let name = state.alert.subject.name().and_then(|name| ScheduleName::parse(name).ok());
-            return name.and_then(|name| self.schedule(&name)).is_some_and(|(_, log)| log.health().is_late);
+        let other = state.facts.whole.filter(|late| Some(*late) != ended.facts.whole);
+        let is_other_late = state.alert.event == AlertEvent::Late
+            && other.and_then(|id| self.state_of_work(id)).is_some_and(|late| !late.is_terminal());
+        if state.work.kind != WorkKind::ScheduledRuns || state.work.step.is_some() {
+            return is_other_late;
         }
 
-        let other = state.facts.whole.filter(|late| Some(*late) != ended.facts.whole);
-        state.alert.event == AlertEvent::Late
-            && other.and_then(|id| self.state_of_work(id)).is_some_and(|late| !late.is_terminal())
+        let name = state.alert.subject.name().and_then(|name| ScheduleName::parse(name).ok());
+        let is_schedule_late = name.and_then(|name| self.schedule(&name)).is_some_and(|(_, log)| log.health().is_late);
+        is_schedule_late || (is_other_late && self.entry_has(Feature::MissingWork))
+    }
+
+    /// Returns the alert that the scheduled runs of a schedule or a workflow share, even if it is closed.
+    pub(in crate::ledger) fn alert_of_scheduled_runs(&self, schedule: &Schedule) -> Option<&AlertState> {
+        self.alert_of(&Self::subject_of_definition(schedule), &Work::only(WorkKind::ScheduledRuns))
     }
 
     /// Closes an alert because of a job, or of the run for `time`.

@@ -22,13 +22,15 @@ impl Ledger {
     /// Returns the end of the silences that hold back an alert, by the time of the last entry.
     #[must_use]
     pub fn silenced_until(&self, state: &AlertState) -> Option<UnixMs> {
-        let silence_of =
-            |target: Subject| from_text::<Silence>(&self.document(&DocumentKind::Silence.named(&target.key()))?.1.text);
-        Silence::targets_of(state)
-            .filter_map(silence_of)
-            .map(|silence| silence.until)
-            .max()
-            .filter(|until| *until > self.now())
+        let of_targets = Silence::targets_of(state).filter_map(|target| self.end_of_silence(&target)).max();
+        let of_nodes = || self.entry_has(Feature::MissingWork).then(|| self.end_of_node_silences(state))?;
+        of_targets.or_else(of_nodes)
+    }
+
+    /// Returns when a target's silence ends, if it has one now.
+    pub(super) fn end_of_silence(&self, target: &Subject) -> Option<UnixMs> {
+        let (_, document) = self.document(&DocumentKind::Silence.named(&target.key()))?;
+        from_text::<Silence>(&document.text).map(|silence| silence.until).filter(|until| *until > self.now())
     }
 
     pub(in crate::ledger) fn set_silence(&mut self, silence: &Silence) -> Outcome {

@@ -5,11 +5,10 @@ use super::work::{Target, is_member, subject_of, whole_of, work_by_keys, work_of
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, LOST_NODES, Work, WorkKind};
+use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
 use relais_protocol::feature::Feature;
-use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::node::NodeState;
 use relais_protocol::record::Outcome;
 use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Reporter;
@@ -17,9 +16,6 @@ use relais_protocol::service::STABLE_MS;
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, duration_text};
-
-/// How long the message about a lost node waits for the loss of other silent nodes.
-const FURTHER_LOSSES_MS: u64 = 3_000;
 
 /// Returns whether a schedule, a workflow or a service reports the trouble of a job or group.
 pub(super) fn is_spoken_for(spec: &JobSpec) -> bool {
@@ -79,7 +75,11 @@ impl Ledger {
                     cause,
                 );
             }
-            _ => self.report(self.target_of_job(&job), AlertEvent::Late, cause),
+            _ => {
+                let mut target = self.target_of_job(&job);
+                target.listed = self.lists_jobs(&target, &job.spec).then(|| (whole_of(&job), None));
+                self.report(target, AlertEvent::Late, cause);
+            }
         }
     }
 
@@ -102,7 +102,7 @@ impl Ledger {
                 && self.failed_parent(job).is_some_and(|(_, state)| state != StateName::Succeeded)
         };
         match job.state.name() {
-            StateName::Succeeded => self.work_succeeded(&job.spec, job.id),
+            StateName::Succeeded => self.work_succeeded(&job.spec, job.id, Some(job)),
             StateName::Cancelled if !is_left_undone() => {}
             _ if has_error(ErrorKind::Rejected) => {
                 self.close_if_only_late(&job.spec, |ledger| ledger.target_of_job(job))
@@ -117,7 +117,7 @@ impl Ledger {
         }
 
         match state {
-            StateName::Succeeded => self.work_succeeded(spec, id),
+            StateName::Succeeded => self.work_succeeded(spec, id, None),
             StateName::Failed => self.work_failed(spec, id, None),
             _ => self.close_if_only_late(spec, |ledger| ledger.target_of_spec(spec, id)),
         }
@@ -143,6 +143,9 @@ impl Ledger {
         }
 
         let target = target(self);
+        if self.lists_jobs(&target, spec) {
+            return self.drop_late_job(&target);
+        }
         if let Some(state) = self.open_alert_of(&target.subject, &target.work)
             && state.alert.event == AlertEvent::Late
             && state.alert.count == 1
@@ -170,10 +173,15 @@ impl Ledger {
         let mut target = self.target_of_spec(spec, id);
         let member = || self.node_name_of(&self.job(cause.job?)?);
         target.facts.node = job.map_or_else(member, |job| self.node_name_of(job));
+        if self.lists_jobs(&target, spec) {
+            // Only a person can tell whether a job with an unknown outcome needs to be repeated.
+            let is_known = !job.is_some_and(Job::has_unknown_outcome);
+            target.listed = Some((id, self.input_hash(spec, id).filter(|_| is_known)));
+        }
         self.report(target, AlertEvent::Failed, cause);
     }
 
-    fn work_succeeded(&mut self, spec: &JobSpec, id: JobId) {
+    fn work_succeeded(&mut self, spec: &JobSpec, id: JobId, job: Option<&Job>) {
         if !self.alerts.incidents.is_empty() {
             self.resolve_by_job(&subject_of(spec, id), id);
         }
@@ -181,7 +189,11 @@ impl Ledger {
             let mut success = self.target_of_spec(spec, id);
             // Nobody continues a scan, so its facts name no job. Its recovery still says which scan has succeeded.
             success.facts.whole.get_or_insert(id);
-            self.mend(&success);
+            if self.lists_jobs(&success, spec) {
+                self.resolve_job(&success, spec, id, job);
+            } else {
+                self.mend(&success);
+            }
             self.mend_alert_without_keys(spec, success);
         }
     }
@@ -257,47 +269,6 @@ impl Ledger {
         Some(newest.healthy_at()?.plus(STABLE_MS.min(2 * lasted_ms)))
     }
 
-    /// Follows a node that is lost, or that is back.
-    pub(in crate::ledger) fn alert_on_node(&mut self, node: NodeId, is_lost: bool) {
-        let Some(row) = self.nodes.row(node).filter(|row| !row.is_ephemeral()) else { return };
-        let why = is_lost.then(|| {
-            let mut text = if self.entry_has(Feature::PausedAttempts) {
-                "it is down or unreachable; its jobs are reassigned to other nodes where possible".to_owned()
-            } else {
-                "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned()
-            };
-            if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
-                text.push_str(
-                    ". A merge is due: any jobs that it has accepted alone are unknown here until it is back",
-                );
-            }
-            text
-        });
-
-        let subject = Subject::Node(row.name.clone());
-        self.note_condition(subject.clone(), WorkKind::Subject, why);
-        if is_lost && self.entry_has(Feature::EphemeralNodes) {
-            self.wait_for_further_losses(&subject);
-        }
-    }
-
-    /// The leases of nodes that fail together expire one by one. So while other nodes are silent, the message waits for them.
-    fn wait_for_further_losses(&mut self, subject: &Subject) {
-        let Some(mut state) = self.open_alert_of(subject, &Work::only(WorkKind::Subject)) else { return };
-        let now = self.now();
-        let latest = now.plus(FURTHER_LOSSES_MS);
-
-        let ids = self.alerts.groups.get(LOST_NODES).into_iter().flat_map(|group| &group.open);
-        let mut holds = ids.filter_map(|id| self.alerts.states.get(id)).map(|other| other.told.held_until);
-        let planned = holds.find(|until| now < *until && *until <= latest);
-        let may_lose_more = self.nodes().any(|row| row.node_state == NodeState::Suspect && !row.is_ephemeral());
-
-        if let Some(until) = planned.or(may_lose_more.then_some(latest)) {
-            state.told.held_until = until;
-            self.store_alert(&state);
-        }
-    }
-
     pub(in crate::ledger) fn note_backups(&mut self, why_overdue: Option<String>) -> Outcome {
         self.note_condition(Subject::Backup, WorkKind::Subject, why_overdue)
     }
@@ -345,6 +316,7 @@ impl Ledger {
                 target.facts.queue = Some(name);
                 Some(target)
             }
+            Subject::Channel(name) => Some(Target { to: self.channels_other_than(&name), ..target }),
             // The status of the cluster shows its own trouble anyway.
             _ if target.to.is_empty() => None,
             Subject::Node(name) if kind == WorkKind::Subject && self.entry_has(Feature::EphemeralNodes) => {

@@ -12,6 +12,8 @@ const PAUSES_S: [u64; 9] = [1, 2, 4, 8, 15, 30, 60, 120, 300];
 const CALMING_MS: u64 = 30_000;
 /// The pauses before the first, second and later counts of work that keeps failing.
 const REPEATS_MS: [u64; 3] = [120_000, HOUR_MS, DAY_MS];
+/// The shorter pauses that apply if the failures include other work, such as a task with new arguments.
+const OTHER_WORK_MS: [u64; 5] = [15_000, 120_000, 900_000, HOUR_MS, 6 * HOUR_MS];
 /// After so many short recoveries, work must go without a failure for [`STABLE_MS`] before the next one is told.
 const RECOVERIES_AT_ONCE: u32 = 3;
 const STABLE_MS: u64 = 600_000;
@@ -62,7 +64,8 @@ fn trouble_due_at(state: &AlertState) -> Option<UnixMs> {
     } else if told.is_news {
         state.failed_at
     } else if told.untold > 0 {
-        told.at.plus(nth_or_last(&REPEATS_MS, told.repeats.into()))
+        let pauses: &[u64] = if state.jobs.has_unreported() { &OTHER_WORK_MS } else { &REPEATS_MS };
+        told.at.plus(nth_or_last(pauses, told.repeats.into()))
     } else if matches!(state.work.kind, WorkKind::Job | WorkKind::Others) {
         // Many jobs never run again, so their reminders would never end.
         return None;

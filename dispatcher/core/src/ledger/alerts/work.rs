@@ -30,11 +30,24 @@ pub(super) struct Target {
     pub(super) is_scheduled: bool,
     /// Whether it is a run with the parameters of a scheduled one, so that it can stand for the run of its time.
     pub(super) has_usual_input: bool,
+    /// The job that the alert adds to [its list](super::jobs), with the hash of its input.
+    pub(super) listed: Option<(JobId, Option<u64>)>,
+    /// Whether somebody is following the job at a terminal.
+    pub(super) is_followed: bool,
 }
 
 impl Target {
     pub(super) fn new(subject: Subject, work: Work, to: Vec<String>) -> Self {
-        Self { subject, work, facts: Facts::default(), to, is_scheduled: false, has_usual_input: false }
+        Self {
+            subject,
+            work,
+            facts: Facts::default(),
+            to,
+            is_scheduled: false,
+            has_usual_input: false,
+            listed: None,
+            is_followed: false,
+        }
     }
 }
 
@@ -142,7 +155,7 @@ impl Ledger {
         }
     }
 
-    fn definition_named(&self, name: &str) -> Option<&Schedule> {
+    pub(super) fn definition_named(&self, name: &str) -> Option<&Schedule> {
         Some(&self.schedule(&ScheduleName::parse(name).ok()?)?.0.schedule)
     }
 
@@ -232,7 +245,8 @@ impl Ledger {
             let (work, name) = if self.entry_has(Feature::WorkByKey) { work_by_keys(spec) } else { work_of_job(spec) };
             let facts =
                 Facts { name: Some(name), queue: Some(spec.queue.to_string()), whole: Some(id), ..Facts::default() };
-            Target { facts, ..Target::new(subject_of(spec, id), work, self.channels_for(None, spec)) }
+            let is_followed = spec.fields.followed().is_some();
+            Target { facts, is_followed, ..Target::new(subject_of(spec, id), work, self.channels_for(None, spec)) }
         })
     }
 }

@@ -73,7 +73,11 @@ impl Ledger {
 
     /// Returns the same for a class of jobs, as a further requirement.
     pub(in crate::ledger) fn exclusion(&self, queue: &QueueName, class: &Requires) -> Option<field::ExcludedNodes> {
-        let excluded = self.nodes_to_exclude(queue, class, class.fields.failed_on().map(Vec::as_slice));
+        let mut excluded = self.nodes_to_exclude(queue, class, class.fields.failed_on().map(Vec::as_slice));
+        if class.slots == 0 {
+            // A node without slots is meant to run no jobs at all.
+            excluded.extend(self.nodes().filter(|row| row.slots() == 0).map(|row| row.id));
+        }
         (!excluded.is_empty()).then_some(field::ExcludedNodes(excluded))
     }
 

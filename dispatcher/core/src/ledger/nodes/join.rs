@@ -11,7 +11,13 @@ impl Ledger {
         match self.valid_join_token(&join) {
             Some(token) if token.fields.ephemeral().is_some() => Outcome::Refused(Refusal::EphemeralToken),
             Some(token) if token.fields.worker_only().is_some() => Outcome::Refused(Refusal::WorkerOnlyToken),
-            _ => self.admit_with_token(join),
+            _ => {
+                let outcome = self.admit_with_token(join);
+                if let Outcome::Joined { node } = outcome {
+                    self.inherit_overrides(node);
+                }
+                outcome
+            }
         }
     }
 
@@ -37,6 +43,7 @@ impl Ledger {
             && let Some(row) = self.nodes.change(node, stamp)
         {
             mark(row);
+            self.inherit_overrides(node);
         }
         outcome
     }

@@ -4,6 +4,7 @@ mod choice;
 mod explain;
 mod join;
 mod merge;
+mod overrides;
 mod probation;
 mod recovery;
 mod removed;
@@ -430,10 +431,15 @@ impl Ledger {
     /// The dispatcher stops the attempts that still run there after `within_ms`.
     pub(in crate::ledger) fn drain_node(&mut self, node: NodeId, on: bool, within_ms: Option<u64>) -> Outcome {
         let (stamp, now) = (self.stamp(), self.now());
+        let records_start = self.entry_has(Feature::MissingWork);
         let Some(row) = self.nodes.change(node, stamp) else { return Outcome::Refused(Refusal::NoSuchNode) };
+        if on && !row.draining && records_start {
+            row.fields.set(field::DrainingSince(now));
+        }
         row.draining = on;
         if !on {
             row.fields.remove::<field::Deadline>();
+            row.fields.remove::<field::DrainingSince>();
         }
         row.fields.extend(within_ms.map(|ms| field::Deadline(now.plus(ms))));
         if !on {

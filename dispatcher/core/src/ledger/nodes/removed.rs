@@ -41,6 +41,7 @@ impl Ledger {
         if row.is_ephemeral() {
             self.keep_key_for_secrets();
         }
+        self.save_overrides(id);
         self.store_removed_node(RemovedNode { id, name, key_hash, at: self.now(), changed: self.stamp() });
         Outcome::Done
     }

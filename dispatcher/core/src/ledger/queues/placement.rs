@@ -86,7 +86,10 @@ impl Ledger {
                     || ledger.node_to_keep_free(requires).is_some() || requires.fields.resources().is_some();
                 ledger.nodes.has_room(requires) || keeps_free()
             },
-            |ledger, queue| ledger.nodes.has_free_slot().then(|| ledger.place_next_of(queue, &mut too_large)),
+            |ledger, queue| {
+                let may_start_one = ledger.nodes.has_free_slot() || ledger.queues.has_job_without_slots();
+                may_start_one.then(|| ledger.place_next_of(queue, &mut too_large))
+            },
         );
     }
 

@@ -275,6 +275,12 @@ impl ReadyQueues {
         Some((self.queues.get(name)?.ready_pass?, name.clone()))
     }
 
+    /// Returns whether a queued job needs no slot.
+    pub(super) fn has_job_without_slots(&self) -> bool {
+        // Requirements are ordered by their slots first.
+        self.by_class.keys().next().is_some_and(|class| class.slots == 0)
+    }
+
     /// Returns the selected queues with jobs whose requirements match. A queue may come more than once.
     pub(super) fn with_class(
         &self,

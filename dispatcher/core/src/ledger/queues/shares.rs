@@ -41,7 +41,7 @@ pub(super) fn largest(queue: &Queue) -> Vec<ShareView> {
 impl Ledger {
     /// Charges the queue and the share of a job that is about to start.
     pub(super) fn charge_start(&mut self, job: &Job) {
-        self.queues.charge(&job.spec.queue, job.spec.options().requires.slots, self.now());
+        self.queues.charge(&job.spec.queue, job.spec.options().requires.slots.max(1), self.now());
 
         // Each start adds an event, so their number orders the turns within an entry.
         let position = JobPosition::new(self.applied, FIRST_TURN + self.events.len().min(FIRST_TURN - 1));

@@ -1,8 +1,9 @@
 //! Follows how the runs of a schedule end, and whether the schedule is late.
 //!
-//! Each scheduled time is *owed* until its own run or a later one has succeeded. The first such time decides when the schedule is
-//! late. So one rule covers runs that wait, hang, are skipped or were missed.
+//! Each scheduled time is *owed* until its own run or a later one has succeeded. A schedule becomes late with its oldest time that
+//! is either owed or still running, so a later success doesn't hide a run that hangs.
 
+use super::scheduled_runs::run_id;
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::feature::Feature;
@@ -11,14 +12,26 @@ use relais_protocol::group::completion_of;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::run::{Health, Run, RunEnd};
-use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName};
+use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 
-/// Returns the first scheduled time after `time` that the log knows.
-fn first_time_after(log: &FiringLog, time: UnixMs) -> Option<UnixMs> {
-    let scheduled = log.firings.iter().filter(|firing| firing.by_hand.is_none());
+/// Selects the firings whose time stays owed after an earlier run has succeeded.
+type IsOwed = fn(&Firing) -> bool;
+
+/// A time that `overlap` skipped was waiting for the run that has now succeeded, and a missed time has its own alert.
+fn needs_success(firing: &Firing) -> bool {
+    match firing.outcome {
+        FiringOutcome::Skipped(_) => firing.fields.key_held().is_some(),
+        FiringOutcome::Missed(_) => false,
+        FiringOutcome::Job(_) | FiringOutcome::Refused => true,
+    }
+}
+
+/// Returns the first owed time after `time` that the log knows.
+fn first_time_after(log: &FiringLog, time: UnixMs, is_owed: IsOwed) -> Option<UnixMs> {
+    let scheduled = log.firings.iter().filter(|firing| firing.by_hand.is_none() && is_owed(firing));
     let times = scheduled.flat_map(|firing| firing.fields.time().copied().into_iter().chain([firing.scheduled_at]));
     // A long line of runs is older than the firings that are kept.
     let waiting = log.waiting().iter().map(|id| UnixMs(id.unix_ms()));
@@ -27,20 +40,47 @@ fn first_time_after(log: &FiringLog, time: UnixMs) -> Option<UnixMs> {
 }
 
 /// Notes that the scheduled times up to `time` are no longer owed.
-fn pay(health: &mut Health, log: &FiringLog, time: UnixMs) {
-    if health.owed.is_some_and(|owed| owed <= time) {
-        health.owed = first_time_after(log, time);
+fn pay(health: &mut Health, log: &FiringLog, time: UnixMs, is_owed: IsOwed) {
+    let Some(owed) = health.owed else { return };
+    // A manual run is older than the times that were skipped because of it.
+    let is_excused = |firing: &Firing| firing.by_hand.is_none() && firing.scheduled_at == owed && !is_owed(firing);
+    if owed <= time || log.firings.iter().any(is_excused) {
+        health.owed = first_time_after(log, time.max(owed), is_owed);
     }
 }
 
 impl Ledger {
+    fn owed_firings(&self) -> IsOwed {
+        if self.entry_has(Feature::MissingWork) { needs_success } else { |_| true }
+    }
+
+    /// Returns the scheduled time that makes a schedule late first.
+    fn oldest_pending_time(&self, row: &ScheduleRow, health: Health) -> Option<UnixMs> {
+        let late_ms = self.late_ms_of(&row.schedule)?;
+        if !self.entry_has(Feature::MissingWork) || row.paused {
+            return health.owed;
+        }
+
+        // A dismissal covers the runs that were already late.
+        let dismissed = self.alert_of_scheduled_runs(&row.schedule).filter(|state| state.dismissed_by().is_some());
+        let dismissed_at = dismissed.and_then(|state| state.closure.as_ref()).map(|closure| closure.at);
+        let from =
+            dismissed_at.map_or(UnixMs(0), |at| UnixMs(at.0.saturating_sub(late_ms)).plus(1)).max(row.created_at);
+
+        // The retry of an old run would be late the moment it starts.
+        let is_first_round = |id: JobId| self.job(id).is_some_and(|job| job.rerun == 0);
+        let running = self.alerts.open_runs(row.schedule.name.as_str(), from).find(|(_, id)| is_first_round(*id));
+        health.owed.into_iter().chain(running.map(|(time, _)| time)).min()
+    }
+
     /// Changes the health of a schedule, and works out when it becomes late.
     fn change_health(&mut self, name: &ScheduleName, change: impl FnOnce(&mut Health, &FiringLog)) -> Option<Health> {
         let (row, log) = self.schedules.find(name).filter(|_| self.entry_has(Feature::ScheduleRuns))?;
         let (now, before) = (self.now(), log.health());
         let mut health = before;
         change(&mut health, log);
-        let late_at = health.owed.zip(self.late_ms_of(&row.schedule)).map(|(owed, ms)| owed.plus(ms));
+        let pending = self.oldest_pending_time(row, health);
+        let late_at = pending.zip(self.late_ms_of(&row.schedule)).map(|(time, ms)| time.plus(ms));
         health.is_late &= late_at.is_some_and(|at| at <= now);
         health.late_at = late_at.filter(|_| !health.is_late);
         if health != before {
@@ -68,18 +108,25 @@ impl Ledger {
 
     /// Follows a change of a rule that schedules may inherit.
     pub(in crate::ledger) fn update_late_times(&mut self) {
-        let owing = self.schedules.all().filter(|(_, log)| log.health().owed.is_some());
+        let has_open_run = |log: &FiringLog| self.alerts.open_runs(log.name.as_str(), UnixMs(0)).next().is_some();
+        let may_be_late = |log: &FiringLog| {
+            log.health().owed.is_some() || (self.entry_has(Feature::MissingWork) && has_open_run(log))
+        };
+        let owing = self.schedules.all().filter(|(_, log)| may_be_late(log));
         for name in owing.map(|(_, log)| log.name.clone()).collect::<Vec<_>>() {
             self.review_health(&name);
         }
     }
 
     pub(in crate::ledger) fn schedule_became_late(&mut self, name: &ScheduleName) {
-        let Some((_, log)) = self.schedules.find(name) else { return };
+        let Some((row, log)) = self.schedules.find(name) else { return };
         let (health, stamp) = (log.health(), self.stamp());
-        let owed = health.owed.unwrap_or_default();
+        let owed = self.oldest_pending_time(row, health).or(health.owed).unwrap_or_default();
         let firing = log.firings.iter().find(|firing| firing.by_hand.is_none() && firing.scheduled_at >= owed);
-        let (what, job) = match firing.map(|firing| &firing.outcome) {
+        // A run that hangs can outlive its entry in the log.
+        let own_run = Some(run_id(&row.schedule, name.job_of(owed)))
+            .filter(|id| self.entry_has(Feature::MissingWork) && self.state_of_work(*id).is_some());
+        let (what, job) = match own_run.map(FiringOutcome::Job).as_ref().or(firing.map(|firing| &firing.outcome)) {
             Some(FiringOutcome::Job(id)) => {
                 (self.state_of_work(*id).map(|state| format!("its job is {}", state.as_str())), Some(*id))
             }
@@ -147,10 +194,10 @@ impl Ledger {
             },
             Some(StateName::Succeeded) => self.run_succeeded(name, run),
             Some(StateName::Failed) if self.entry_has(Feature::AlertsByWork) && self.was_rejected(run.id) => {
-                let pays = self.stands_for_scheduled_run(run);
+                let (pays, is_owed) = (self.stands_for_scheduled_run(run), self.owed_firings());
                 self.change_health(name, |health, log| {
                     if pays {
-                        pay(health, log, run.time);
+                        pay(health, log, run.time, is_owed);
                     }
                 });
                 self.alert_on_rejected_run(run);
@@ -159,6 +206,8 @@ impl Ledger {
                 self.count_failure(name, run.time);
                 self.alert_on_failed_run(run, self.cause_of_failure(decided_by));
             }
+            // A cancelled run can't become late any more.
+            Some(_) if self.entry_has(Feature::MissingWork) => _ = self.change_health(name, |_, _| {}),
             _ => {}
         }
     }
@@ -225,8 +274,9 @@ impl Ledger {
         let Ok(name) = ScheduleName::parse(&run.schedule) else { return Outcome::Refused(Refusal::NoSuchSchedule) };
 
         if self.stands_for_scheduled_run(&run) {
+            let is_owed = self.owed_firings();
             self.change_health(&name, |health, log| {
-                pay(health, log, run.time);
+                pay(health, log, run.time, is_owed);
                 // A later time that is still late opens the alert again.
                 health.is_late = false;
             });
@@ -239,16 +289,35 @@ impl Ledger {
 
     fn run_succeeded(&mut self, name: &ScheduleName, run: &Run) {
         let now = self.now();
-        let pays = self.stands_for_scheduled_run(run);
+        let (pays, is_owed) = (self.stands_for_scheduled_run(run), self.owed_firings());
         let health = self.change_health(name, |health, log| {
             health.succeeded_at = Some(now);
             if run.time >= health.failed_time {
                 health.failures = 0;
             }
             if pays {
-                pay(health, log, run.time);
+                pay(health, log, run.time, is_owed);
             }
         });
+
+        let needs_new_alert = health.is_some_and(|health| health.is_late) && self.is_alert_outdated(name);
+        if needs_new_alert {
+            self.change_health(name, |health, _| health.is_late = false);
+        }
         self.alert_on_successful_run(run, health.is_some_and(|health| health.failures == 0 && !health.is_late));
+        // Reopening the alert within the same entry keeps the channels from being told that the schedule recovered.
+        if needs_new_alert {
+            self.schedule_became_late(name);
+        }
+    }
+
+    /// Returns whether a late schedule's alert is about something other than the run that is late now.
+    fn is_alert_outdated(&self, name: &ScheduleName) -> bool {
+        let Some((row, log)) = self.schedules.find(name).filter(|_| self.entry_has(Feature::MissingWork)) else {
+            return false;
+        };
+        let pending = self.oldest_pending_time(row, log.health());
+        let alert = self.alert_of_scheduled_runs(&row.schedule).filter(|state| state.is_open());
+        alert.is_none_or(|state| state.alert.event != AlertEvent::Late || state.facts.time != pending)
     }
 }

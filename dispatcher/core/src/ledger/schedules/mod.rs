@@ -349,6 +349,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         }
         self.owe(name, time);
+        self.expire_backlog(&schedule);
         let earlier_run = self.resolve_overlap(name, schedule.overlap);
         if earlier_run.is_none()
             && let Some(holder) = self.holder_in_place_of(&schedule, id)
@@ -412,7 +413,12 @@ impl Ledger {
         }
         self.mark_settled(&fire);
         let DueSchedule { name, scheduled_at, fields, .. } = fire;
-        self.owe(&name, fields.time().copied().unwrap_or(scheduled_at));
+        let first = fields.time().copied().unwrap_or(scheduled_at);
+        if self.entry_has(Feature::MissingWork) {
+            self.alert_on_missed_runs(&name, first..=scheduled_at, count);
+        } else {
+            self.owe(&name, first);
+        }
         let (at, outcome) = (self.now(), FiringOutcome::Missed(count));
         self.log_firing(&name, Firing { scheduled_at, by_hand: None, at, outcome, fields });
         Outcome::Done
@@ -495,6 +501,12 @@ impl Ledger {
         before.iter().for_each(|job| self.release_files(job));
 
         self.schedules.insert(entry);
+    }
+
+    /// Returns when the last pause of the cluster ended.
+    #[must_use]
+    pub fn resumed_at(&self) -> UnixMs {
+        self.setting_row("paused").and_then(|row| row.fields.set_at().copied()).unwrap_or(UnixMs(0))
     }
 
     /// Returns all schedules and their logs, by name.

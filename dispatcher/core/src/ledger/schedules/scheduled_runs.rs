@@ -10,10 +10,11 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::job::{ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::kind::JobKind;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::run::{Run, WAITING_RUNS_MAX};
-use relais_protocol::schedule::{DefinitionKind, FiringLog, Overlap, Schedule, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, FiringLog, Missed, Overlap, Schedule, ScheduleName};
 use relais_protocol::spec::{Condition, Dependency, JobSpec, Origin, StartTime};
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
@@ -59,12 +60,15 @@ fn spec_for(schedule: &Schedule, new: &NewRun, now: UnixMs) -> JobSpec {
 }
 
 impl Ledger {
-    /// Changes the copy of a workflow's schedule for one trigger. Returns the hash of the trigger's request.
+    /// Changes the copy of a schedule for one trigger. Returns the hash of the trigger's request.
     pub(super) fn adapt_to_trigger(&self, schedule: &mut Schedule, given: &Fields<of::Trigger>) -> u64 {
+        let late_at = self.late_ms_of(schedule).map(|ms| self.now().plus(ms));
         if schedule.kind() != DefinitionKind::Workflow {
+            if let Some(at) = late_at.filter(|_| self.entry_has(Feature::MissingWork)) {
+                schedule.job.set_late_at(at);
+            }
             return 0;
         }
-        let late_at = self.late_ms_of(schedule).map(|ms| self.now().plus(ms));
         let spec = &mut schedule.job;
         if let Some(params) = given.params() {
             spec.set_params(params.clone());
@@ -106,6 +110,29 @@ impl Ledger {
             }
         }
         None
+    }
+
+    /// Expires the runs that are still waiting for an offline node when the next one is due, so that the node isn't hit by a
+    /// burst when it returns. This only applies to schedules that already accept dropped runs.
+    pub(super) fn expire_backlog(&mut self, schedule: &Schedule) {
+        let accepts_drops = schedule.missed == Missed::Skip && schedule.fields.start_deadline().is_some();
+        let needs_node = schedule.kind() == DefinitionKind::Schedule && schedule.job.kind() != JobKind::External;
+        if !accepts_drops || !needs_node || schedule.overlap != Overlap::Allow || !self.entry_has(Feature::MissingWork)
+        {
+            return;
+        }
+
+        for id in self.keep_open_runs(&schedule.name) {
+            let is_stranded = self.job(id).is_some_and(|job| {
+                let has_no_node = || self.nodes.all_suitable(&self.needs_of(&job.spec)).is_empty();
+                job.state == JobState::Queued && job.attempts.is_empty() && has_no_node()
+            });
+            if is_stranded && let Some(mut job) = self.take_job(id) {
+                let message = "no suitable node was available before the next run was due".to_owned();
+                job.error = Some(JobError { kind: ErrorKind::Expired, message });
+                self.change_state(job, JobState::Expired);
+            }
+        }
     }
 
     fn cancel_scheduled_run(&mut self, id: JobId, reason: &str) {

@@ -2,6 +2,7 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
+use relais_protocol::alert_state::{AlertState, WorkKind};
 use relais_protocol::group::completion_of;
 use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
 use relais_protocol::state::StateName;
@@ -105,7 +106,9 @@ impl Ledger {
     pub fn schedule_status(&self, row: &ScheduleRow, log: &FiringLog) -> ScheduleStatus {
         let health = log.health();
         let subject = Self::subject_of_definition(&row.schedule);
-        let has_alert = |event| self.open_alerts_of(&subject).any(|state| state.alert.event == event);
+        let is_about_missed = |state: &AlertState| state.work.kind == WorkKind::MissedRuns;
+        let has_alert =
+            |event| self.open_alerts_of(&subject).any(|state| state.alert.event == event && !is_about_missed(state));
         let states = || log.firings.iter().rev().filter_map(|firing| self.state_of_run(firing));
         // A success since then makes up for a time without a run.
         let unpaid = log.firings.iter().rfind(|firing| firing.by_hand.is_none());
@@ -118,6 +121,7 @@ impl Ledger {
             _ if health.is_late || has_alert(AlertEvent::Late) => ScheduleStatus::Late,
             Some(FiringOutcome::Skipped(_)) => ScheduleStatus::Skipping,
             Some(FiringOutcome::Missed(_)) => ScheduleStatus::Missed,
+            _ if self.open_alerts_of(&subject).any(is_about_missed) => ScheduleStatus::Missed,
             _ if matches!(states().nth(1), Some(StateName::Queued | StateName::Blocked)) => ScheduleStatus::Waiting,
             _ => match states().find(|state| state.is_terminal()) {
                 Some(StateName::Succeeded) => ScheduleStatus::Ok,

@@ -29,6 +29,7 @@ impl Ledger {
             .or_else(|| self.jobs.check(&self.overlay, &jobs))
             .or_else(|| self.check_queues(&jobs))
             .or_else(|| self.check_deadlines(&jobs))
+            .or_else(|| self.alerts.check(&jobs))
             .or_else(|| self.check_nodes(&jobs));
         violation.map_or(Ok(()), |text| Err(Violation(text)))
     }

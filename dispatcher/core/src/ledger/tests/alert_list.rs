@@ -15,7 +15,7 @@ const MINUTE_MS: u64 = 60_000;
 const NOTHING: [&str; 0] = [];
 
 impl Fixture {
-    fn with_channel() -> Self {
+    pub(super) fn with_channel() -> Self {
         let mut fixture = Self::new(4);
         fixture.set_default_channel();
         fixture.schedule(Overlap::Allow, |_| {});
@@ -40,7 +40,7 @@ impl Fixture {
         assert_eq!(self.apply_unchecked(finish(id, self.fence(id), outcome)), Outcome::Done);
     }
 
-    fn run_for_time(&mut self, time: u64, outcome: AttemptOutcome) {
+    pub(super) fn run_for_time(&mut self, time: u64, outcome: AttemptOutcome) {
         self.now += 1;
         let job = JobId::v7(self.now, self.index.into());
         self.apply(Record::ScheduleTriggered {
@@ -52,7 +52,7 @@ impl Fixture {
         self.end(job.0, outcome);
     }
 
-    fn open_alerts(&self) -> Vec<String> {
+    pub(super) fn open_alerts(&self) -> Vec<String> {
         let mut open: Vec<String> =
             self.ledger.alerts().filter(|state| state.is_open()).map(AlertState::summary).collect();
         open.sort();
@@ -64,7 +64,7 @@ impl Fixture {
         self.apply(Record::AlertsDismissed { ids, by: "ops".into(), note: "known".into() });
     }
 
-    fn silence(&mut self, target: Subject, ms: u64) {
+    pub(super) fn silence(&mut self, target: Subject, ms: u64) {
         let silence = Silence { target, until: UnixMs(self.now + ms), by: "ops".into(), note: String::new() };
         self.apply(Record::Silenced(Box::new(silence)));
     }

@@ -1,6 +1,6 @@
 //! Alerts: which changes make a message.
 
-use super::schedules::{fire, name};
+use super::schedules::name;
 use super::*;
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::alert_rule::AlertRule;
@@ -75,7 +75,7 @@ fn repeats_become_a_count_with_one_reminder_a_day() {
 }
 
 #[test]
-fn one_rule_covers_runs_that_hang_are_skipped_or_were_missed() {
+fn a_run_that_hangs_is_late_but_the_times_skipped_for_it_are_not() {
     let mut fixture = Fixture::new(1);
     fixture.schedule(Overlap::Forbid, |schedule| schedule.fields.set(rule(Some(5_000))));
     let hangs = fixture.fire();
@@ -83,14 +83,11 @@ fn one_rule_covers_runs_that_hang_are_skipped_or_were_missed() {
     assert_eq!((fixture.after(3_999), fixture.after(1)), (vec![], vec!["schedule s is late".to_owned()]));
     fixture.now += 10_000;
     fixture.end(hangs, Succeeded);
-    assert_eq!(fixture.told(), NOTHING, "the skipped time is still owed");
-    assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
+    assert_eq!(fixture.told(), ["schedule s has recovered"]);
+    assert_eq!(fixture.after(HOUR_MS), NOTHING);
 
-    let mut missed = fire(&fixture.ledger, "s", fixture.now + 60_000);
-    missed.fields.set(field::Time(UnixMs(fixture.now + 1_000)));
-    fixture.now += 62_500;
-    fixture.apply(Record::ScheduleMissed(Box::new(missed), 60));
-    assert_eq!(fixture.told(), ["schedule s is late"]);
+    fixture.fire();
+    assert_eq!(fixture.after(5_000), ["schedule s is late"]);
     fixture.apply(Record::SchedulePaused { name: name("s"), on: true });
     assert_eq!(fixture.after(60_000), ["the alert for schedule s is closed"]);
     assert_eq!(fixture.after(48 * HOUR_MS), NOTHING);
@@ -144,6 +141,7 @@ fn an_array_is_late_once_and_fails_once() {
 fn the_cluster_tells_of_its_own_trouble_once() {
     let mut fixture = Fixture::new(1);
     fixture.set_default_channel();
+    fixture.apply(submit(1, JobOptions::default()));
     let lost =
         Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline };
     let overdue = Record::BackupOverdue(Some("no space".into()));

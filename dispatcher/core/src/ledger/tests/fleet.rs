@@ -53,7 +53,7 @@ fn a_lost_ephemeral_node_alerts_nobody_and_is_due_for_removal() {
     fixture.apply(becomes(2, NodeState::Offline));
     assert!(due_after(&fixture, 299_999).is_empty());
     assert_eq!(due_after(&fixture, 300_000), [NodeId(3)]);
-    assert_eq!(fixture.after(10_000), ["node n2 is lost"]);
+    assert_eq!(fixture.review_after(30_000), ["node n2 is lost"]);
 }
 
 #[test]
@@ -70,7 +70,8 @@ fn nodes_that_are_lost_together_give_one_message() {
         fixture.apply(becomes(node, NodeState::Offline));
     }
 
-    let told = fixture.after(3_000);
+    // Only the first of them has used up its grace period.
+    let told = fixture.review_after(28_100);
     assert!(matches!(&told[..], [only] if only.ends_with("is lost, and 19 more")), "{told:?}");
 
     fixture.apply(Record::NodeRemoved(NodeId(3)));

@@ -18,6 +18,7 @@ use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 
+mod absent_nodes;
 mod alert_list;
 mod alerts;
 mod attempts;
@@ -43,6 +44,7 @@ mod leases;
 mod merge;
 mod merge_order;
 mod metrics;
+mod missing_work;
 mod own_documents;
 mod queues;
 mod reload;
@@ -63,6 +65,7 @@ mod unique_keys;
 mod upgrade;
 mod waiting;
 mod webhooks;
+mod week;
 mod worker_only;
 
 struct Fixture {

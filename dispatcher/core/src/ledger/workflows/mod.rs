@@ -14,6 +14,8 @@ mod times;
 mod trials;
 mod waits;
 
+pub(in crate::ledger) use steps::single_job_of;
+
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Rows, tables};
@@ -34,7 +36,7 @@ use relais_protocol::time::UnixMs;
 use relais_protocol::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
 use scans::Scans;
 use std::collections::{BTreeMap, BTreeSet};
-use steps::{StepIndex, single_job_of};
+use steps::StepIndex;
 use times::RunTimes;
 use trials::OpenLoans;
 

@@ -60,7 +60,7 @@ impl StepIndex {
 }
 
 /// Returns the id that a step has if it is one job instead of this group.
-pub(super) fn single_job_of(group: GroupId) -> JobId {
+pub(in crate::ledger) fn single_job_of(group: GroupId) -> JobId {
     JobId(group.last().0 + 1)
 }
 

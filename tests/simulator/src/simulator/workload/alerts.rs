@@ -9,6 +9,8 @@ use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;
+use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 use serde_json::{Value, json};
@@ -24,6 +26,11 @@ const CHANNELS: [&str; 2] = ["mail", UNRELIABLE_CHANNEL];
 /// Returns the field `alert` of all stored workflows and services.
 pub(super) fn rule() -> Value {
     json!({"to": CHANNELS})
+}
+
+/// Returns the same rule as a plain schedule stores it.
+pub(super) fn stored_rule() -> field::Alert {
+    field::Alert(AlertRule { to: Some(CHANNELS.map(str::to_owned).into()), late_ms: None })
 }
 
 /// What the ledgers have made, and what the channels have taken.
@@ -71,7 +78,10 @@ impl Alerts {
     pub(super) fn check_truth(&self, ledger: &Ledger) -> Vec<Violation> {
         let messages: Vec<&AlertMessage> = self.made.values().collect();
         let mut violations = self.truth.check_recoveries(&messages);
-        violations.extend(CHANNELS.into_iter().flat_map(|channel| self.truth.check_counts(ledger, &messages, channel)));
+        for channel in CHANNELS {
+            violations.extend(self.truth.check_counts(ledger, &messages, channel));
+            violations.extend(truth::check_missed_times(ledger, &messages, channel));
+        }
         violations
     }
 

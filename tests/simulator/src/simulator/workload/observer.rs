@@ -11,7 +11,8 @@ use relais_protocol::record::{Batch, Record};
 impl Simulation {
     /// Looks at an entry that a node has just applied. Each replica shows it again, and so does a node after a restart.
     pub(crate) fn observe_workload(&mut self, id: NodeId, batch: &Batch, applied: &Effects) {
-        if self.stored.is_none() && self.services.is_empty() {
+        let has_alerting_schedule = self.schedules.iter().any(|set| set.schedule.fields.alert().is_some());
+        if self.stored.is_none() && self.services.is_empty() && !has_alerting_schedule {
             return;
         }
         let Some(process) = self.nodes[id.0 as usize - 1].process.as_deref() else { return };

@@ -9,6 +9,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
 use relais_protocol::record::Record;
+use relais_protocol::schedule::ScheduleName;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,11 +43,37 @@ fn input_of(job: &Job) -> Option<Input> {
     })
 }
 
-/// Returns whose trouble a job is, if it is a failed run of a stored workflow, or an instance that has ended by itself.
+/// Checks that the messages have counted each scheduled time that got no run. Failed runs are checked by [`Truth::check_counts`].
+pub(super) fn check_missed_times(ledger: &Ledger, messages: &[&AlertMessage], channel: &str) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for (row, log) in ledger.schedules().filter(|(row, _)| row.schedule.fields.alert().is_some()) {
+        let subject = Ledger::subject_of_definition(&row.schedule);
+        let is_about_it =
+            |state: &&AlertState| state.alert.subject == subject && state.work.kind == WorkKind::MissedRuns;
+        let sent = messages.iter().filter(|message| message.channel == channel);
+        let named = sent.flat_map(|message| &message.contents.named);
+        let counted: u64 = named.chain(ledger.alerts()).filter(is_about_it).map(|state| state.told.untold).sum();
+
+        if counted < log.counts.missed {
+            let seen =
+                format!("{} missed {} times, but `{channel}` was told of {counted}", log.name, log.counts.missed);
+            violations.push(Violation { property: "missed-times-are-alerted", seen });
+        }
+    }
+    violations
+}
+
+/// Returns whose problem a job is: a failed run of a stored workflow or a schedule, or an instance that ended by itself.
 fn subject_in_trouble(ledger: &Ledger, job: &Job) -> Option<Subject> {
     if let Some(run) = job.role().workflow_run() {
         let has_failed = job.state.name() == StateName::Failed && job.error.as_ref()?.kind != ErrorKind::Rejected;
         return has_failed.then_some(Subject::Workflow(run.scheduled()?.schedule.clone()));
+    }
+
+    if let Some(run) = job.role().scheduled() {
+        let (row, _) = ledger.schedule(&ScheduleName::parse(&run.schedule).ok()?)?;
+        let has_failed = matches!(job.state.name(), StateName::Failed | StateName::Expired);
+        return (has_failed && row.schedule.fields.alert().is_some()).then(|| Subject::Schedule(run.schedule.clone()));
     }
 
     let service = &job.spec.role().instance()?.service;
@@ -75,8 +102,10 @@ impl Truth {
     /// The count of repeated failures can follow minutes after the simulation has ended, so what is stored for it counts, too.
     pub(super) fn check_counts(&self, ledger: &Ledger, messages: &[&AlertMessage], channel: &str) -> Vec<Violation> {
         let check = |(group, failures): (&String, &BTreeSet<_>)| {
-            let is_about_it =
-                |state: &AlertState| state.alert.subject.group() == *group && state.work.kind != WorkKind::Approval;
+            let is_about_it = |state: &AlertState| {
+                let is_failure = !matches!(state.work.kind, WorkKind::Approval | WorkKind::MissedRuns);
+                state.alert.subject.group() == *group && is_failure
+            };
             let sent = messages
                 .iter()
                 .filter(|message| message.channel == channel && message.contents.named.iter().any(is_about_it));
@@ -99,8 +128,12 @@ impl Truth {
     pub(super) fn check_recoveries(&self, messages: &[&AlertMessage]) -> Vec<Violation> {
         let check = |state: &AlertState| {
             let ClosedBy::Recovery(by) = state.closure.as_ref()?.reason else { return None };
+            let is_true = match state.work.kind {
+                WorkKind::MissedRuns => by.is_some_and(|job| self.good.contains(&job)),
+                _ => self.mends(by, state.alert.cause.job),
+            };
             let seen = format!("{}, but {by:?} does not mend {:?}", state.summary(), state.alert.cause.job);
-            (!self.mends(by, state.alert.cause.job)).then_some(Violation { property: "recoveries-are-true", seen })
+            (!is_true).then_some(Violation { property: "recoveries-are-true", seen })
         };
         messages.iter().flat_map(|message| &message.contents.named).filter_map(check).collect()
     }
