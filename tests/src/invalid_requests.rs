@@ -75,7 +75,7 @@ fn spec_fields() -> Vec<(&'static str, Vec<Value>)> {
 fn parts_of_a_spec(parent: &str) -> Vec<Object> {
     let labels = |name: &'static str| (name, vec![json!(5), json!([]), json!({"zone": 5}), json!({"": "x"})]);
     let mut requires = wrong! {
-        "slots": [0, 65_536, "one", 1.5, -1],
+        "slots": [65_536, "one", 1.5, -1],
         "cpu": ["x", -1, [], true],
         "memory": ["x", -1, [], true, "12 apples"],
         "resources": [5, ["gpu"], {"gpu": 0}, {"gpu": "x"}, {"a b": 1}],

@@ -282,6 +282,18 @@ mod tests {
     }
 
     #[test]
+    fn only_the_single_job_of_a_schedule_may_take_no_slot() {
+        let mut job = json!({"kind": "noop", "payload": {}, "requires": {"slots": 0}});
+        assert!(job::check_single(job.to_string().as_bytes(), None).is_err());
+
+        let valid = check(with("job", job.clone()).to_string().as_bytes(), "a", UnixMs(0)).unwrap();
+        assert!(valid.set.schedule.takes_no_slot());
+
+        job["array"] = json!({"count": 1_000});
+        assert_eq!(pointers(&with("job", job)), ["/job/requires/slots"]);
+    }
+
+    #[test]
     fn defaults_are_filled_in() {
         let text = with("time_zone", Value::Null).to_string();
         let set = check(text.as_bytes(), "nightly", UnixMs(0)).unwrap().set;

@@ -31,7 +31,6 @@ impl Ledger {
 
     fn can_be_retried(&self, id: JobId) -> bool {
         let is_replaced = self.job(id).is_some_and(|job| job.replaced_by.is_some());
-        let state = self.state_of_work(id);
-        !is_replaced && matches!(state, Some(StateName::Failed | StateName::Expired | StateName::Cancelled))
+        !is_replaced && self.state_of_work(id).is_some_and(StateName::is_terminal)
     }
 }

@@ -22,8 +22,10 @@ impl Fixture {
     /// Commits what the dispatcher's periodic check finds.
     pub(super) fn review(&mut self) {
         let now = UnixMs(self.now);
-        for record in [self.ledger.review_nodes(now), self.ledger.review_channels(now)].concat() {
-            self.apply_unchecked(record);
+        let records = [self.ledger.review_nodes(now), self.ledger.review_channels(now)].concat();
+        if !records.is_empty() {
+            self.index += 1;
+            self.ledger.apply_batch(Index(self.index), self.batch(records));
         }
     }
 

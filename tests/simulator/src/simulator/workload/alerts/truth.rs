@@ -1,6 +1,7 @@
 //! What has really failed and succeeded, and the two promises about it: each failure is named or counted in a message, and each
 //! "recovered" follows the table of the manual. It reads only jobs, so it shares no rule with the ledger.
 
+use crate::simulator::workload::pipeline;
 use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::Subject;
@@ -67,7 +68,9 @@ pub(super) fn check_missed_times(ledger: &Ledger, messages: &[&AlertMessage], ch
 fn subject_in_trouble(ledger: &Ledger, job: &Job) -> Option<Subject> {
     if let Some(run) = job.role().workflow_run() {
         let has_failed = job.state.name() == StateName::Failed && job.error.as_ref()?.kind != ErrorKind::Rejected;
-        return has_failed.then_some(Subject::Workflow(run.scheduled()?.schedule.clone()));
+        let name = &run.scheduled()?.schedule;
+        let has_channels = !pipeline::WORKFLOWS.contains(&name.as_str());
+        return (has_failed && has_channels).then(|| Subject::Workflow(name.clone()));
     }
 
     if let Some(run) = job.role().scheduled() {
