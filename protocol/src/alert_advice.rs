@@ -2,6 +2,7 @@
 
 use crate::alert::{AlertEvent, Subject};
 use crate::alert_state::{AlertState, WorkKind};
+use crate::ids::JobId;
 
 impl AlertState {
     /// Returns the command that continues the work, or else the one that shows what is wrong. A closed alert has none.
@@ -19,14 +20,15 @@ impl AlertState {
             (WorkKind::Fitness | WorkKind::Drain, _) => format!("node show {}", subject.name()?),
             (WorkKind::Duplicates, _) => format!("show {}", self.alert.cause.job?),
             (WorkKind::Worker, _) => "workers".to_owned(),
-            (WorkKind::MissedRuns, _) => match (subject, self.failed_times.first()) {
-                (Subject::Schedule(name), Some(time)) => format!("schedules trigger {name} --time {time}"),
-                (Subject::Workflow(name), Some(time)) => format!("run {name} --time {time}"),
+            (WorkKind::MissedRuns, _) => match (subject, self.failed_times.first().zip(self.failed_times.last())) {
+                (Subject::Schedule(name), Some((first, _))) => format!("schedules trigger {name} --time {first}"),
+                // Unlike `relais run`, a backfill uses the parameters of the schedule.
+                (Subject::Workflow(name), Some((first, last))) => format!("backfill {name} --from {first} --to {last}"),
                 _ => return Some(self.overview_command()),
             },
             (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode, Some(id)) => {
                 if self.alert.event != AlertEvent::Failed {
-                    return self.inspect_command(is_array);
+                    return Some(self.inspect_command(id, is_array));
                 }
                 format!("retry {id}")
             }
@@ -35,15 +37,14 @@ impl AlertState {
         Some(format!("relais {arguments}"))
     }
 
-    /// Returns the command that shows the alert's job, array or run.
+    /// Returns the command that shows one of the alert's jobs, arrays or runs.
     #[must_use]
-    pub fn inspect_command(&self, is_array: bool) -> Option<String> {
-        let id = self.facts.whole?;
-        Some(match self.alert.subject {
+    pub fn inspect_command(&self, id: JobId, is_array: bool) -> String {
+        match self.alert.subject {
             Subject::Workflow(_) => format!("relais runs show {id}"),
             _ if is_array => format!("relais jobs --group {id}"),
             _ => format!("relais explain {id}"),
-        })
+        }
     }
 
     /// Returns a command that shows the alert's subject, and works without its job.

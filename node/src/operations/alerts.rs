@@ -105,8 +105,8 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                 if is_test {
                     losses::forget(&node, &message.channel).await;
                 }
-                report_channel(&node, &message.channel, None).await;
                 remove(&node, &name).await;
+                report_channel(&node, &message.channel, None).await;
                 break;
             };
             let retry_after_ms = match remedy {
@@ -120,10 +120,10 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                         "a channel has missed an alert"
                     );
                     losses::note(&node, &message.channel, &reason).await;
+                    remove(&node, &name).await;
                     // An email that reached some of its recipients shows that the channel works.
                     let is_broken = !matches!(remedy, Remedy::RetryOnly { .. });
                     report_channel(&node, &message.channel, is_broken.then_some(reason)).await;
-                    remove(&node, &name).await;
                     if let Remedy::RetryOnly { deferred, .. } = remedy {
                         // This outlives the term, because the next dispatcher won't find the message in the ledger.
                         node.runtime.spawn(send_deferred(transport.clone(), name.clone(), message, deferred));

@@ -150,6 +150,19 @@ impl Opened {
         answer
     }
 
+    /// Corrects the commands of stored alerts. Released versions suggested a retry for runs that hadn't ended, which is rejected.
+    fn with_working_commands(&self, shown: &Value) -> Value {
+        let mut text = shown.to_string();
+        let alerts = shown["alerts"].as_array().map_or(std::slice::from_ref(shown), Vec::as_slice);
+        let retried = alerts.iter().filter(|alert| alert["subject"] == "workflow");
+        for run in retried.filter_map(|alert| alert["command"].as_str()?.strip_prefix("relais retry ")) {
+            if self.get(&format!("/v1/runs/{run}"))["state"] == "running" {
+                text = text.replace(&format!("relais retry {run}"), &format!("relais runs show {run}"));
+            }
+        }
+        serde_json::from_str(&text).expect("JSON")
+    }
+
     /// Checks that the API shows all that the released program showed. The stored cluster is paused, so nothing moves on.
     fn assert_shows(&self, part: &str) {
         let answers = self.archive.stored[part].as_object().expect("answers");
@@ -159,6 +172,7 @@ impl Opened {
         for (target, shown) in answers {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
             let shown = &if is_restored_alert { with_unknown_outcomes(shown) } else { shown.clone() };
+            let shown = &self.with_working_commands(shown);
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };

@@ -14,10 +14,13 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
-use relais_protocol::fields::field;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow};
+use relais_protocol::schedule::{
+    ALERT_TIMES_MAX, CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow,
+};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -59,6 +62,8 @@ struct MissedTimes {
     kept: VecDeque<UnixMs>,
     /// The newest of the remaining ones, and their number.
     dropped: Option<(UnixMs, u64)>,
+    /// The newest of those, for their alert.
+    recently_dropped: VecDeque<UnixMs>,
     first: Option<UnixMs>,
 }
 
@@ -74,6 +79,10 @@ impl MissedTimes {
             && let Some(dropped) = self.kept.pop_front()
         {
             self.dropped = Some((dropped, self.dropped.map_or(1, |(_, count)| count + 1)));
+            self.recently_dropped.push_back(dropped);
+            if self.recently_dropped.len() > ALERT_TIMES_MAX {
+                self.recently_dropped.pop_front();
+            }
         }
     }
 }
@@ -109,8 +118,8 @@ impl ActiveSchedule {
     }
 
     /// Processes at most `budget` times up to `now`, and returns the records to propose.
-    fn due(&mut self, name: &ScheduleName, now: UnixMs, resumed_at: UnixMs, budget: &mut usize) -> Vec<Record> {
-        let mut records = Vec::new();
+    fn due(&mut self, name: &ScheduleName, now: UnixMs, ledger: &Ledger, budget: &mut usize) -> Vec<Record> {
+        let (mut records, resumed_at) = (Vec::new(), ledger.resumed_at());
         while let Some(scheduled_at) = self.next.filter(|scheduled_at| *scheduled_at <= now) {
             if *budget == 0 {
                 return records;
@@ -123,19 +132,22 @@ impl ActiveSchedule {
                     // A late run would take the place of this one, or be cancelled by it.
                     self.late.keep_newest(0);
                 }
-                self.finish_missed(name, &mut records);
+                self.finish_missed(name, ledger, &mut records);
                 records.push(self.fire_record(name, scheduled_at));
             }
             self.next = self.times.next_after(scheduled_at);
         }
-        self.finish_missed(name, &mut records);
+        self.finish_missed(name, ledger, &mut records);
         records
     }
 
-    fn finish_missed(&mut self, name: &ScheduleName, records: &mut Vec<Record>) {
+    fn finish_missed(&mut self, name: &ScheduleName, ledger: &Ledger, records: &mut Vec<Record>) {
         let late = std::mem::take(&mut self.late);
         if let Some((scheduled_at, count)) = late.dropped {
-            let fields = late.first.map(field::Time).into_iter().collect();
+            let mut fields: Fields<_> = late.first.map(field::Time).into_iter().collect();
+            if Feature::MissingWork.is_in(ledger.rules()) {
+                fields.set(field::MissedTimes(late.recently_dropped.into()));
+            }
             records
                 .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }
@@ -194,7 +206,7 @@ impl Schedules {
         {
             self.next.pop_first();
             let Some(schedule) = self.active.get_mut(&name) else { continue };
-            records.extend(schedule.due(&name, now, ledger.resumed_at(), &mut budget));
+            records.extend(schedule.due(&name, now, ledger, &mut budget));
             self.next.extend(schedule.next.map(|next| (next, name)));
         }
         let mut chunks = Vec::new();

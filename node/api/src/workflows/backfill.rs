@@ -35,10 +35,10 @@ static PLANNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct BackfillBody {
-    /// The first date, in the time zone of the workflow.
+    /// The first date, in the time zone of the workflow. An exact time in RFC 3339 is accepted too.
     #[schema(format = Date)]
     from: String,
-    /// The last date.
+    /// The last date, or an exact time.
     #[schema(format = Date)]
     to: String,
     /// How many of the runs go on at a time.
@@ -74,8 +74,9 @@ fn too_many() -> Problem {
 /// Returns the times on the dates of a request that have passed.
 fn past_times(timetable: &Timetable, zone: &str, body: &BackfillBody, now: UnixMs) -> Result<Vec<UnixMs>, Problem> {
     let bounds = |text: &str, pointer: &str| {
-        UnixMs::bounds_of_date(text, zone)
-            .ok_or_else(|| Problem::invalid_field(pointer, "must be a date like 2026-12-31"))
+        let exact = || UnixMs::parse_rfc3339(text).ok().map(|time| (time, time));
+        let expected = "must be a date like 2026-12-31, or a time like 2026-12-31T06:00:00Z";
+        UnixMs::bounds_of_date(text, zone).or_else(exact).ok_or_else(|| Problem::invalid_field(pointer, expected))
     };
     let (from, _) = bounds(&body.from, "/from")?;
     let (_, to) = bounds(&body.to, "/to")?;

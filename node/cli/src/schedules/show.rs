@@ -40,7 +40,7 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         }
         "failing" if schedule.consecutive_failures == 0 => "a failure is not mended yet".to_owned(),
         "failing" => "its last run has failed".to_owned(),
-        "late" => "no run has succeeded in time".to_owned(),
+        "late" => "a run hasn't succeeded in time".to_owned(),
         "skipping" => {
             "its times are skipped, because an earlier run has not ended, or another job has its unique key".to_owned()
         }

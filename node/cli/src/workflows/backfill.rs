@@ -12,10 +12,10 @@ use relais_client::{Request, types};
 pub(crate) struct Backfill {
     /// The name of the workflow
     name: String,
-    /// The first date, in the time zone of the workflow
+    /// The first date, in the time zone of the workflow, or an exact time like `2026-11-01T06:00:00Z`
     #[arg(long, value_name = "DATE")]
     from: String,
-    /// The last date
+    /// The last date, or an exact time
     #[arg(long, value_name = "DATE")]
     to: String,
     /// How many of the runs go on at a time

@@ -102,7 +102,7 @@ impl Entry {
     fn several_jobs(&self) -> Option<String> {
         let jobs = &self.state.jobs;
         let mut ids: Vec<String> = jobs.ids().map(|id| id.to_string()).collect();
-        ids.extend(jobs.has_unlisted().then(|| "and earlier ones".to_owned()));
+        ids.extend(jobs.has_unlisted().then(|| format!("and earlier ones; see `{}`", self.state.overview_command())));
         (ids.len() > 1).then(|| ids.join(", "))
     }
 

@@ -10,7 +10,9 @@ impl Ledger {
     /// Returns the command to run next. It never names a deleted job, and only suggests a retry if that is possible and safe.
     #[must_use]
     pub fn next_command_for(&self, state: &AlertState) -> Option<String> {
-        let named = if state.work.kind == WorkKind::Duplicates { state.alert.cause.job } else { state.facts.whole };
+        let is_late_schedule = state.work.kind == WorkKind::ScheduledRuns && state.alert.event == AlertEvent::Late;
+        let names_cause = is_late_schedule || state.work.kind == WorkKind::Duplicates;
+        let named = state.facts.whole.or(state.alert.cause.job.filter(|_| names_cause));
         let Some(id) = named.filter(|_| state.is_open()) else { return state.next_command(false) };
         if self.state_of_work(id).is_none() {
             return Some(state.overview_command());
@@ -19,13 +21,14 @@ impl Ledger {
         let is_array = self.group_with_id(id).is_some();
         let is_of_job =
             matches!(state.work.kind, WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job | WorkKind::OnNode);
-        if !is_of_job || state.alert.event != AlertEvent::Failed {
+        if !is_of_job {
             return state.next_command(is_array);
         }
-        match self.unknown_outcome_in(id) {
+        let has_failed = state.alert.event == AlertEvent::Failed;
+        match self.unknown_outcome_in(id).filter(|_| has_failed) {
             Some(job) => Some(format!("relais explain {job}")),
-            None if self.can_be_retried(id) => state.next_command(is_array),
-            None => state.inspect_command(is_array),
+            None if has_failed && self.can_be_retried(id) => state.next_command(is_array),
+            None => Some(state.inspect_command(id, is_array)),
         }
     }
 

@@ -33,7 +33,9 @@ impl Ledger {
     /// Returns the record that marks a channel as broken, or as working if there is no `error`. Returns `None` if that is known.
     #[must_use]
     pub fn report_channel(&self, name: &str, error: Option<String>) -> Option<Record> {
-        if self.is_broken(name) == error.is_some() {
+        // A test message overtakes those that are stuck. They would open the alert again right away.
+        let is_stuck = self.alerts.messages.values().any(|waiting| waiting.is_refused && waiting.channel == name);
+        if self.is_broken(name) == error.is_some() || (error.is_none() && is_stuck) {
             return None;
         }
         let record = Record::AlertCondition(Box::new(Subject::Channel(name.to_owned())), WorkKind::Subject, error);

@@ -4,7 +4,7 @@ use super::causes::cause_of;
 use super::timing::DAY_MS;
 use super::work::Target;
 use crate::ledger::Ledger;
-use relais_protocol::alert::AlertEvent;
+use relais_protocol::alert::{AlertEvent, Cause, to_text};
 use relais_protocol::alert_jobs::JobsWithoutSuccess;
 use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::feature::Feature;
@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// If a task is succeeding again with other arguments, its alert closes this long after the last failure. That is long enough for
 /// a failure on Friday to be listed on Monday.
 const EXPIRY_MS: u64 = 3 * DAY_MS;
-/// The input hash of a command. Its name already identifies its work.
+/// The input hash of a job whose name or command fully identifies its work.
 const ANY_INPUT: u64 = 0;
 
 fn hash_arguments(spec: &JobSpec) -> Option<u64> {
@@ -31,6 +31,15 @@ fn hash_arguments(spec: &JobSpec) -> Option<u64> {
     // A task in a chain takes further arguments from its parents.
     let parents: Vec<u128> = spec.options().depends_on.iter().map(|parent| parent.job.0).collect();
     Some(xxh3_64(format!("{payload} {parents:?}").as_bytes()))
+}
+
+fn hash_variables_and_files(spec: &JobSpec) -> u64 {
+    let payload: Value = serde_json::from_str(&spec.payload).unwrap_or_default();
+    let (env, stdin, files) = (&payload["env"], &payload["stdin"], spec.fields.files());
+    if env.is_null() && stdin.is_null() && files.is_none() {
+        return ANY_INPUT;
+    }
+    xxh3_64(to_text(&(env, stdin, files)).as_bytes())
 }
 
 /// Describes the jobs that an alert gives up on when it expires.
@@ -52,7 +61,10 @@ impl Ledger {
             // The inputs of an array aren't part of its spec.
             JobKind::External | JobKind::Custom if self.group_with_id(id).is_some() => None,
             JobKind::External | JobKind::Custom => hash_arguments(spec),
-            _ => Some(ANY_INPUT),
+            _ if !spec.name.is_empty() => Some(ANY_INPUT),
+            // Private values are encrypted, so they can't be compared.
+            _ if spec.fields.sealed().is_some() => None,
+            _ => Some(hash_variables_and_files(spec)),
         }
     }
 
@@ -120,14 +132,18 @@ impl Ledger {
     fn store_with_remaining_job(&mut self, mut state: AlertState) {
         let is_current = state.jobs.ids().any(|id| Some(id) == state.facts.whole);
         let newest = state.jobs.ids().next_back();
-        if let Some(id) = newest.filter(|_| !is_current) {
-            state.facts.whole = Some(id);
-            match self.job(id) {
+        if !is_current {
+            state.facts.whole = newest;
+            match newest.and_then(|id| self.job(id)) {
                 Some(job) if job.error.is_some() => {
                     state.facts.node = self.node_name_of(&job);
                     state.alert.cause = cause_of(&job);
                 }
-                _ => state.alert.cause.job = Some(id),
+                _ if newest.is_some() => state.alert.cause.job = newest,
+                _ => {
+                    let text = "the most recent jobs have succeeded, but earlier ones still haven't".to_owned();
+                    state.alert.cause = Cause { text, ..Cause::default() };
+                }
             }
         }
         self.store_alert(&state);

@@ -7,14 +7,14 @@ use relais_protocol::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_t
 use relais_protocol::alert_jobs::JobsWithoutSuccess;
 use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
 use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::record::Outcome;
+use relais_protocol::schedule::ALERT_TIMES_MAX;
 use relais_protocol::time::UnixMs;
 
 /// The most alerts of one group, and the most once the cluster has [`ALERTS_MAX`]. Further failures share one alert.
 const GROUP_MAX: usize = 1_000;
 const GROUP_MAX_WHEN_FULL: usize = 20;
-/// An alert keeps so many scheduled times that have failed.
-pub(super) const FAILED_TIMES_MAX: usize = 100;
 /// How long a client has to dismiss a failure that it showed at a terminal. If the client is gone, the message is sent after all.
 const FOLLOWER_GRACE_MS: u64 = 10_000;
 
@@ -90,9 +90,10 @@ impl Ledger {
         state.told.held_until = if waits_for_follower { self.now().plus(FOLLOWER_GRACE_MS) } else { UnixMs(0) };
         state.to = target.to;
 
-        if target.is_scheduled && event == AlertEvent::Failed {
+        // If a late run is cancelled, the message that closes the alert must say that it never succeeded.
+        if target.is_scheduled && (event == AlertEvent::Failed || self.entry_has(Feature::MissingWork)) {
             state.failed_times.extend(target.facts.time);
-            if state.failed_times.len() > FAILED_TIMES_MAX {
+            if state.failed_times.len() > ALERT_TIMES_MAX {
                 state.failed_times.pop_first();
             }
         }

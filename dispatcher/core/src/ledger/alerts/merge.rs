@@ -51,7 +51,12 @@ impl Ledger {
         };
         let own = self.alerts.states.get(&row.id.name);
 
-        let joined = own.cloned().into_iter().fold(incoming, join);
+        let joined = match own.cloned() {
+            // On a tie, the first copy wins. After a repeated chunk, that must be the one that already includes the other's count.
+            Some(own) if self.entry_has(Feature::MissingWork) => join(own, incoming),
+            Some(own) => join(incoming, own),
+            None => incoming,
+        };
         if own != Some(&joined) {
             self.store_alert(&joined);
         }

@@ -6,7 +6,6 @@
 //! | a run with its own parameters or time | its own success, or that of a run with the same input |
 //! | any run of a workflow | a success with the same period and parameters. The dispatcher's node finds it, since periods need cron |
 
-use super::list::FAILED_TIMES_MAX;
 use super::work::Target;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
@@ -16,7 +15,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::run::Run;
-use relais_protocol::schedule::{Schedule, ScheduleName};
+use relais_protocol::schedule::{ALERT_TIMES_MAX, Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 
 /// A recovery names so many times that still have no success.
@@ -32,7 +31,7 @@ fn times_without_success(state: &AlertState) -> String {
     let named: Vec<String> = state.failed_times.iter().skip(unnamed).map(UnixMs::to_string).collect();
     let mut text = format!("these times still have no successful run: {}", named.join(", "));
     if unnamed > 0 {
-        let at_least = if count + 1 >= FAILED_TIMES_MAX { "at least " } else { "" };
+        let at_least = if count + 1 >= ALERT_TIMES_MAX { "at least " } else { "" };
         text += &format!(", and {at_least}{unnamed} earlier ones");
     }
     text
@@ -133,6 +132,18 @@ impl Ledger {
             && state.alert.event == AlertEvent::Late
         {
             self.close_alert(state, ClosedBy::Lapse, "it was paused");
+        }
+    }
+
+    /// Closes the alert about a late run that was cancelled, unless its schedule is still late.
+    pub(in crate::ledger) fn alert_on_cancelled_run(&mut self, run: &Run) {
+        let target = self.target_of_stored_run(run);
+        if let Some(state) = self.open_alert_of(&target.subject, &target.work)
+            && (state.alert.event, state.alert.cause.job) == (AlertEvent::Late, Some(run.id))
+            && !self.is_still_late(&state, &target)
+        {
+            let note = format!("the late run was cancelled; {}", times_without_success(&state));
+            self.close_alert(state, ClosedBy::Lapse, note.trim_end_matches([';', ' ']));
         }
     }
 

@@ -206,8 +206,11 @@ impl Ledger {
                 self.count_failure(name, run.time);
                 self.alert_on_failed_run(run, self.cause_of_failure(decided_by));
             }
-            // A cancelled run can't become late any more.
-            Some(_) if self.entry_has(Feature::MissingWork) => _ = self.change_health(name, |_, _| {}),
+            Some(_) if self.entry_has(Feature::MissingWork) => {
+                // A cancelled run can't become late any more.
+                self.change_health(name, |_, _| {});
+                self.alert_on_cancelled_run(run);
+            }
             _ => {}
         }
     }

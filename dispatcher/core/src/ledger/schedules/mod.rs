@@ -412,10 +412,12 @@ impl Ledger {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         }
         self.mark_settled(&fire);
-        let DueSchedule { name, scheduled_at, fields, .. } = fire;
+        let DueSchedule { name, scheduled_at, mut fields, .. } = fire;
         let first = fields.time().copied().unwrap_or(scheduled_at);
         if self.entry_has(Feature::MissingWork) {
-            self.alert_on_missed_runs(&name, first..=scheduled_at, count);
+            let times = fields.missed_times().cloned().unwrap_or_else(|| vec![first, scheduled_at]);
+            fields.remove::<field::MissedTimes>();
+            self.alert_on_missed_runs(&name, &times, count);
         } else {
             self.owe(&name, first);
         }

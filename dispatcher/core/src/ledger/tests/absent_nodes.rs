@@ -103,6 +103,8 @@ fn a_broken_channel_is_reported_to_the_others_until_none_is_left() {
     assert_eq!(told, expected.map(|(summary, to)| (summary.to_owned(), to.to_owned())));
     assert!(fixture.ledger.are_all_channels_broken());
 
+    assert_eq!(fixture.ledger.report_channel("ops", None), None, "a test message doesn't count while others are stuck");
+    fixture.messages();
     fixture.apply(fixture.ledger.report_channel("ops", None).unwrap());
     assert!(!fixture.ledger.are_all_channels_broken());
 }

@@ -21,6 +21,7 @@ impl Fixture {
     fn miss(&mut self, count: u64) -> u64 {
         let mut missed = fire(&self.ledger, "s", self.now + count * 1_000);
         missed.fields.set(field::Time(UnixMs(self.now + 1_000)));
+        missed.fields.set(field::MissedTimes((1..=count).map(|nth| UnixMs(self.now + nth * 1_000)).collect()));
         let last = missed.scheduled_at.0;
         self.now = last + 2 * MINUTE_MS;
         self.apply(Record::ScheduleMissed(Box::new(missed), count));
@@ -64,6 +65,46 @@ fn a_missed_run_is_reported_and_only_its_own_success_is_a_recovery() {
     fixture.now += MINUTE_MS;
     assert_eq!(fixture.run(Succeeded), ["the alert for the missed runs of schedule s is closed"]);
     assert_eq!(fixture.status(), ScheduleStatus::Ok);
+}
+
+#[test]
+fn missed_runs_can_be_made_up_in_any_order() {
+    let mut fixture = Fixture::with_channel();
+    let last = fixture.miss(3);
+    for time in [last - 1_000, last, last] {
+        fixture.run_for_time(time, Succeeded);
+    }
+    assert_eq!(fixture.open_alerts(), ["schedule s missed a run"]);
+    assert_eq!(fixture.commands(), [format!("relais schedules trigger s --time {}", UnixMs(last - 2_000))]);
+    fixture.run_for_time(last - 2_000, Succeeded);
+    assert_eq!(fixture.open_alerts(), NOTHING);
+}
+
+#[test]
+fn cancelling_a_run_that_hangs_is_no_recovery() {
+    let mut fixture = Fixture::with_channel();
+    fixture.schedule(Overlap::Allow, late_after(5_000));
+    let hangs = JobId(fixture.fire());
+    fixture.run(Succeeded);
+    assert_eq!(fixture.after(5_000), ["schedule s is late"]);
+    assert_eq!(fixture.commands(), [format!("relais explain {hangs}")]);
+
+    fixture.apply(Record::Cancel { job: hangs, reason: String::new() });
+    fixture.end(hangs.0, AttemptOutcome::Cancelled);
+    assert_eq!(fixture.after(5_000), ["the alert for schedule s is closed"]);
+}
+
+#[test]
+fn a_command_without_a_name_only_recovers_with_the_same_variables() {
+    let mut fixture = Fixture::with_channel();
+    for (id, file, outcome, open) in [(1, "a", Failed, 1), (2, "b", Succeeded, 1), (3, "a", Succeeded, 0)] {
+        let Record::Submit(mut job) = submit(id, JobOptions::default()) else { unreachable!() };
+        job.spec.kind = "exec".into();
+        job.spec.payload = format!(r#"{{"command":["load"],"env":{{"FILE":"{file}"}}}}"#);
+        fixture.apply(Record::Submit(job));
+        fixture.end(id, outcome);
+        assert_eq!(fixture.open_alerts().len(), open, "after job {id}");
+    }
 }
 
 #[test]
@@ -138,6 +179,8 @@ fn a_bulk_retry_resolves_more_failures_than_an_alert_lists() {
     (1..=50).for_each(|id| fixture.run_task(id, id as u32, Failed));
     for id in (1..=50).rev() {
         assert_eq!(fixture.open_alerts().len(), 1, "job {id} has not succeeded yet");
+        let expected = if id > 30 { format!("retry {}", JobId(id)) } else { "--state failed,expired".to_owned() };
+        assert!(fixture.commands()[0].ends_with(&expected), "{:?}", fixture.commands());
         fixture.apply(Record::retry(JobId(id)));
         fixture.end(id, Succeeded);
     }
