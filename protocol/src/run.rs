@@ -1,10 +1,11 @@
 //! The runs of schedules. A run is the job or group of one scheduled time or trigger, with its `on_complete` job.
 
 use crate::ids::JobId;
+use crate::schedule::ALERT_TIMES_MAX;
 use crate::state::StateName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The most runs of a schedule that wait for their turn.
 pub const WAITING_RUNS_MAX: usize = 2_000;
@@ -50,6 +51,25 @@ pub struct Health {
     pub late_at: Option<UnixMs>,
     /// Whether it is late.
     pub is_late: bool,
+}
+
+/// The missed times that need an alert. Times that `overlap` would have skipped anyway are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MissedRuns {
+    pub count: u64,
+    /// The most recent of them, oldest first.
+    pub times: VecDeque<UnixMs>,
+}
+
+impl MissedRuns {
+    /// Adds a time that is later than all others.
+    pub fn add(&mut self, time: UnixMs) {
+        self.count += 1;
+        self.times.push_back(time);
+        if self.times.len() > ALERT_TIMES_MAX {
+            self.times.pop_front();
+        }
+    }
 }
 
 /// The parameters of a run: the hash of each name, with the hash of its value.

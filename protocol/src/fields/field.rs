@@ -323,6 +323,6 @@ fields! {
     pub DrainingSince(UnixMs) as draining_since, since MissingWork, of [NodeRow];
     /// Of a job: somebody is following it, so its alert waits briefly to let the client dismiss it.
     pub Followed(()) as followed, since MissingWork, of [JobSpec];
-    /// Of missed times: the most recent ones, oldest first. Only their alert stores them.
-    pub MissedTimes(Vec<UnixMs>) as missed_times, since MissingWork, of [Firing];
+    /// Of missed times: those that need an alert. The schedule's log doesn't store this.
+    pub MissedRuns(run::MissedRuns) as missed_runs, since MissingWork, of [Firing];
 }

@@ -15,7 +15,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("AuditEntry", "scope"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project scope"),
-    ("DueSchedule", "time missed_times"),
+    ("DueSchedule", "time missed_runs"),
     ("Finish", "usage"),
     ("Firing", "time ended key_held"),
     ("FiringLog", "health waiting last_successes"),

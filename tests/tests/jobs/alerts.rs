@@ -72,6 +72,7 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     cluster.fail_over();
 
     let missed_at = cluster.now().plus(8_000);
+    let missed_time = missed_at.in_zone("UTC").strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let cron = missed_at.in_zone("UTC").strftime("%S %M %H %d %m *").to_string();
     put(
         &cluster,
@@ -93,13 +94,14 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     cluster.retry_until_accepted("PATCH", "/v1/schedules/hanging", &json!({"alert": null}));
     gate.open();
     std::fs::write(repaired, "").unwrap();
-    cluster.retry_until_accepted("POST", "/v1/schedules/missed:trigger", &json!({}));
+    cluster.retry_until_accepted("POST", "/v1/schedules/missed:trigger", &json!({"time": missed_time}));
     receiver.open();
+    let is_recovery = |headline: &str| headline.ends_with("has recovered") || headline.ends_with("succeeded");
     cluster.until("all messages", |cluster| {
         let list = get(cluster, "alerts");
         // The message about a recovery can follow the end of its alert by some seconds.
         let recoveries =
-            received(&receiver, "/hook", webhook).iter().filter(|text| text.contains("has recovered")).count();
+            received(&receiver, "/hook", webhook).iter().filter(|text| is_recovery(headline(text))).count();
         let is_sent = recoveries == 3 && get(cluster, "alerts")["undelivered"] == json!([]);
         (is_sent && list["alerts"] == json!([])).then_some(())
     });
@@ -113,7 +115,7 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
             |name: &str| texts.iter().map(|text| headline(text)).filter(|line| line.contains(name)).collect::<Vec<_>>();
         assert_eq!(of("failing"), ["schedule failing has failed", "schedule failing has recovered"]);
         assert_eq!(of("hanging"), ["schedule hanging is late", "schedule hanging has recovered"]);
-        assert_eq!(of("missed"), ["schedule missed is late", "schedule missed has recovered"]);
+        assert_eq!(of("missed"), ["schedule missed missed a run", "the missed runs of schedule missed succeeded"]);
         assert_eq!(texts.len(), 6, "{texts:#?}");
         let failure = texts.iter().find(|text| text.contains("has failed")).unwrap();
         assert!(

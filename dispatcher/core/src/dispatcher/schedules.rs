@@ -18,9 +18,8 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{
-    ALERT_TIMES_MAX, CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow,
-};
+use relais_protocol::run::MissedRuns;
+use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -59,29 +58,34 @@ struct ActiveSchedule {
 #[derive(Default)]
 struct MissedTimes {
     /// The newest ones, as many as the schedule wants to make up for.
-    kept: VecDeque<UnixMs>,
+    kept: VecDeque<LateTime>,
     /// The newest of the remaining ones, and their number.
     dropped: Option<(UnixMs, u64)>,
-    /// The newest of those, for their alert.
-    recently_dropped: VecDeque<UnixMs>,
+    to_report: MissedRuns,
     first: Option<UnixMs>,
 }
 
+#[derive(Clone, Copy)]
+struct LateTime {
+    scheduled_at: UnixMs,
+    /// Whether only the overlap policy can keep it from running. That is intended, so it needs no alert.
+    yields_to_overlap: bool,
+}
+
 impl MissedTimes {
-    fn add(&mut self, scheduled_at: UnixMs, kept_max: usize) {
-        self.first.get_or_insert(scheduled_at);
-        self.kept.push_back(scheduled_at);
+    fn add(&mut self, time: LateTime, kept_max: usize) {
+        self.first.get_or_insert(time.scheduled_at);
+        self.kept.push_back(time);
         self.keep_newest(kept_max);
     }
 
     fn keep_newest(&mut self, kept_max: usize) {
         while self.kept.len() > kept_max
-            && let Some(dropped) = self.kept.pop_front()
+            && let Some(LateTime { scheduled_at, yields_to_overlap }) = self.kept.pop_front()
         {
-            self.dropped = Some((dropped, self.dropped.map_or(1, |(_, count)| count + 1)));
-            self.recently_dropped.push_back(dropped);
-            if self.recently_dropped.len() > ALERT_TIMES_MAX {
-                self.recently_dropped.pop_front();
+            self.dropped = Some((scheduled_at, self.dropped.map_or(1, |(_, count)| count + 1)));
+            if !yields_to_overlap {
+                self.to_report.add(scheduled_at);
             }
         }
     }
@@ -126,7 +130,9 @@ impl ActiveSchedule {
             }
             *budget -= 1;
             if now.since(scheduled_at) > ON_TIME_MS {
-                self.late.add(scheduled_at, self.late_runs_max(scheduled_at, now, resumed_at));
+                let kept_max = self.late_runs_max(scheduled_at, now, resumed_at);
+                let yields_to_overlap = self.missed == Missed::Skip && self.is_exclusive && kept_max > 0;
+                self.late.add(LateTime { scheduled_at, yields_to_overlap }, kept_max);
             } else {
                 if self.missed == Missed::Skip && self.is_exclusive {
                     // A late run would take the place of this one, or be cancelled by it.
@@ -146,12 +152,12 @@ impl ActiveSchedule {
         if let Some((scheduled_at, count)) = late.dropped {
             let mut fields: Fields<_> = late.first.map(field::Time).into_iter().collect();
             if Feature::MissingWork.is_in(ledger.rules()) {
-                fields.set(field::MissedTimes(late.recently_dropped.into()));
+                fields.set(field::MissedRuns(late.to_report));
             }
             records
                 .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }
-        records.extend(late.kept.into_iter().map(|scheduled_at| self.fire_record(name, scheduled_at)));
+        records.extend(late.kept.into_iter().map(|time| self.fire_record(name, time.scheduled_at)));
     }
 
     fn fire_record(&self, name: &ScheduleName, scheduled_at: UnixMs) -> Record {

@@ -5,13 +5,14 @@ use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::run::MissedRuns;
 use relais_protocol::schedule::{ALERT_TIMES_MAX, ScheduleName};
-use relais_protocol::time::UnixMs;
 
 impl Ledger {
-    /// Reports `count` missed times. `times` contains the most recent ones, oldest first.
-    pub(in crate::ledger) fn alert_on_missed_runs(&mut self, name: &ScheduleName, times: &[UnixMs], count: u64) {
-        let (Some(&first), Some(&last)) = (times.first(), times.last()) else { return };
+    /// Opens or extends a schedule's alert about missed runs.
+    pub(in crate::ledger) fn alert_on_missed_runs(&mut self, name: &ScheduleName, missed: MissedRuns) {
+        let MissedRuns { count, times } = missed;
+        let (Some(&first), Some(&last)) = (times.front(), times.back()) else { return };
         let was_paused = last <= self.resumed_at() && !self.is_before_restore(first);
         if was_paused || is_planted("missed-runs-untold") {
             return;

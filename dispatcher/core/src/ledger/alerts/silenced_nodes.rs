@@ -10,6 +10,7 @@ use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::role::JobRole;
+use relais_protocol::silence::Silence;
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -23,7 +24,8 @@ impl Ledger {
     pub(super) fn end_of_node_silences(&self, state: &AlertState) -> Option<UnixMs> {
         let end_of = |node: NodeId| self.end_of_silence(&Subject::Node(self.node(node)?.name.clone()));
         // Reading the jobs is expensive, and usually no node is silenced.
-        if state.work.kind == WorkKind::MissedRuns || self.nodes().all(|row| end_of(row.id).is_none()) {
+        let is_for_node = |silence: Silence| matches!(silence.target, Subject::Node(_)) && silence.until > self.now();
+        if state.work.kind == WorkKind::MissedRuns || !self.silences().any(is_for_node) {
             return None;
         }
 

@@ -34,7 +34,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::run::{Health, Run};
+use relais_protocol::run::{Health, MissedRuns, Run};
 use relais_protocol::schedule::{
     DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, KEY_HELD_ELSEWHERE, Missed,
     SCHEDULES_MAX, Schedule, ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
@@ -415,9 +415,11 @@ impl Ledger {
         let DueSchedule { name, scheduled_at, mut fields, .. } = fire;
         let first = fields.time().copied().unwrap_or(scheduled_at);
         if self.entry_has(Feature::MissingWork) {
-            let times = fields.missed_times().cloned().unwrap_or_else(|| vec![first, scheduled_at]);
-            fields.remove::<field::MissedTimes>();
-            self.alert_on_missed_runs(&name, &times, count);
+            // The record lacks the details if it was proposed just before an upgrade was finished.
+            let known = fields.missed_runs().cloned();
+            let missed = known.unwrap_or_else(|| MissedRuns { count, times: [first, scheduled_at].into() });
+            fields.remove::<field::MissedRuns>();
+            self.alert_on_missed_runs(&name, missed);
         } else {
             self.owe(&name, first);
         }

@@ -3,10 +3,12 @@
 use super::merge::split_pair;
 use super::schedules::{fire, name};
 use super::*;
+use crate::dispatcher::schedules::Schedules;
 use AttemptOutcome::{Failed, Succeeded};
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::fields::field;
+use relais_protocol::run::MissedRuns;
 use relais_protocol::schedule::{Overlap, Schedule};
 
 const MINUTE_MS: u64 = 60_000;
@@ -21,7 +23,8 @@ impl Fixture {
     fn miss(&mut self, count: u64) -> u64 {
         let mut missed = fire(&self.ledger, "s", self.now + count * 1_000);
         missed.fields.set(field::Time(UnixMs(self.now + 1_000)));
-        missed.fields.set(field::MissedTimes((1..=count).map(|nth| UnixMs(self.now + nth * 1_000)).collect()));
+        let times = (1..=count).map(|nth| UnixMs(self.now + nth * 1_000)).collect();
+        missed.fields.set(field::MissedRuns(MissedRuns { count, times }));
         let last = missed.scheduled_at.0;
         self.now = last + 2 * MINUTE_MS;
         self.apply(Record::ScheduleMissed(Box::new(missed), count));
@@ -65,6 +68,22 @@ fn a_missed_run_is_reported_and_only_its_own_success_is_a_recovery() {
     fixture.now += MINUTE_MS;
     assert_eq!(fixture.run(Succeeded), ["the alert for the missed runs of schedule s is closed"]);
     assert_eq!(fixture.status(), ScheduleStatus::Ok);
+}
+
+#[test]
+fn times_that_overlap_drops_after_a_short_outage_are_quiet() {
+    for (outage_s, reported) in [(30, None), (100, Some(40))] {
+        let mut fixture = Fixture::with_channel();
+        fixture.schedule(Overlap::Forbid, |_| {});
+        let mut timer = Schedules::default();
+        timer.begin(&fixture.ledger);
+
+        fixture.now += outage_s * 1_000;
+        for record in timer.due(&fixture.ledger, UnixMs(fixture.now)).concat() {
+            fixture.apply(record);
+        }
+        assert_eq!(fixture.messages().first().map(|message| message.contents.new_failures), reported);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,13 @@ fn input_of(job: &Job) -> Option<Input> {
 /// Checks that the messages have counted each scheduled time that got no run. Failed runs are checked by [`Truth::check_counts`].
 pub(super) fn check_missed_times(ledger: &Ledger, messages: &[&AlertMessage], channel: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (row, log) in ledger.schedules().filter(|(row, _)| row.schedule.fields.alert().is_some()) {
+    // Of the times that a short outage delays, these schedules run only the newest, on purpose.
+    let drops_on_purpose = |schedule: &Schedule| {
+        schedule.missed == Missed::Skip && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace)
+    };
+    let is_checked = |schedule: &Schedule| schedule.fields.alert().is_some() && !drops_on_purpose(schedule);
+
+    for (row, log) in ledger.schedules().filter(|(row, _)| is_checked(&row.schedule)) {
         let subject = Ledger::subject_of_definition(&row.schedule);
         let is_about_it =
             |state: &&AlertState| state.alert.subject == subject && state.work.kind == WorkKind::MissedRuns;
