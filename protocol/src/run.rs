@@ -1,7 +1,6 @@
 //! The runs of schedules. A run is the job or group of one scheduled time or trigger, with its `on_complete` job.
 
 use crate::ids::JobId;
-use crate::schedule::ALERT_TIMES_MAX;
 use crate::state::StateName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -9,6 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// The most runs of a schedule that wait for their turn.
 pub const WAITING_RUNS_MAX: usize = 2_000;
+/// The most scheduled times without a success that an alert remembers.
+pub const ALERT_TIMES_MAX: usize = 100;
 
 /// The run that a job belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -18,8 +18,6 @@ use std::fmt;
 pub const FIRINGS_KEPT: usize = 100;
 /// The most missed times that `missed: all` makes up for, the newest. Earlier ones are only counted.
 pub const CATCH_UP_MAX: usize = 1_000;
-/// The most scheduled times without a success that an alert remembers.
-pub const ALERT_TIMES_MAX: usize = 100;
 /// The most schedules in a cluster.
 pub const SCHEDULES_MAX: usize = 10_000;
 /// The most jobs of a schedule that are tracked as possibly unfinished, the newest.

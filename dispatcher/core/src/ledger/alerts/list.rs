@@ -9,7 +9,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Wo
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::record::Outcome;
-use relais_protocol::schedule::ALERT_TIMES_MAX;
+use relais_protocol::run::ALERT_TIMES_MAX;
 use relais_protocol::time::UnixMs;
 
 /// The most alerts of one group, and the most once the cluster has [`ALERTS_MAX`]. Further failures share one alert.

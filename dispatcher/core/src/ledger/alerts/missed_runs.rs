@@ -5,8 +5,8 @@ use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
-use relais_protocol::run::MissedRuns;
-use relais_protocol::schedule::{ALERT_TIMES_MAX, ScheduleName};
+use relais_protocol::run::{ALERT_TIMES_MAX, MissedRuns};
+use relais_protocol::schedule::ScheduleName;
 
 impl Ledger {
     /// Opens or extends a schedule's alert about missed runs.

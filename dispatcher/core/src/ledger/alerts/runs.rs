@@ -14,8 +14,8 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::ErrorKind;
-use relais_protocol::run::Run;
-use relais_protocol::schedule::{ALERT_TIMES_MAX, Schedule, ScheduleName};
+use relais_protocol::run::{ALERT_TIMES_MAX, Run};
+use relais_protocol::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 
 /// A recovery names so many times that still have no success.
