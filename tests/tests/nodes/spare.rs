@@ -199,7 +199,13 @@ fn replaces_a_lost_non_voter(cluster: &mut Cluster, spare_before: usize) {
     assert!(!voting.contains(&spare_after), "who votes keeps its journal");
     let later = cluster.nodes[spare_after].submit(&json!({"kind": "noop", "payload": {}}));
     assert_eq!(cluster.await_state(&later, "succeeded")["id"], later.as_str());
-    let row = cluster.nodes[spare_after].read(&format!("/v1/jobs/{id}?consistency=local")).expect("a job");
+
+    // The restarted node is without a replica for a moment too. Once it has one again, its local reads may lag behind.
+    let row = cluster.until("a read from a node that stays without a replica", |cluster| {
+        let at = spare(cluster, &(0..NODES).collect::<Vec<_>>());
+        let row = cluster.nodes[at].read(&format!("/v1/jobs/{id}?consistency=local"))?;
+        journal(cluster, at)?.contains("has none").then_some(row)
+    });
     assert_eq!(row["state"], "succeeded", "it has a voter answer, and not what it once knew");
 }
 
