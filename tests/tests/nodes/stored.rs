@@ -172,7 +172,6 @@ impl Opened {
         for (target, shown) in answers {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
             let shown = &if is_restored_alert { with_unknown_outcomes(shown) } else { shown.clone() };
-            let shown = &self.with_working_commands(shown);
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
@@ -181,7 +180,8 @@ impl Opened {
                     let alerts = answer["alerts"].as_array_mut().expect("alerts");
                     alerts.retain(|alert| alert["subject"] != "service" || alert["error"] != "the cluster is paused");
                 }
-                found = difference(&answer, shown);
+                // A restore can end a run at any moment, which changes the command again.
+                found = difference(&answer, &self.with_working_commands(shown));
                 found.is_none().then_some(())
             });
             assert_eq!(found, None, "{target}");
