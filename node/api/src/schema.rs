@@ -12,7 +12,7 @@ use relais_protocol::settings::{OUTPUT_COPIES_MAX, Settings as All};
 use relais_protocol::state::StateName;
 use relais_spec::description::{documents, job, payload};
 use relais_spec::{described, schemas};
-use relais_workflow::description::WORKFLOW;
+use relais_workflow::definition::description::WORKFLOW;
 use serde_json::{Map, Value, json};
 
 schemas! {

@@ -29,7 +29,8 @@ use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
-use relais_workflow::{ValidWorkflow, Workflow, check_scan, cursors, data_steps, possible_jobs};
+use relais_workflow::files::store;
+use relais_workflow::{ValidWorkflow, Workflow, check_scan, cursors, possible_jobs};
 use view::{WorkflowPage, WorkflowView};
 
 /// Returns a stored workflow that the caller may use. The ledger should be current.
@@ -126,7 +127,7 @@ pub(crate) fn check(
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
     let of_files = schedule.definition().watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
-    problems.extend(data_steps::check_store(&access, &workflow.definition).err().map(Problem::from));
+    problems.extend(store::check_store(&access, &workflow.definition).err().map(Problem::from));
     warnings.extend(reloads::warnings(&ledger, caller, &workflow, planned));
     drop(ledger);
     let source = || api.backend.ledger();

@@ -15,7 +15,7 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_worker::executor::InputError;
 use relais_worker::mask::traces;
 use relais_workflow::Versions;
-use relais_workflow::earlier_secrets::EarlierSecrets;
+use relais_workflow::files::earlier_secrets::EarlierSecrets;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::OnceCell;

@@ -18,7 +18,8 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::Mono;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
-use relais_workflow::{Versions, data_steps};
+use relais_workflow::Versions;
+use relais_workflow::files::store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -100,7 +101,7 @@ impl KeptStores {
     fn to_write(&self, id: JobId, versions: &Versions) -> Result<Vec<Used>, String> {
         let run = self.node.ledger.read().job(id).ok_or("its run was deleted")?;
         let workflow = versions.of(&|| self.node.ledger.read(), &run.spec)?;
-        let store = data_steps::store_of(&workflow).or_else(|| self.node.ledger.read().settings().keep_in.clone());
+        let store = store::store_of(&workflow).or_else(|| self.node.ledger.read().settings().keep_in.clone());
         Ok(vec![Used { run: id, store: store.ok_or(NO_STORE)? }])
     }
 

@@ -9,7 +9,7 @@ use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
 use relais_worker::executor::InputError;
-use relais_workflow::receipts;
+use relais_workflow::run::receipts;
 
 /// The exit code with which the engine leaves the next attempt to a person.
 const FINAL: i32 = 2;

@@ -30,8 +30,8 @@ pub use reloads::WatchedFolder;
 pub use steps::{possible_jobs, sample_job};
 pub use watch::check_scan;
 
+use crate::definition::description::names_at;
 use crate::definition::{Step, Workflow, Written, data};
-use crate::description::names_at;
 use fields::{ERRORS_MAX, check_fields, member_pointer};
 use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, JobFile};

@@ -14,6 +14,7 @@ mod arrival;
 mod changes;
 mod discovery;
 mod edit;
+mod identity;
 mod moves;
 mod open;
 mod schedules;

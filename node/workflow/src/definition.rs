@@ -6,6 +6,11 @@
 //!
 //! The stored text has the hashes of the files in place of their contents. So its own hash covers the whole version.
 
+pub mod description;
+pub mod params;
+pub mod vars;
+
+pub(crate) mod allowed_names;
 mod cursors;
 pub(crate) mod data;
 mod expectation;
@@ -23,8 +28,8 @@ pub use kinds::StepKind;
 pub use starts::Hook;
 pub use step::Step;
 
+use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
-use crate::params::Param;
 use relais_core::ledger::Ledger;
 use relais_protocol::file::pieces_of;
 use relais_protocol::workflow::Version;

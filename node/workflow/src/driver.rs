@@ -3,16 +3,19 @@
 //! All that it remembers can be read from the ledger again. So a new dispatcher begins with an empty one, and so does a
 //! dispatcher whose records were lost.
 
-use crate::basis::{self, Executions};
+use crate::definition::params;
 use crate::definition::{Workflow, summary};
-use crate::rules::{Gate, gate_in, is_unfinished_in};
-use crate::stale_approvals::cancel_stale_approvals;
-use crate::state::{Progress, Source, StepState};
-use crate::turns::{Admission, Turns};
-use crate::versions::Versions;
-use crate::waits::Waits;
-use crate::work::Decision;
-use crate::{cursors, failure, followers, interruption, params, trials};
+use crate::links::followers;
+use crate::links::waits::Waits;
+use crate::run::basis::{self, Executions};
+use crate::run::locks::{Admission, Turns};
+use crate::run::rules::{Gate, gate_in, is_unfinished_in};
+use crate::run::stale_approvals::cancel_stale_approvals;
+use crate::run::state::{Progress, Source, StepState};
+use crate::run::versions::Versions;
+use crate::run::work::Decision;
+use crate::run::{failure, interruption};
+use crate::{cursors, trials};
 use relais_core::ledger::{Event, RunEntry};
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
@@ -94,7 +97,7 @@ struct OpenRun {
     /// The steps that have ended, but whose [`basis`] is not confirmed yet. Until then they count as open.
     unconfirmed: BTreeSet<usize>,
     execution_hashes: BTreeMap<usize, basis::Hashes>,
-    /// The steps that count as failed despite a [late success](crate::at_most_once), each with a step that acted on the failure.
+    /// The steps that count as failed despite a [late success](crate::run::at_most_once), each with a step that acted on the failure.
     handled_failures: BTreeMap<usize, usize>,
 }
 

@@ -3,17 +3,21 @@
 //! Jinja's own rules forgive too much for work that nobody watches: `"7" > 50` is true there, and a misspelt field is empty.
 //! Here, values of different types don't mix, and a missing field is an error.
 
+pub(crate) mod dates;
+pub(crate) mod template;
+pub(crate) mod value_type;
+
 mod eval;
 mod fuel;
 mod functions;
 mod operators;
 mod parser;
 
-pub(crate) use crate::value_type::Type;
 pub(crate) use eval::Scope;
 pub(crate) use fuel::{FUEL_BYTES, Fuel};
 pub(crate) use operators::is_equal;
 pub(crate) use parser::parse;
+pub(crate) use value_type::Type;
 
 use functions::Function;
 use relais_spec::json::Json;

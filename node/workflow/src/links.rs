@@ -1,12 +1,21 @@
 //! Compares definitions with the workflows that they name: finds cycles, unknown workflows, and wrong parameters.
 
+pub mod awaited;
+pub mod periods;
+pub mod same_work;
+
+pub(crate) mod followers;
+pub(crate) mod period_alerts;
+pub(crate) mod run_times;
+pub(crate) mod waits;
+
 mod pairing;
 mod staging;
 
 use crate::definition::links::{After, Followed, Wait};
 use crate::definition::{Step, Workflow};
+use crate::expression::template::OPEN;
 use crate::names::unknown;
-use crate::template::OPEN;
 use relais_protocol::link::{DEPTH_MAX, Links};
 use relais_spec::json::Json;
 use relais_spec::spelling::nearest;

@@ -8,7 +8,7 @@ use relais_protocol::record::Record;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, RunRecord};
 use relais_tests::runs_in_memory::RunsInMemory;
-use relais_workflow::rounds::{self, Wish};
+use relais_workflow::run::rounds::{self, Wish};
 use relais_workflow::{Versions, remaining_at_most_once_steps};
 use serde_json::{Value, json};
 

@@ -21,7 +21,8 @@ use relais_spec::project::Findings;
 use relais_spec::service::{RawService, pointer_in_service};
 use relais_spec::spelling::nearest;
 use relais_spec::{Cause, SpecError, Warning, json};
-use relais_workflow::{ValidWorkflow, Workflow, check_scan, data_steps, links, possible_jobs};
+use relais_workflow::files::store;
+use relais_workflow::{ValidWorkflow, Workflow, check_scan, links, possible_jobs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -192,7 +193,7 @@ impl Checker {
             problems.extend(check_scan(watch, |scan| self.job(scan, "/on/files")).err().map(Problem::from));
         }
         self.assume(definition.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)), "");
-        problems.extend(unless_missing(data_steps::check_store(&self.access(), definition)).err().map(Problem::from));
+        problems.extend(unless_missing(store::check_store(&self.access(), definition)).err().map(Problem::from));
         problems.extend(self.alert(schedule.fields.alert(), &schedule.job.queue).err());
         Problem::first_or_all(problems)
     }

@@ -110,7 +110,7 @@ impl Needs {
         }
         needs.add(&schedule.job.queue, workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)));
 
-        for (queue, keep_in) in relais_workflow::data_steps::store_uses(workflow) {
+        for (queue, keep_in) in relais_workflow::files::store::store_uses(workflow) {
             needs.add(&queue, [DocumentKind::Connection.named(&keep_in.connection)]);
         }
         if let Some(watch) = schedule.definition().watch() {

@@ -15,7 +15,7 @@ use relais_protocol::role::rules::Repeat;
 use relais_protocol::spec::RetryPolicy;
 use relais_protocol::state::{JobState, StateName};
 use relais_spec::Warning;
-use relais_workflow::state::StepState;
+use relais_workflow::run::state::StepState;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -19,7 +19,7 @@ use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::Warning;
 use relais_spec::json;
-use relais_workflow::rounds::MAY_REPEAT_WORK;
+use relais_workflow::run::rounds::MAY_REPEAT_WORK;
 use serde::Deserialize;
 use std::collections::HashSet;
 use utoipa::ToSchema;

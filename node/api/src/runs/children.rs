@@ -2,9 +2,9 @@
 
 use crate::Api;
 use relais_protocol::job::Job;
-use relais_workflow::children;
-use relais_workflow::rounds::{Plan, Repetition};
-use relais_workflow::state::unfinished_children;
+use relais_workflow::run::children;
+use relais_workflow::run::rounds::{Plan, Repetition};
+use relais_workflow::run::state::unfinished_children;
 use relais_workflow::trials;
 
 /// A preview looks at so many children of one step, and at so many in all. The items of a step mostly fail alike.

@@ -13,7 +13,7 @@ use relais_protocol::retention::{self, StepOutcome};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
-use relais_workflow::params;
+use relais_workflow::definition::params;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

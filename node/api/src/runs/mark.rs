@@ -11,9 +11,10 @@ use actix_web::http::StatusCode;
 use relais_protocol::fields::field;
 use relais_protocol::workflow::{Mark, Marks};
 use relais_spec::json::{self, Json, Object};
-use relais_workflow::rounds::Wish;
-use relais_workflow::state::StepState;
-use relais_workflow::{Workflow, marks};
+use relais_workflow::Workflow;
+use relais_workflow::run::marks;
+use relais_workflow::run::rounds::Wish;
+use relais_workflow::run::state::StepState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

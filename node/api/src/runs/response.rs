@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use relais_protocol::job::Job;
 use relais_workflow::Workflow;
-use relais_workflow::state::StepState;
+use relais_workflow::run::state::StepState;
 use std::io;
 use std::sync::Arc;
 

@@ -19,8 +19,9 @@ use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::RunChange;
 use relais_spec::json;
-use relais_workflow::rounds::{self, Plan, PlanError, Reason, Repetition, Wish};
-use relais_workflow::{params, trials};
+use relais_workflow::definition::params;
+use relais_workflow::run::rounds::{self, Plan, PlanError, Reason, Repetition, Wish};
+use relais_workflow::trials;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

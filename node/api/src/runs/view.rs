@@ -12,8 +12,10 @@ use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
 use relais_protocol::state::{JobState, StateName};
 use relais_spec::json::Json;
-use relais_workflow::state::{Progress, StepState, groups_of, results_of};
-use relais_workflow::{Step, StepKind, Versions, Workflow, cursors, describe_wait, params, turns};
+use relais_workflow::definition::params;
+use relais_workflow::run::locks;
+use relais_workflow::run::state::{Progress, StepState, groups_of, results_of};
+use relais_workflow::{Step, StepKind, Versions, Workflow, cursors, describe_wait};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -329,7 +331,7 @@ impl RunStep {
 
 /// The first steps of a run say for which other run they wait.
 fn describe_turn(ledger: &Ledger, workflow: &Workflow, run: &Job, step: &Step) -> Option<String> {
-    let other = if step.needs.is_empty() { turns::run_before(ledger, workflow, run)? } else { return None };
+    let other = if step.needs.is_empty() { locks::run_before(ledger, workflow, run)? } else { return None };
     Some(format!("it waits for the end of run {other}, which uses the same cursor or target"))
 }
 

@@ -9,8 +9,10 @@ use relais_protocol::schedule::{Firing, FiringOutcome, Schedule};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
-use relais_workflow::periods::{PERIOD_MS_MAX, Period};
-use relais_workflow::{Workflow, params, same_work};
+use relais_workflow::Workflow;
+use relais_workflow::definition::params;
+use relais_workflow::links::periods::{PERIOD_MS_MAX, Period};
+use relais_workflow::links::same_work;
 use std::collections::HashSet;
 
 /// A workflow without a schedule has each midnight.

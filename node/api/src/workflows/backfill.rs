@@ -18,7 +18,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
-use relais_workflow::params;
+use relais_workflow::definition::params;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -12,7 +12,8 @@ use relais_protocol::record::{Outcome, Record};
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
-use relais_workflow::{Workflow, params};
+use relais_workflow::Workflow;
+use relais_workflow::definition::params;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

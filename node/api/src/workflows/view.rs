@@ -13,7 +13,7 @@ use relais_protocol::link::Links;
 use relais_protocol::schedule::ScheduleName;
 use relais_spec::Warning;
 use relais_spec::json::Json;
-use relais_workflow::awaited;
+use relais_workflow::links::awaited;
 use relais_workflow::links::followed_in_words;
 use serde::Serialize;
 use serde_json::value::RawValue;

@@ -3,7 +3,7 @@
 use crate::submit::input::tree::Node;
 use relais_spec::description::types::{record, text};
 use relais_spec::description::{Field, Type, documents};
-use relais_workflow::description::WORKFLOW;
+use relais_workflow::definition::description::WORKFLOW;
 use std::sync::LazyLock;
 
 /// The key that has a document's name, and the type of that document. A service can have a `queue`, so queues are last.

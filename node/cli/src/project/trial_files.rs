@@ -3,7 +3,7 @@
 use super::documents::{self, Document, Documents};
 use crate::failure::Failure;
 use relais_spec::json::Json;
-use relais_workflow::vars::Filler;
+use relais_workflow::definition::vars::Filler;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

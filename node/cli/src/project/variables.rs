@@ -10,7 +10,7 @@ use relais_protocol::document::check_name;
 use relais_spec::json::{Json, escaped};
 use relais_spec::project::DEFAULT_ENVIRONMENT;
 use relais_spec::spelling::nearest;
-use relais_workflow::vars::{self, Filler};
+use relais_workflow::definition::vars::{self, Filler};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -4,7 +4,7 @@
 
 use crate::definition::StepKind;
 use crate::expression::Expr;
-use crate::template::each_expression;
+use crate::expression::template::each_expression;
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
 

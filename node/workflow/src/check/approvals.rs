@@ -3,8 +3,8 @@
 use super::truth::Facts;
 use crate::definition::{StepKind, Workflow};
 use crate::expression::{Expr, Fuel};
-use crate::rules::{Gate, gate};
-use crate::state::Progress;
+use crate::run::rules::{Gate, gate};
+use crate::run::state::Progress;
 use relais_protocol::workflow::Skip;
 use relais_spec::Warning;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Lets an expression name a table or a column only if the author has listed its values, or has given `allowed_names`.
 
 use super::fields::member_pointer;
-use crate::allowed_names::FIELD;
+use crate::definition::allowed_names::FIELD;
 use crate::definition::{Step, Workflow};
-use crate::template::{self, OPEN, Place, paths_in};
+use crate::expression::template::{self, OPEN, Place, paths_in};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 

@@ -5,9 +5,9 @@ use super::expressions::{Names, STATES, check_expression};
 use super::fields::{ERRORS_MAX, member_pointer};
 use super::truth::{Variable, constant};
 use crate::definition::{StepKind, Workflow, Written};
+use crate::expression::template::{self, Place, Text};
 use crate::expression::{Expr, Fuel, Operator, Type, is_equal};
 use crate::names::unknown;
-use crate::template::{self, Place, Text};
 use relais_spec::Warning;
 use relais_spec::json::Json;
 

@@ -2,7 +2,7 @@
 
 use crate::definition::kinds::copy::written_ends;
 use crate::definition::{Step, Workflow};
-use crate::template::paths_in;
+use crate::expression::template::paths_in;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 

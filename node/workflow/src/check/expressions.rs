@@ -2,10 +2,10 @@
 
 use super::fields::{ERRORS_MAX, member_pointer};
 use crate::definition::Hook;
+use crate::definition::params::Param;
+use crate::expression::template::{self, OPEN, Place, Text};
 use crate::expression::{Expr, Fuel, Operator, Type};
 use crate::names::unknown;
-use crate::params::Param;
-use crate::template::{self, OPEN, Place, Text};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 

@@ -4,9 +4,11 @@
 use super::expressions::{Names, check_value};
 use super::fields::check_fields;
 use crate::definition::links::{After, Followed, SAMPLE_TIME, Wait, duration_ms};
+use crate::definition::params;
 use crate::definition::{Step, Workflow, Written};
-use crate::template::{OPEN, Place};
-use crate::{dates, params, run_times, same_work};
+use crate::expression::dates;
+use crate::expression::template::{OPEN, Place};
+use crate::links::same_work;
 use relais_protocol::fields::field;
 use relais_protocol::link::Links;
 use relais_protocol::schedule::{DefinitionKind, ScheduleName};
@@ -135,7 +137,7 @@ fn check_times(work: &Json, pointer: &str, errors: &mut FieldErrors) {
         let error = match &*field {
             "duration" => duration_ms(&value).err(),
             "shift" => dates::shift(SAMPLE_TIME, &text, "UTC").err(),
-            "time" | "until" => run_times::parse(&text, "UTC").err(),
+            "time" | "until" => dates::parse(&text, "UTC").err(),
             _ => None,
         };
         if let Some(why) = error {

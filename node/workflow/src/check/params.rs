@@ -1,8 +1,8 @@
 //! Checks the field `params`.
 
 use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
+use crate::definition::params::{Param, TYPES};
 use crate::names::{Ordered, unknown};
-use crate::params::{Param, TYPES};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 

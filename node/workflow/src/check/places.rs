@@ -3,7 +3,7 @@
 use super::choices;
 use crate::definition::job::Expressions;
 use crate::definition::{Step, StepKind};
-use crate::template::{OPEN, Place};
+use crate::expression::template::{OPEN, Place};
 use relais_spec::json::Json;
 
 /// The programs whose first argument that is no option is code, or the name of a file with code.

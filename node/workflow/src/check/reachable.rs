@@ -1,9 +1,9 @@
 //! Finds the steps that can never start, because their needs and conditions contradict each other.
 
 use super::truth::{Facts, Variable, constant};
+use crate::definition::params::Param;
 use crate::definition::{Need, Workflow};
 use crate::expression::{Expr, Fuel, Operator, Type};
-use crate::params::Param;
 use relais_spec::Warning;
 use relais_spec::json::Json;
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 
 use super::watch::{as_folder, reads_param};
 use crate::definition::{Step, StepKind, Workflow};
+use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
-use crate::template::{Place, Text};
 use relais_copy_spec::{Payload, ScanSpec};
 use relais_protocol::watch::Watch;
 use relais_spec::Warning;

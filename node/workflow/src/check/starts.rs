@@ -3,11 +3,11 @@
 use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, member_pointer, only};
 use crate::definition::Workflow;
-use crate::description::names_at;
+use crate::definition::description::names_at;
+use crate::definition::params::{self, Param};
 use crate::expression::Type;
+use crate::expression::template::{OPEN, Place};
 use crate::names::unknown;
-use crate::params::{self, Param};
-use crate::template::{OPEN, Place};
 use relais_protocol::document::SecretRef;
 use relais_protocol::schedule::{Overlap, Schedule};
 use relais_protocol::time::UnixMs;

@@ -1,8 +1,8 @@
 //! Works out a condition before a run, from assumed values of some parameters and states.
 
 use crate::definition::Step;
+use crate::expression::template::{Place, Text};
 use crate::expression::{Expr, Fuel, Operator, Scope, StepField};
-use crate::template::{Place, Text};
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Puts the values of `vars` into a new definition. All other checks, and the stored text, see the result.
 
 use super::fields::{ERRORS_MAX, member_pointer};
-use crate::description::WORKFLOW;
+use crate::definition::description::WORKFLOW;
+use crate::definition::vars::{Filler, VARS};
+use crate::expression::template::{self, OPEN};
 use crate::names::Ordered;
-use crate::template::{self, OPEN};
-use crate::vars::{Filler, VARS};
 use relais_spec::description::Type;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::{self, Json};

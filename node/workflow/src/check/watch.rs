@@ -2,11 +2,11 @@
 
 use super::fields::{check_fields, only};
 use super::truth::Variable;
+use crate::definition::description;
+use crate::definition::params::{self, Param};
 use crate::definition::{Expectation, Step, Workflow};
-use crate::description;
+use crate::expression::template::Template;
 use crate::names::unknown;
-use crate::params::{self, Param};
-use crate::template::Template;
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::watch::Watch;

@@ -7,7 +7,7 @@ use super::schedules::position_of;
 use super::store::{Cursor, Use};
 use super::user::{USES_MAX, User};
 use crate::definition::kinds::copy::written_ends;
-use crate::template::paths_in;
+use crate::expression::template::paths_in;
 use relais_core::ledger::Ledger;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -2,11 +2,11 @@
 //!
 //! If the text of some steps shows that they merge the staging table, those decide. Otherwise any later step may be the merge.
 
+use crate::definition::params;
 use crate::definition::{Need, Step, StepKind, Workflow};
-use crate::params;
-use crate::state::{Progress, Source, StepState, each_job_of};
-use crate::template::paths_in;
-use crate::versions::Versions;
+use crate::expression::template::paths_in;
+use crate::run::state::{Progress, Source, StepState, each_job_of};
+use crate::run::versions::Versions;
 use relais_protocol::job::Job;
 use relais_spec::json::Json;
 

@@ -3,8 +3,8 @@
 use super::store::Cursor;
 use crate::definition::kinds::copy::written_ends;
 use crate::definition::{Step, Workflow};
-use crate::state::Source;
-use crate::versions::Versions;
+use crate::run::state::Source;
+use crate::run::versions::Versions;
 use relais_protocol::spec::JobSpec;
 use relais_spec::Warning;
 use std::collections::BTreeSet;

@@ -3,8 +3,8 @@
 use super::schedules::{jobs_of, position_in_result, position_of};
 use super::store::{Cursor, Position, cursor_id};
 use super::user::User;
-use crate::state::Source;
-use crate::versions::Versions;
+use crate::run::state::Source;
+use crate::run::versions::Versions;
 use relais_copy_spec::Payload;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;

@@ -3,9 +3,9 @@
 use super::arrival;
 use super::store::{Cursor, Pending, Position, new_key, pending_id, position_id, put, read, remove, seen_id};
 use crate::definition::{Step, Workflow};
-use crate::state::{Source, each_job_of};
-use crate::turns;
-use crate::versions::Versions;
+use crate::run::locks;
+use crate::run::state::{Source, each_job_of};
+use crate::run::versions::Versions;
 use relais_copy_spec::{Commit, CopyTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
@@ -82,7 +82,7 @@ pub(crate) fn at_success(
             let Some((Cursor { key, .. }, pending)) = pending_of(&ledger, &job)? else { return Ok(()) };
 
             let is_unmoved = pending.version == ledger.next_version(&position_id(&key));
-            if job.state == JobState::Succeeded && is_unmoved && pending.round >= turns::first_round(run) {
+            if job.state == JobState::Succeeded && is_unmoved && pending.round >= locks::first_round(run) {
                 records.extend(pending.seen.map(|text| put(seen_id(&key), text, None)));
                 records.push(pending.position.record(&key, None));
                 records.push(remove(pending_id(&key)));

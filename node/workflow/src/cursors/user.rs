@@ -1,12 +1,12 @@
 //! The job that uses a cursor: a step, the run of a schedule, or a plain copy.
 
-use super::schedules;
 use super::store::{Cursor, Use, label_of};
+use super::{identity, schedules};
 use crate::definition::Workflow;
-use crate::state::{Source, item_of};
-use crate::template::paths_in;
-use crate::versions::Versions;
-use crate::{data_steps, params};
+use crate::definition::params;
+use crate::expression::template::paths_in;
+use crate::run::state::{Source, item_of};
+use crate::run::versions::Versions;
 use relais_copy_spec::{CopySpec, End, Relation};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
@@ -61,7 +61,7 @@ impl<'a> User<'a> {
         let run = source.ledger().job(step.run.id).ok_or(unknown)?;
         let workflow = versions.of(source, &run.spec)?;
         // Databases have this key, so its recipe must not change. The step's name and the version are no part of it.
-        let identity = data_steps::increments_identity(&workflow, &run, job).ok_or(unknown)?;
+        let identity = identity::increments_identity(&workflow, &run, job).ok_or(unknown)?;
         let key = format!("step_{:.32}", hash(format!("{} {identity}", workflow.name).as_bytes()).to_string());
 
         let params = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(|_| unknown)?;

@@ -4,7 +4,7 @@
 
 use super::kinds::copy::written_ends;
 use super::{Step, StepKind, Workflow};
-use crate::template::{OPEN, paths_in};
+use crate::expression::template::{OPEN, paths_in};
 use relais_copy_spec::Commit;
 use relais_spec::json::Json;
 

@@ -1,6 +1,6 @@
 //! The job of a step, as far as it is the same for all kinds: its fields come from the step and from the defaults.
 
-use crate::template::Place;
+use crate::expression::template::Place;
 use relais_protocol::file::JobFile;
 use relais_protocol::kind::JobKind;
 use relais_spec::description::{Change, Context, Field, job, payload};

@@ -1,6 +1,6 @@
 //! The parts of a definition that name other workflows, and the steps that wait without a worker.
 
-use crate::dates;
+use crate::expression::dates;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_spec::json::Json;
 

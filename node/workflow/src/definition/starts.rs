@@ -1,7 +1,7 @@
 //! What starts a workflow without a person: the field `on`.
 
+use crate::expression::template::Template;
 use crate::expression::{Fuel, Scope, Type};
-use crate::template::Template;
 use relais_core::timetable::Timetable;
 use relais_protocol::date_move::DateMove;
 use relais_protocol::document::SecretRef;

@@ -3,7 +3,7 @@
 use super::fuel::{Fuel, VALUE_BYTES};
 use super::operators::{OUT_OF_RANGE, apply, compare_numbers, field, finite, float, integer, item};
 use super::{Operator, Type, text_of};
-use crate::dates;
+use crate::expression::dates;
 use relais_spec::json::Json;
 use std::borrow::Cow;
 use std::collections::HashSet;

@@ -1,7 +1,7 @@
 //! The values of expressions, and how their places escape them.
 
+use crate::expression::template::{Place, Template};
 use crate::expression::{Fuel, Scope};
-use crate::template::{Place, Template};
 use relais_spec::json::Json;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

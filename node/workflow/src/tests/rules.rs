@@ -1,8 +1,8 @@
 //! The conditions of `needs`.
 
 use super::read;
-use crate::rules::{Gate, gate};
-use crate::state::Progress::{self, Cancelled, Failed, Open, Pending, Skipped, Succeeded};
+use crate::run::rules::{Gate, gate};
+use crate::run::state::Progress::{self, Cancelled, Failed, Open, Pending, Skipped, Succeeded};
 use relais_protocol::workflow::Skip;
 use serde_json::json;
 

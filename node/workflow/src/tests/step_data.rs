@@ -1,9 +1,10 @@
 //! Names that expressions choose, parameters that are lists, and the fields of other tools.
 
 use super::read;
+use crate::check;
+use crate::definition::params;
+use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
-use crate::template::{Place, Text};
-use crate::{check, params};
 use relais_copy_spec::statement::{Dialect, parse};
 use relais_spec::json::Json;
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! The children of a trial are trials. Their definitions and files travel with the first run.
 
 use super::loans::{self, Earlier};
-use crate::state::Source;
-use crate::versions::Versions;
+use crate::run::state::Source;
+use crate::run::versions::Versions;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::job::Job;
 use relais_protocol::link::LinkedRun;

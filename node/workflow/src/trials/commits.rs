@@ -3,9 +3,9 @@
 
 use super::TrialPlan;
 use crate::definition::{Step, StepKind, Workflow};
-use crate::rounds::Plan;
-use crate::state::{Source, last_jobs_of};
-use crate::versions::Versions;
+use crate::run::rounds::Plan;
+use crate::run::state::{Source, last_jobs_of};
+use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::state::JobState;

@@ -2,11 +2,11 @@
 
 use crate::definition::{Step, StepKind, Workflow};
 use crate::expression::Expr;
-use crate::rounds::{self, Plan, PlanError, Wish};
-use crate::rules::{Gate, gate};
-use crate::state::{Progress, Source, StepState};
-use crate::template::each_expression;
-use crate::{run_clock, turns};
+use crate::expression::template::each_expression;
+use crate::run::rounds::{self, Plan, PlanError, Wish};
+use crate::run::rules::{Gate, gate};
+use crate::run::state::{Progress, Source, StepState};
+use crate::run::{clock, locks};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::trial::{Loan, Trial};
@@ -105,12 +105,12 @@ impl TrialPlan {
 
         self.trial.continues = Some(run.id);
         self.trial.leaves_cursors = true;
-        self.trial.time_zone = Some(run_clock::time_zone(run, old));
-        self.trial.previous_time = run_clock::previous_time(run, old);
+        self.trial.time_zone = Some(clock::time_zone(run, old));
+        self.trial.previous_time = clock::previous_time(run, old);
 
-        if let Some(cause) = turns::why_lost(source, run, new, None) {
+        if let Some(cause) = locks::why_lost(source, run, new, None) {
             self.warnings.push(format!("the data that run {} has staged may be gone, because {cause}", run.id));
-        } else if !run.is_trial() && !turns::claims(new, run).is_empty() {
+        } else if !run.is_trial() && !locks::claims(new, run).is_empty() {
             self.warnings.push(format!(
                 "the trial takes its turn at the staged data, so run {} must read that data anew if it is continued",
                 run.id

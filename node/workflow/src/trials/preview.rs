@@ -3,9 +3,9 @@
 use super::loans::{Earlier, TrialPlan};
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
+use crate::expression::template::{Place, Text, walk};
 use crate::expression::{Expr, Fuel, Scope, StepField};
-use crate::state::{Source, StepState, error_of, result_of, results_of};
-use crate::template::{Place, Text, walk};
+use crate::run::state::{Source, StepState, error_of, result_of, results_of};
 use relais_protocol::redaction::redacted;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;

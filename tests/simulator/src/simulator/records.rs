@@ -14,7 +14,8 @@ use relais_protocol::schedule::{ScheduleName, ScheduleSet};
 use relais_protocol::time::UnixMs;
 use relais_spec::job::check_single;
 use relais_spec::json::Json;
-use relais_workflow::{ValidWorkflow, params};
+use relais_workflow::ValidWorkflow;
+use relais_workflow::definition::params;
 
 /// A scan that no node has begun in so many ms expires.
 const SCAN_START_MS_MAX: u64 = 1_800_000;

@@ -37,7 +37,8 @@ fn next_booking(server: &TestServer) -> Job {
 /// Ends the next `book`, and returns the receipt that it had.
 fn book(server: &TestServer, outcome: AttemptOutcome) -> (String, ReceiptCheck) {
     let job = next_booking(server);
-    let receipt = relais_workflow::receipts::of_job(&server.node.ledger(), &job, &[], |id| id.to_string()).unwrap();
+    let receipt =
+        relais_workflow::run::receipts::of_job(&server.node.ledger(), &job, &[], |id| id.to_string()).unwrap();
     server.node.finish(&job.id.to_string(), outcome);
     decide_all(server);
     receipt

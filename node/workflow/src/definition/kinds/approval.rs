@@ -2,7 +2,7 @@
 
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
-use crate::template::Place;
+use crate::expression::template::Place;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::description::Field;
 use relais_spec::description::types::{duration, flag, record, text, texts};

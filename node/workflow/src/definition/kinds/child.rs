@@ -3,7 +3,7 @@
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
 use crate::definition::links;
-use crate::template::Place;
+use crate::expression::template::Place;
 use relais_spec::description::Field;
 use relais_spec::description::types::{duration, either, json_object, plain, record, text};
 use relais_spec::json::Json;

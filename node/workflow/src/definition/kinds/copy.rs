@@ -2,7 +2,7 @@
 
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
-use crate::template::{OPEN, Place};
+use crate::expression::template::{OPEN, Place};
 use relais_protocol::kind::JobKind;
 use relais_spec::description::{Field, payload};
 use relais_spec::json::Json;

@@ -5,7 +5,7 @@
 
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
-use crate::template::Place;
+use crate::expression::template::Place;
 use relais_protocol::kind::JobKind;
 use relais_protocol::spec::ATTEMPTS_MAX;
 use relais_protocol::time::parse_duration_ms;

@@ -17,7 +17,8 @@ use relais_protocol::record::Record;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_protocol::workflow::{RunChange, RunRecord, WaitChange};
-use relais_workflow::{ValidWorkflow, rounds};
+use relais_workflow::ValidWorkflow;
+use relais_workflow::run::rounds;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -17,8 +17,9 @@ use relais_protocol::job::Job;
 use relais_protocol::record::{Record, Submit};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{Answer, RunChange, RunRecord};
-use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{StepKind, ValidWorkflow, check, rounds};
+use relais_workflow::run::rounds;
+use relais_workflow::run::state::{Progress, StepState};
+use relais_workflow::{StepKind, ValidWorkflow, check};
 use serde_json::{Map, Value, json};
 
 /// Makes these random numbers independent of all others.

@@ -8,7 +8,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::time::UnixMs;
-use relais_workflow::params;
+use relais_workflow::definition::params;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The parameter that gets the id of a delivery, or the path of a file.

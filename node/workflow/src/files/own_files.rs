@@ -1,0 +1,65 @@
+//! Finds the files that a run has waited for, was started for, or has written. Its copies know that those are complete.
+
+use crate::definition::params;
+use relais_copy_spec::{CopyTask, End, Mode, OwnFiles, Payload, QUIET_MS};
+use relais_core::ledger::Ledger;
+use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+use relais_spec::json::Json;
+
+/// A copy watches further files like any others.
+const FILES_MAX: usize = 5_000;
+
+/// Returns those files in the connection of a step's source, also for the runs above a child. Other jobs have none.
+#[must_use]
+pub fn own_files(ledger: &Ledger, job: &Job, from: &End, task: &CopyTask) -> Option<Vec<OwnFiles>> {
+    let own = ledger.job(job.role().step()?.run.id)?;
+    let Some(connection) = from.connection() else { return Some(Vec::new()) };
+
+    let mut files = Vec::new();
+    for run in ledger.ancestors(&own).chain([own.clone()]) {
+        files.extend(of_trigger(ledger, &run, connection));
+        for kind in [JobKind::FileWait, JobKind::Copy] {
+            let successes = ledger.step_jobs(run.id, kind).filter(|other| other.state == JobState::Succeeded);
+            files.extend(successes.filter_map(|other| of_step(&other, connection, task)).flatten());
+        }
+    }
+    files.truncate(FILES_MAX);
+    Some(files)
+}
+
+fn of_trigger(ledger: &Ledger, run: &Job, connection: &str) -> Option<OwnFiles> {
+    let watch = ledger.workflow(run.schedule()?)?.definition().watch()?;
+    let watched = Json::parse(&watch.job).ok()?.get("payload").get("scan").get("connection");
+    let path = params::stored(&run.spec).get(&watch.param).as_str()?.into_owned();
+
+    let is_own = watched == connection.into() && !path.is_empty();
+    is_own.then_some(OwnFiles { path, complete_at: run.created_at, is_single: true })
+}
+
+fn of_step(job: &Job, connection: &str, task: &CopyTask) -> Option<Vec<OwnFiles>> {
+    let complete_at = job.finished_at?;
+    // This is cheaper than to parse the payloads of many items with their patterns.
+    let payload = Json::parse(&job.spec.payload).ok()?;
+    if payload.given("wait").unwrap_or_else(|| payload.get("to")).get("connection") != connection.into() {
+        return None;
+    }
+
+    match Payload::parse(&job.spec.payload).ok()? {
+        Payload::Wait(wait) => {
+            // A short `every` also shortens the quiet time, which says too little about the sender.
+            let is_proven = wait.quiet_ms >= QUIET_MS || payload.get("wait").given("quiet").is_some();
+            let complete_at = if is_proven { complete_at } else { UnixMs(0) };
+            let found = Json::parse(job.result.as_deref()?).ok()?.get("files");
+            let paths = found.items().filter_map(|path| Some(path.as_str()?.into_owned()));
+            Some(paths.map(|path| OwnFiles { path, complete_at, is_single: wait.pattern.is_none() }).collect())
+        }
+        Payload::Copy(copy) if !copy.dry_run && copy.mode != Mode::Check => {
+            let End::Connection { path, .. } = &copy.to else { return None };
+            Some(vec![OwnFiles { path: task.expand(path), complete_at, is_single: false }])
+        }
+        _ => None,
+    }
+}

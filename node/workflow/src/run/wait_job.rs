@@ -1,0 +1,58 @@
+//! Makes the job of a step a wait.
+
+use crate::definition::Step;
+use crate::definition::links::{Wait, duration_ms};
+use crate::expression::dates;
+use relais_protocol::fields::field;
+use relais_protocol::job::Job;
+use relais_protocol::link::WaitFor;
+use relais_protocol::queue::QueuePattern;
+use relais_protocol::spec::{JobSpec, StartTime};
+use relais_protocol::time::{UnixMs, duration_text};
+use relais_spec::json::Json;
+
+/// The default timeout of a wait for another workflow.
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Returns the timeout that a wait names, in its work or beside it.
+pub(crate) fn timeout_ms(step: &Step) -> Option<u64> {
+    let given = step.work().given("timeout").or_else(|| step.own.given("timeout"))?;
+    duration_ms(&given).ok()
+}
+
+/// Does nothing for other steps.
+pub(crate) fn shape(spec: &mut JobSpec, step: &Step, run: &Job, now: UnixMs) -> Result<(), String> {
+    let Some(wait) = step.wait() else { return Ok(()) };
+    spec.add_queues(run.spec.queues().filter_map(|queue| QueuePattern::parse(queue).ok()));
+
+    match wait {
+        Wait::Child(_) => spec.make_wait(WaitFor::Child { first_round: run.rounds_of(&step.name)[0] }),
+        Wait::Run(_) => {
+            spec.fields.set(field::Timeout(timeout_ms(step).unwrap_or(DAY_MS)));
+            spec.make_wait(WaitFor::Run);
+        }
+        Wait::Time => {
+            let (start, wait_ms) = start_of(spec, now)?;
+            if let Some(most) = timeout_ms(step).filter(|most| wait_ms > *most) {
+                return Err(format!("it would wait longer than its timeout of {}", duration_text(most)));
+            }
+            spec.options.get_or_insert_default().start = start;
+            spec.make_wait(WaitFor::Time);
+        }
+    }
+    Ok(())
+}
+
+/// Also returns how long that is from now.
+fn start_of(spec: &JobSpec, now: UnixMs) -> Result<(StartTime, u64), String> {
+    let payload = Json::parse(&spec.payload).unwrap_or_default();
+    if let Some(duration) = payload.given("duration") {
+        let ms = duration_ms(&duration).map_err(|why| format!("duration: {why}"))?;
+        return Ok((StartTime::After(ms), ms));
+    }
+
+    let zone = spec.run().map_or("UTC", |run| &run.time_zone);
+    let until = payload.get("until");
+    let at = dates::parse(&until.as_str().unwrap_or_default(), zone).map_err(|why| format!("until: {why}"))?;
+    Ok((StartTime::At(at), at.since(now)))
+}
