@@ -161,6 +161,8 @@ pub enum Feature {
     /// Alerts cover missed runs, every late run, each call of a task, absent nodes and broken channels. A reinstalled node keeps
     /// its overrides, and a scheduled job may take no slot.
     MissingWork,
+    /// A run locks the tables that it loads, and a cursor can move after a named step.
+    TableLocks,
 }
 
 impl Feature {
@@ -235,7 +237,7 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
-            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce | Self::MissingWork => 9,
+            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce | Self::MissingWork | Self::TableLocks => 9,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::job::Job;
 use crate::spec::JobSpec;
 use crate::step::{Marks, ReceiptRounds, Rounds};
 use crate::time::UnixMs;
-use crate::trial::Loan;
+use crate::trial::ReusedResult;
 
 impl JobSpec {
     /// Sets the time at which the jobs that are made of this spec become [late](Job::late_at).
@@ -173,24 +173,24 @@ impl Job {
         self.rounds().and_then(|all| all.get(step)?.last().copied()).unwrap_or(self.rerun)
     }
 
-    /// Returns the work that this trial borrows for a step. The loan ends when a later round begins the step anew.
+    /// Returns the work that this trial reuses for a step. The reuse ends when a later round begins the step anew.
     #[must_use]
-    pub fn loan_of(&self, step: &str) -> Option<&Loan> {
-        let loan = self.spec.fields.trial()?.loans.get(step)?;
-        (self.rounds_of(step)[0] == 0).then_some(loan)
+    pub fn reused_result_of(&self, step: &str) -> Option<&ReusedResult> {
+        let result = self.spec.fields.trial()?.reused.get(step)?;
+        (self.rounds_of(step)[0] == 0).then_some(result)
     }
 
-    /// Returns the other run and its round, if this trial borrows a whole step.
+    /// Returns the other run and its round, if this trial reuses a whole step.
     #[must_use]
-    pub fn borrowed_from(&self, step: &str) -> Option<(JobId, u16)> {
-        self.loan_of(step).filter(|loan| loan.is_whole)?.rounds.last().copied()
+    pub fn reused_from(&self, step: &str) -> Option<(JobId, u16)> {
+        self.reused_result_of(step).filter(|result| result.is_whole)?.rounds.last().copied()
     }
 
     /// Returns each run and round that has a part of a step's work, oldest first.
     #[must_use]
-    pub fn rounds_with_loan(&self, step: &str) -> Vec<(JobId, u16)> {
-        let mut rounds = self.loan_of(step).map_or_else(Vec::new, |loan| loan.rounds.clone());
-        if self.borrowed_from(step).is_none() {
+    pub fn rounds_including_reused(&self, step: &str) -> Vec<(JobId, u16)> {
+        let mut rounds = self.reused_result_of(step).map_or_else(Vec::new, |result| result.rounds.clone());
+        if self.reused_from(step).is_none() {
             rounds.extend(self.rounds_of(step).into_iter().map(|round| (self.id, round)));
         }
         rounds

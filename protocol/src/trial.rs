@@ -19,12 +19,13 @@ pub struct Trial {
     /// The run from which it goes on.
     pub continues: Option<JobId>,
     /// The work that it borrows, by step.
-    pub loans: BTreeMap<String, Loan>,
+    #[serde(rename = "loans")]
+    pub reused: BTreeMap<String, ReusedResult>,
     /// The step that runs alone.
     pub only_step: Option<String>,
     /// The workflows that it calls, directly or through others, by name. The run has their files.
     pub children: BTreeMap<String, TrialChild>,
-    /// Whether it, or a trial above it, goes on from another run. That run may still need its cursors where they are.
+    /// Whether it must leave the cursors of real runs where they are.
     pub leaves_cursors: bool,
     /// The zone that it inherits with its time.
     pub time_zone: Option<String>,
@@ -35,14 +36,15 @@ pub struct Trial {
 impl Trial {
     /// Returns the runs whose jobs it reads.
     #[must_use]
-    pub fn lenders(&self) -> BTreeSet<JobId> {
-        self.loans.values().flat_map(|loan| &loan.rounds).map(|(run, _)| *run).collect()
+    pub fn reused_runs(&self) -> BTreeSet<JobId> {
+        self.reused.values().flat_map(|result| &result.rounds).map(|(run, _)| *run).collect()
     }
 }
 
 /// The work of one step that other runs have done.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Loan {
+#[serde(rename = "Loan")]
+pub struct ReusedResult {
     /// Each run and round that has a part of the work, oldest first.
     pub rounds: Vec<(JobId, u16)>,
     /// If false, the trial does the rest: the items and the steps of children that have not succeeded.

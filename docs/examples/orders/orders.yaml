@@ -20,12 +20,12 @@ defaults:
   retry: {max_attempts: 3}
 
 steps:
-  # Later steps find the new files in `new/`. If the run fails, the next run gets them again.
+  # Later steps find the new files in `new/`. If they aren't merged, the next run gets them again.
   fetch:
     copy:
       from: {connection: partner, path: "outbox/${{ params.region }}/", include: ["*.csv"], modified: {since: last_success}}
       to: {path: new/}
-      cursor: {name: "orders-${{ params.region }}", commit: run}
+      cursor: {name: "orders-${{ params.region }}", commit: {after: merge}}
 
   archive:
     needs: [fetch]

@@ -140,7 +140,7 @@ async fn list(printer: Printer, client: &Client, workflow: Option<String>) -> Re
                 cursor.name.clone(),
                 position(cursor).to_owned(),
                 relative_time(cursor.moved_at.as_deref(), response.date),
-                cursor.commit.clone(),
+                commit_point(cursor),
                 cursor.source.clone(),
                 or_dash(used_by(cursor)),
             ]);
@@ -177,8 +177,12 @@ async fn show(printer: Printer, client: &Client, name: &str) -> Result<(), Failu
     table.field("source", &cursor.source);
     table.field("column", cursor.column.as_deref().unwrap_or_default());
     table.field("target", &cursor.target);
-    table.field("commit", &cursor.commit);
+    table.field("commit", &commit_point(&cursor));
     table.print()
+}
+
+fn commit_point(cursor: &Cursor) -> String {
+    cursor.commit_after.as_ref().map_or_else(|| cursor.commit.clone(), |step| format!("after {step}"))
 }
 
 impl Change {

@@ -94,8 +94,8 @@ impl KeptStores {
     fn to_read(&self, id: JobId) -> Result<Vec<Used>, String> {
         let ledger = self.node.ledger.read();
         let run = ledger.job(id).ok_or("its run was deleted")?;
-        let lenders = run.spec.fields.trial().map(|trial| trial.lenders()).unwrap_or_default();
-        Ok(Used::all(&ledger).filter(|used| used.run == id || lenders.contains(&used.run)).collect())
+        let reused_runs = run.spec.fields.trial().map(|trial| trial.reused_runs()).unwrap_or_default();
+        Ok(Used::all(&ledger).filter(|used| used.run == id || reused_runs.contains(&used.run)).collect())
     }
 
     fn to_write(&self, id: JobId, versions: &Versions) -> Result<Vec<Used>, String> {

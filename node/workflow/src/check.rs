@@ -111,7 +111,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
 
     let version = Version { workflow: name.to_string(), sha256: hash(text.as_bytes()), size: text.len() as u64 };
     let queues: BTreeSet<_> =
-        definition.steps.iter().filter_map(|step| QueuePattern::parse(&step.queue()).ok()).collect();
+        definition.steps.iter().filter_map(|step| QueuePattern::parse(&step.queue).ok()).collect();
     schedule.job.make_run(version, queues.into_iter().collect());
     links::add_fields(&definition, &written, &mut schedule.job);
     schedule.job.fields.set(field::Files(files.iter().map(|new| new.file.clone()).collect()));
@@ -195,7 +195,7 @@ fn read_name(written: &mut Option<String>, needed: Option<&str>, errors: &mut Fi
 
 /// A run is listed in the queue of the defaults, or else in that of its first step.
 fn queue_of(defaults: &Json, steps: &[Step]) -> QueueName {
-    let name = defaults.get("queue").as_str().map(String::from).or(steps.first().map(Step::queue));
+    let name = defaults.get("queue").as_str().map(String::from).or(steps.first().map(|step| step.queue.clone()));
     name.and_then(|name| QueueName::parse(&name).ok()).unwrap_or_default()
 }
 

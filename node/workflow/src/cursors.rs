@@ -2,15 +2,14 @@
 //!
 //! ```text
 //!   dispatcher   open: finds or creates the cursor, and gives its position to the attempt
-//!   worker       after_attempt: stores the new position; with `commit: run`, only as pending
-//!   driver       at_success: makes the pending positions of a run count
+//!   worker       after_attempt: stores the new position, only as pending if the cursor waits for later steps
+//!   driver       settle: makes a pending position count once those steps have succeeded
 //! ```
 //!
-//! A load with `commit: step` also commits its position in the target database, together with its rows. That record counts
-//! first, because a node can die between the two commits.
+//! Any other load also commits its position in the target database, together with its rows. That record counts first, because
+//! a node can die between the two commits.
 
 mod adoption;
-mod arrival;
 mod changes;
 mod discovery;
 mod edit;
@@ -19,12 +18,13 @@ mod moves;
 mod open;
 mod schedules;
 mod store;
+mod unconsumed;
 mod user;
 
 pub use changes::warnings_of_change;
 pub use discovery::discover;
 pub use edit::{Status, delete, set};
-pub(crate) use moves::at_success;
-pub use moves::{after_attempt, why_not_moved};
+pub(crate) use moves::settle;
+pub use moves::{after_attempt, warnings, why_not_moved};
 pub use open::{name_of, open};
 pub use store::Cursor;

@@ -11,7 +11,7 @@ pub mod params;
 pub mod vars;
 
 pub(crate) mod allowed_names;
-mod cursors;
+pub(crate) mod copy_step;
 pub(crate) mod data;
 mod expectation;
 mod graph;
@@ -19,6 +19,8 @@ pub(crate) mod job;
 pub(crate) mod kinds;
 pub(crate) mod links;
 pub(crate) mod script;
+mod sql_step;
+pub(crate) mod staging;
 mod starts;
 mod step;
 
@@ -142,6 +144,11 @@ impl Workflow {
         let mut errors = Vec::new();
         let workflow = Self::read(&written, &mut errors);
         if errors.is_empty() { Ok(workflow) } else { Err(unreadable(summary(errors))) }
+    }
+
+    /// Returns whether code runs after the step at this position when nothing fails.
+    pub(crate) fn has_steps_after(&self, at: usize) -> bool {
+        self.steps.iter().any(|step| step.before[at] && step.needs_locks() && !step.handles_failure)
     }
 
     /// Returns the position of a step.

@@ -3,12 +3,15 @@
 //! All that it remembers can be read from the ledger again. So a new dispatcher begins with an empty one, and so does a
 //! dispatcher whose records were lost.
 
+mod deadlock;
+
+use crate::definition::copy_step::CommitPoint;
 use crate::definition::params;
 use crate::definition::{Workflow, summary};
 use crate::links::followers;
 use crate::links::waits::Waits;
 use crate::run::basis::{self, Executions};
-use crate::run::locks::{Admission, Turns};
+use crate::run::locks::{self, Admission, LockTable, Locks};
 use crate::run::rules::{Gate, gate_in, is_unfinished_in};
 use crate::run::stale_approvals::cancel_stale_approvals;
 use crate::run::state::{Progress, Source, StepState};
@@ -46,12 +49,13 @@ pub struct Driver {
     /// The runs to look at, in the order of their events, and the same as a set.
     line: VecDeque<JobId>,
     due: HashSet<JobId>,
-    /// The runs that wait, each with the run that has its turn, or with the earlier run of a backfill that a merge has opened again.
-    held: BTreeMap<JobId, JobId>,
+    /// The runs that wait, each with the run that holds its lock, or with the earlier run of a backfill that a merge has reopened.
+    blocked: BTreeMap<JobId, JobId>,
     /// The run that is being decided.
     current: Option<JobId>,
     waits: Waits,
-    turns: Turns,
+    /// Read when the first run needs a lock.
+    lock_table: Option<LockTable>,
     /// Whether a run or a step has changed since it has last looked for followers to start.
     may_start_followers: bool,
 }
@@ -83,6 +87,8 @@ enum Next {
     Wait,
     /// More of its steps may be due, but the call is full.
     GoOn,
+    /// A step needs a lock that this run holds.
+    Blocked(JobId),
     Ended,
 }
 
@@ -99,6 +105,20 @@ struct OpenRun {
     execution_hashes: BTreeMap<usize, basis::Hashes>,
     /// The steps that count as failed despite a [late success](crate::run::at_most_once), each with a step that acted on the failure.
     handled_failures: BTreeMap<usize, usize>,
+    locks: Locks,
+    /// The loads whose cursors have been settled.
+    settled: BTreeSet<usize>,
+}
+
+/// What a run needs from the driver in order to advance.
+struct Context<'a, S> {
+    source: &'a S,
+    versions: &'a Versions,
+    workflow: &'a Workflow,
+    params: &'a Json,
+    /// `None` for a run without locks.
+    lock_table: Option<&'a mut LockTable>,
+    blocked: &'a BTreeMap<JobId, JobId>,
 }
 
 impl Driver {
@@ -132,7 +152,7 @@ impl Driver {
     }
 
     fn wake_runs_behind(&mut self, run: JobId) {
-        let behind: Vec<_> = self.held.extract_if(.., |_, earlier| *earlier == run).collect();
+        let behind: Vec<_> = self.blocked.extract_if(.., |_, earlier| *earlier == run).collect();
         for (later, _) in behind {
             self.add_due(later);
         }
@@ -203,12 +223,15 @@ impl Driver {
     fn decide_run(&mut self, source: &impl Source, id: JobId, decisions: &mut Decisions) {
         let known = self.runs.remove(&id);
         let job = known.as_ref().map(|run| run.job.clone()).or_else(|| source.ledger().job(id));
-        let Some(job) = job.filter(|job| job.state.name() == StateName::Running) else { return };
+        self.blocked.remove(&id);
+        let Some(job) = job.filter(|job| job.state.name() == StateName::Running) else {
+            return self.release_locks(id);
+        };
         if source.ledger().waits_for_merge(id) {
             return;
         }
         if let Some(earlier) = source.ledger().reopened_run_before(&job) {
-            self.held.insert(id, earlier);
+            self.blocked.insert(id, earlier);
             return;
         }
 
@@ -216,67 +239,62 @@ impl Driver {
             Ok(found) => found,
             Err(why) => return decisions.push(record(&job, RunChange::End(failure::verdict(why)))),
         };
-        if known.is_none() && !self.has_turn(source, &workflow, &job, decisions) {
-            return;
-        }
 
-        let mut run = known.unwrap_or_else(|| OpenRun::read(source, job, &workflow, decisions));
-        if self.turns.is_interrupted(&run.job) {
-            match interruption::end(source, &workflow, &run.job) {
-                Some(changes) => changes.into_iter().for_each(|change| decisions.push(record(&run.job, change))),
-                None => drop(self.runs.insert(id, run)),
+        let mut run = known.unwrap_or_else(|| OpenRun::read(source, &self.versions, job, &workflow, decisions));
+        let versions = &self.versions;
+        let mut lock_table =
+            (!run.locks.is_empty()).then(|| self.lock_table.get_or_insert_with(|| LockTable::read(source, versions)));
+        if let Some(table) = &mut lock_table {
+            table.verify(&source.ledger(), &run.job).into_iter().for_each(|record| decisions.push(record));
+            if table.is_interrupted(&run.job) {
+                match interruption::end(source, &workflow, &run.job) {
+                    Some(changes) => changes.into_iter().for_each(|change| decisions.push(record(&run.job, change))),
+                    None => drop(self.runs.insert(id, run)),
+                }
+                return;
             }
-            return;
         }
 
-        match run.advance(source, &workflow, &params, decisions) {
-            Next::Wait => {}
-            Next::GoOn => self.add_due(id),
-            Next::Ended => return self.end(source, &workflow, &run, decisions),
+        let has_news = !run.changed.is_empty();
+        let context =
+            Context { source, versions, workflow: &workflow, params: &params, lock_table, blocked: &self.blocked };
+        match run.advance(context, decisions) {
+            Ok(Next::Wait) => {}
+            Ok(Next::GoOn) => self.add_due(id),
+            Ok(Next::Blocked(holder)) => drop(self.blocked.insert(id, holder)),
+            Ok(Next::Ended) => return self.end(source, &workflow, &run, decisions),
+            Err(why) => return decisions.push(record(&run.job, RunChange::End(failure::verdict(why)))),
+        }
+
+        if !run.locks.is_empty() && locks::can_release(&workflow, &run.steps) {
+            self.release_locks(id);
+        }
+        if has_news && !self.blocked.is_empty() {
+            self.recheck_for_deadlock(source, &run.job);
         }
         self.runs.insert(id, run);
     }
 
-    /// Returns whether a run has its turn, or an interrupted one. Otherwise the run waits, or ends.
-    fn has_turn(&mut self, source: &impl Source, workflow: &Workflow, run: &Job, decisions: &mut Decisions) -> bool {
+    fn release_locks(&mut self, run: JobId) {
+        if self.lock_table.as_mut().is_some_and(|table| table.release(run)) {
+            self.wake_runs_behind(run);
+        }
+    }
+
+    /// A run that starts to wait for another workflow may now depend on a run that is blocked by it, or by one of its callers.
+    fn recheck_for_deadlock(&mut self, source: &impl Source, run: &Job) {
         let ledger = source.ledger();
-        let verdict = match self.turns.ask(&ledger, workflow, run) {
-            Admission::Granted(records) => {
-                records.into_iter().for_each(|record| decisions.push(record));
-                return true;
-            }
-            Admission::Interrupted { records, displaced } => {
-                records.into_iter().for_each(|record| decisions.push(record));
-                for other in displaced {
-                    self.runs.remove(&other);
-                    self.add_due(other);
-                }
-                return true;
-            }
-            Admission::After(holder) if run.cancel.is_none() => {
-                self.held.insert(run.id, holder);
-                return false;
-            }
-            // Not even a step that cleans up may run, because it could remove the data of the other run.
-            Admission::After(holder) => {
-                let (state, kind, what) = match run.has_timed_out() {
-                    true => (StateName::Failed, ErrorKind::Timeout, "its timeout has passed"),
-                    false => (StateName::Cancelled, ErrorKind::Cancelled, "cancelled"),
-                };
-                let error = failure::error(kind, format!("{what} while it waited for its turn after run {holder}"));
-                Verdict { state, error: Some(error), output_tail: Vec::new() }
-            }
-            Admission::Refused(why) => failure::verdict(why.to_owned()),
-        };
-        decisions.push(record(run, RunChange::End(verdict)));
-        false
+        if ledger.open_waits_of(run.id, None).next().is_some() {
+            ledger.ancestors(run).map(|above| above.id).chain([run.id]).for_each(|id| self.wake_runs_behind(id));
+        }
     }
 
     /// The cursors move first. If the dispatcher dies before the end is stored, the next one only ends the run.
     fn end(&self, source: &impl Source, workflow: &Workflow, run: &OpenRun, decisions: &mut Decisions) {
         let mut verdict = run.verdict(source, workflow);
-        if verdict.state == StateName::Succeeded {
-            match cursors::at_success(source, &self.versions, workflow, &run.job) {
+        let has_succeeded = verdict.state == StateName::Succeeded;
+        for load in workflow.loads().filter(|load| has_succeeded && load.copy.commit() == Some(&CommitPoint::Run)) {
+            match cursors::settle(source, &self.versions, &run.job, load) {
                 Ok(records) => records.into_iter().for_each(|record| decisions.push(record)),
                 Err(why) => verdict = failure::verdict(why),
             }
@@ -286,7 +304,7 @@ impl Driver {
 
     /// Returns the version of a run, and its parameters. The workflow may have changed just after its request was checked.
     fn definition(&self, source: &impl Source, run: &Job) -> Result<(Arc<Workflow>, Json), String> {
-        trials::check_lenders(&source.ledger(), run)?;
+        trials::check_reused_runs(&source.ledger(), run)?;
         let workflow = self.versions.of(source, &run.spec)?;
         let values = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(summary)?;
         Ok((workflow, values))
@@ -299,7 +317,13 @@ fn record(run: &Job, change: RunChange) -> Record {
 
 impl OpenRun {
     /// Reads a run, and stops the steps of a cancelled one.
-    fn read(source: &impl Source, job: Job, workflow: &Workflow, decisions: &mut Decisions) -> Self {
+    fn read(
+        source: &impl Source,
+        versions: &Versions,
+        job: Job,
+        workflow: &Workflow,
+        decisions: &mut Decisions,
+    ) -> Self {
         let mut steps = Vec::new();
         let mut positions = BTreeMap::new();
         for (at, step) in workflow.steps.iter().enumerate() {
@@ -321,6 +345,8 @@ impl OpenRun {
 
         let changed = (0..steps.len()).filter(|at| steps[*at].has_ended()).collect();
         let mut run = Self {
+            locks: Locks::of(source, versions, workflow, &job),
+            settled: BTreeSet::new(),
             job,
             steps,
             positions,
@@ -393,7 +419,8 @@ impl OpenRun {
     }
 
     /// Adds the records that are due.
-    fn advance(&mut self, source: &impl Source, workflow: &Workflow, params: &Json, decisions: &mut Decisions) -> Next {
+    fn advance(&mut self, context: Context<'_, impl Source>, decisions: &mut Decisions) -> Result<Next, String> {
+        let Context { source, versions, workflow, params, mut lock_table, blocked } = context;
         let notes_basis = basis::is_needed(&source.ledger(), &self.job);
         self.changed.dedup();
         for at in self.changed.drain(..) {
@@ -404,7 +431,9 @@ impl OpenRun {
             }
         }
         self.confirm_ends(source, workflow, decisions);
+        self.settle_cursors(source, versions, workflow, decisions)?;
 
+        let mut blocked_by = None;
         for (at, step) in workflow.steps.iter().enumerate() {
             if self.steps[at] != Progress::Pending {
                 continue;
@@ -414,19 +443,67 @@ impl OpenRun {
             let run = &self.job;
             let decision =
                 Decision { source, workflow, run, params, all: &self.steps, step, basis, effort: &decisions.effort };
-            let change = match gate {
-                Gate::Wait => continue,
-                Gate::Start => decision.start(),
-                Gate::Skip(skip, why) => decision.skip(skip, &why),
+            let needs_locks = gate == Gate::Start && step.needs_locks() && decision.mark().is_none();
+            let admission = match lock_table.as_mut().filter(|_| needs_locks) {
+                Some(table) => {
+                    blocked_by.map_or_else(|| table.acquire(&source.ledger(), &self.locks, run), Admission::Blocked)
+                }
+                None => Admission::Granted(Vec::new()),
             };
-            decisions.push(record(run, change));
+
+            let mut lock_records = Vec::new();
+            let change = match (gate, admission) {
+                (Gate::Wait, _) => continue,
+                (Gate::Skip(skip, why), _) => decision.skip(skip, &why),
+                (Gate::Start, Admission::Granted(records)) => {
+                    lock_records = records;
+                    decision.start()
+                }
+                (Gate::Start, Admission::Rejected(why)) => decision.fail(why.to_owned()),
+                // Not even a cleanup step may run, because it could remove the other run's data.
+                (Gate::Start, Admission::Blocked(holder)) if run.cancel.is_some() => decision
+                    .skip(Skip::Cancel, &format!("the run was stopped while it waited for a lock of run {holder}")),
+                (Gate::Start, Admission::Blocked(holder)) => {
+                    if blocked_by.is_some() || !deadlock::depends_on(&source.ledger(), blocked, holder, run.id) {
+                        blocked_by = Some(holder);
+                        continue;
+                    }
+                    decision.fail(format!(
+                        "run {holder} has locked a table that this run needs, and is itself waiting for this run; retry once \
+                         that run has ended, or give each workflow its own staging table"
+                    ))
+                }
+            };
+            lock_records.into_iter().chain([record(run, change)]).for_each(|record| decisions.push(record));
             self.steps[at] = Progress::Open;
             if decisions.is_full() {
-                return Next::GoOn;
+                return Ok(Next::GoOn);
             }
         }
 
-        if self.steps.iter().all(|progress| progress.has_ended()) { Next::Ended } else { Next::Wait }
+        let has_ended = self.steps.iter().all(|progress| progress.has_ended());
+        Ok(blocked_by.map_or(if has_ended { Next::Ended } else { Next::Wait }, Next::Blocked))
+    }
+
+    /// Settles each cursor whose merges have ended, except those that wait for the end of the run.
+    fn settle_cursors(
+        &mut self,
+        source: &impl Source,
+        versions: &Versions,
+        workflow: &Workflow,
+        decisions: &mut Decisions,
+    ) -> Result<(), String> {
+        let is_tracked = |commit: &CommitPoint| matches!(commit, CommitPoint::After(_) | CommitPoint::Unset);
+        for load in workflow.loads().filter(|load| load.copy.commit().is_some_and(is_tracked)) {
+            let merges = load.merges();
+            if !merges.is_empty() && merges.iter().all(|at| self.steps[*at].has_ended()) && self.settled.insert(load.at)
+            {
+                cursors::settle(source, versions, &self.job, load)?
+                    .into_iter()
+                    .for_each(|record| decisions.push(record));
+            }
+        }
+        Ok(())
     }
 
     fn verdict(&self, source: &impl Source, workflow: &Workflow) -> Verdict {

@@ -10,6 +10,7 @@ pub mod state;
 pub(crate) mod at_most_once;
 pub(crate) mod basis;
 pub(crate) mod clock;
+pub(crate) mod consumption;
 pub(crate) mod failure;
 pub(crate) mod interruption;
 pub(crate) mod outcome;

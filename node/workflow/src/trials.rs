@@ -1,10 +1,10 @@
-//! Plans a [trial](relais_protocol::trial): which work it borrows from another run, and which steps it runs itself.
+//! Plans a [trial](relais_protocol::trial): which work it reuses from another run, and which steps it runs itself.
 
 pub mod children;
 pub mod preview;
 
 mod commits;
-mod loans;
+mod reuse;
 
-pub use commits::{check_appends, repeated_commit};
-pub use loans::{Earlier, TrialPlan, check_lenders, plan};
+pub use commits::{RepeatedCommit, check_merges, repeated_commit};
+pub use reuse::{Earlier, TrialPlan, check_reused_runs, plan};

@@ -12,8 +12,8 @@ use samples::{DATABASE, NAME};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// These need a file beside the document, or an earlier step. The tests of SQL and of messages have them.
-const WITHOUT_SAMPLE: [&str; 2] = ["/payload/file", "/payload/attach"];
+/// These need a file beside the document, or another step. The tests of SQL, messages and cursors cover them.
+const WITHOUT_SAMPLE: [&str; 3] = ["/payload/file", "/payload/attach", "/payload/cursor/commit/after"];
 
 /// Returns the pointer and the type of each field in a type. A list stands for its first item.
 fn fields_in(described: &Type, pointer: &str) -> Vec<(String, Type)> {
@@ -227,7 +227,8 @@ fn no_reader_knows_a_field_that_is_not_described() {
             |name: &str| name == "kept" || described.iter().any(|(at, _)| at.ends_with(&format!("/{name}")));
 
         for (pointer, record) in fields_of(&sample) {
-            if record.fields().next().is_none() || record.spelling().is_some() {
+            let is_record = record.fields().next().is_some() && sample.pointer(&pointer).is_some_and(Value::is_object);
+            if !is_record || record.spelling().is_some() {
                 continue;
             }
             let mut wrong = sample.clone();

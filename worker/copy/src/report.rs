@@ -164,6 +164,8 @@ impl Report {
 
     pub(crate) fn result(&self, task: &CopyTask, spec: &CopySpec) -> Value {
         let stages = || ["list", "read", "write", "verify"].into_iter().zip(self.stages);
+        let cursor_warning = task.cursor.as_ref().and_then(|cursor| cursor.warning.as_deref());
+        let warnings: Vec<&str> = cursor_warning.into_iter().chain(self.warnings.iter().copied()).collect();
         let mut result = json!({
             "files": self.files,
             "bytes": self.bytes_copied,
@@ -172,7 +174,7 @@ impl Report {
             "stages_ms": stages().map(|(name, time)| (name, time.as_millis() as u64)).collect::<BTreeMap<_, _>>(),
             "slowest": stages().max_by_key(|(_, time)| *time).map(|(name, _)| name),
             "problems": self.problems,
-            "warning": (!self.warnings.is_empty()).then(|| Vec::from_iter(self.warnings.iter().copied()).join("; ")),
+            "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
             "dry_run": spec.dry_run,
         });
 

@@ -5,6 +5,7 @@
 
 mod between;
 mod export;
+mod file_batch;
 mod load;
 mod load_files;
 mod load_window;
@@ -148,6 +149,7 @@ impl Attempt<'_> {
             dry_run: self.spec.dry_run,
             is_incremental,
             commit: self.task.commit(),
+            reads_again: self.task.cursor.as_ref().is_some_and(|cursor| cursor.reads_again),
         }
     }
 

@@ -15,8 +15,10 @@ async fn voters_can_be_added_and_removed() {
         nodes[0].propose(set(count, b"grow")).await;
         let voters: BTreeSet<_> = (1..=count).map(RaftId).collect();
         nodes[0].journal.change_voters(voters.clone()).await.unwrap();
-        let status = nodes[0].journal.status().borrow().clone();
-        assert_eq!((status.voters, status.is_joint), (voters, false));
+        // The status is published by another task, so it can lag behind the answer.
+        let mut status = nodes[0].journal.status();
+        let shows_change = status.wait_for(|status| status.voters == voters && !status.is_joint);
+        tokio::time::timeout(LIMIT, shows_change).await.expect("the status shows the new voters").unwrap();
     }
     nodes[0].journal.change_voters([1, 2].map(RaftId).into()).await.unwrap();
     nodes.remove(2).stop(&network).await;

@@ -30,6 +30,10 @@ pub(crate) struct CursorView {
     column: Option<String>,
     #[schema(value_type = schema::CursorCommit)]
     commit: &'static str,
+    /// The step after which it moves, if the workflow names one. `commit` is then `run`.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    commit_after: Option<String>,
     /// The highest value of the column, or the time of the newest file; null if it has none yet.
     value: Option<String>,
     /// When it was last moved or set.
@@ -75,6 +79,7 @@ impl CursorView {
             target: cursor.target,
             column: cursor.column,
             commit: cursor.commit.as_str(),
+            commit_after: cursor.commit_after,
             value: status.value,
             moved_at: status.moved_at.map(Time),
             job: status.job.map(Id),

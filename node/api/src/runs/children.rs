@@ -70,7 +70,7 @@ impl ChildRounds {
 
         let twice = api.versions.of(&source, &child.spec);
         let twice = twice.and_then(|workflow| trials::repeated_commit(&source, &api.versions, child, &workflow, &plan));
-        for warning in plan.warnings.iter().chain(&twice.unwrap_or_else(Some)) {
+        for warning in plan.warnings.iter().chain(&twice.map_or_else(Some, |commit| Some(commit?.message))) {
             push_once(&mut self.warnings, format!("in a child of `{path}`: {warning}"));
         }
         for repeated in &plan.repeated {

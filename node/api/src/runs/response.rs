@@ -10,8 +10,8 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use relais_protocol::job::Job;
-use relais_workflow::Workflow;
 use relais_workflow::run::state::StepState;
+use relais_workflow::{Workflow, cursors};
 use std::io;
 use std::sync::Arc;
 
@@ -52,6 +52,9 @@ impl RunWriter {
         if self.written_steps == 0 {
             let mut head = WorkflowRun::without_steps(&*self.backend, &self.run, summary.as_ref());
             head.warnings = std::mem::take(&mut self.warnings);
+            if let Some(workflow) = &self.workflow {
+                head.warnings.extend(cursors::warnings(&|| self.backend.ledger(), workflow, &self.run));
+            }
             serde_json::to_writer(&mut text, &head)?;
             text.truncate(text.len() - END.len());
         }

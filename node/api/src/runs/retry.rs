@@ -21,7 +21,7 @@ use relais_protocol::workflow::RunChange;
 use relais_spec::json;
 use relais_workflow::definition::params;
 use relais_workflow::run::rounds::{self, Plan, PlanError, Reason, Repetition, Wish};
-use relais_workflow::trials;
+use relais_workflow::trials::{self, RepeatedCommit};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -172,7 +172,7 @@ fn check_trial(api: &Api, run: &Job, body: &ContinueBody) -> Result<(), Problem>
     if let Some(step) = run.only_step() {
         return Err(conflict(format!("this trial has run only one step; to repeat it, use `{again} --step {step}`")));
     }
-    trials::check_lenders(&api.backend.ledger(), run).map_err(conflict)
+    trials::check_reused_runs(&api.backend.ledger(), run).map_err(conflict)
 }
 
 /// Plans the next round of a run. `wish` has what the body can't say.
@@ -217,8 +217,8 @@ pub(super) fn plan(
             super::approvals::check_repetitions(api, &request.caller, &run, &new, &plan)?;
             let children = ChildRounds::of(api, &run, &plan, fields.latest().copied());
             let twice = trials::repeated_commit(&|| api.backend.ledger(), &api.versions, &run, &new, &plan);
-            if let Some(twice) = twice.map_err(conflict)? {
-                if wish.from.is_none() && wish.marked.is_empty() {
+            if let Some(RepeatedCommit { message: twice, is_harmful }) = twice.map_err(conflict)? {
+                if is_harmful && wish.from.is_none() && wish.marked.is_empty() {
                     return Err(conflict(format!(
                         "{twice}; go on without it with `relais runs mark-done RUN STEP --note WHY`, or repeat it with `--from STEP`"
                     )));

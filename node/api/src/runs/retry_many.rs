@@ -17,7 +17,7 @@ use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json};
 use relais_workflow::definition::params;
-use relais_workflow::run::locks::Claims;
+use relais_workflow::run::locks::Locks;
 use relais_workflow::run::rounds::Wish;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -72,8 +72,8 @@ struct Planner<'a> {
     accepts_warnings: bool,
     /// The workflow, time and parameters of the runs that go on. The ledger does not show them as open yet.
     taken: HashSet<(String, Option<UnixMs>, String)>,
-    /// The cursors and targets of those runs.
-    claimed: Claims,
+    /// The locks of those runs.
+    claimed: Locks,
 }
 
 impl Planner<'_> {
@@ -108,7 +108,7 @@ impl Planner<'_> {
             return Err(super::conflict(report.warnings.join("; ")));
         }
         self.taken.insert(work);
-        self.claimed.extend(round.plan.claims.iter().cloned());
+        self.claimed.extend(&round.plan.locks);
         Ok(round)
     }
 }
@@ -227,7 +227,7 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
         wish,
         accepts_warnings: despite_warnings == Some(true),
         taken: HashSet::new(),
-        claimed: Claims::new(),
+        claimed: Locks::default(),
     };
     let selected = select(api, request, ids.as_deref()).await?;
     let same_runs =

@@ -5,7 +5,6 @@ use super::approvals::Approval;
 use crate::backend::Backend;
 use crate::jobs::view::MarkedDone;
 use crate::schema::{self, Id, Time};
-use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::retention::RunSummary;
@@ -74,7 +73,8 @@ pub(crate) struct WorkflowRun {
     cancel_requested: bool,
     /// Why it has not succeeded.
     error: Option<String>,
-    /// After a retry: the ways in which work could be left out or done twice. Missing if there are none.
+    /// The ways in which work could be left out or done twice, by a retry or by a cursor. Lists leave it out, and it is missing if
+    /// there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
@@ -237,21 +237,21 @@ impl RunStep {
             view.duration_ms = times.duration_ms;
             view.waited_ms = times.waited_ms;
         }
-        if let Some((lender, _)) = run.borrowed_from(&step.name) {
-            view.mark_as_taken_from(lender);
+        if let Some((origin, _)) = run.reused_from(&step.name) {
+            view.mark_as_taken_from(origin);
         }
         (step.name.clone(), view)
     }
 
-    fn mark_as_taken_from(&mut self, lender: JobId) {
-        self.taken_from = Some(Id(lender));
+    fn mark_as_taken_from(&mut self, origin: JobId) {
+        self.taken_from = Some(Id(origin));
         // Those times lie before the trial, and would stretch its timeline.
         self.ready_at = None;
         self.started_at = None;
         self.finished_at = None;
         self.executions.clear();
 
-        let mut reason = format!("taken from run {lender}");
+        let mut reason = format!("taken from run {origin}");
         if self.job.is_none() && self.group.is_none() {
             self.state = "skipped";
             reason += ", which was deleted since";
@@ -319,8 +319,8 @@ impl RunStep {
                 .reason(shown_job.as_ref())
                 .or(awaited.map(|what| format!("it waits for {what}")))
                 .or_else(|| describe_retry(job?, step))
-                .or_else(|| describe_turn(&source(), workflow, run, step))
-                .or_else(|| cursors::why_not_moved(&source(), workflow, run, step, job?))
+                .or_else(|| describe_lock(backend, workflow, run, step))
+                .or_else(|| cursors::why_not_moved(&source, workflow, run, step, job?))
                 .or_else(|| describe_copy(job?, step)),
             approval: job
                 .filter(|job| matches!(job.role(), JobRole::Approval(_)))
@@ -329,10 +329,9 @@ impl RunStep {
     }
 }
 
-/// The first steps of a run say for which other run they wait.
-fn describe_turn(ledger: &Ledger, workflow: &Workflow, run: &Job, step: &Step) -> Option<String> {
-    let other = if step.needs.is_empty() { locks::run_before(ledger, workflow, run)? } else { return None };
-    Some(format!("it waits for the end of run {other}, which uses the same cursor or target"))
+fn describe_lock(backend: &dyn Backend, workflow: &Workflow, run: &Job, step: &Step) -> Option<String> {
+    let other = locks::blocking_run(&|| backend.ledger(), workflow, run, step)?;
+    Some(format!("it is waiting for run {other}, which has locked the same table or cursor"))
 }
 
 /// Says what a successful copy has left out or warns of, which only its result would show.

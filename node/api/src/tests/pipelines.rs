@@ -3,11 +3,12 @@
 mod children;
 mod followers;
 mod last_success;
+mod locks;
 mod receipts;
 mod rights;
 mod same_work;
 mod trials;
-mod turns;
+
 mod waits;
 
 use super::harness::TestServer;

@@ -47,6 +47,8 @@ pub(crate) struct TryBody {
     continues: Option<String>,
     /// Run only this step.
     step: Option<String>,
+    /// Let the trial move the cursors of real runs. Without this, a load that would have to move one fails.
+    move_cursors: Option<bool>,
 }
 
 /// The work that a trial would do.
@@ -197,12 +199,13 @@ impl TryBody {
         let new = &workflows[0].definition;
         let only = self.step.as_ref().map(|name| new.position(name)).transpose();
         let only = only.map_err(|why| Problem::invalid_field("/step", why))?;
-        let lender = earlier.as_ref().map(|(run, workflow)| Earlier { run, workflow });
-        let mut plan = trials::plan(&|| api.backend.ledger(), new, lender, only).map_err(conflict)?;
+        let origin = earlier.as_ref().map(|(run, workflow)| Earlier { run, workflow });
+        let mut plan = trials::plan(&|| api.backend.ledger(), new, origin, only).map_err(conflict)?;
         if !new.steps.iter().any(|step| plan.runs(step)) {
             return Err(conflict("that run has no step left to do; to try one of them again, name it with --step"));
         }
-        trials::check_appends(new, stored_definition(api, &new.name)?.as_deref(), &mut plan).map_err(conflict)?;
+        trials::check_merges(new, stored_definition(api, &new.name)?.as_deref(), &mut plan).map_err(conflict)?;
+        plan.trial.leaves_cursors = self.move_cursors != Some(true);
         plan.trial.environment = self.environment().map(str::to_owned);
 
         let mut spec = workflows[0].schedule.job.clone();
@@ -251,9 +254,9 @@ pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     let Prepared { workflows, earlier, plan, spec, .. } = body.prepare(api, request).await?;
 
     let workflow = &workflows[0].definition;
-    let lender = earlier.as_ref().map(|(run, workflow)| Earlier { run, workflow });
+    let origin = earlier.as_ref().map(|(run, workflow)| Earlier { run, workflow });
     let time = spec.role().workflow_run().and_then(WorkflowRun::time).unwrap_or_else(|| api.backend.now());
-    let known = Known::read(&|| api.backend.ledger(), workflow, &plan, lender, params::stored(&spec), time);
+    let known = Known::read(&|| api.backend.ledger(), workflow, &plan, origin, params::stored(&spec), time);
     let vars = json::read::<Json>(body.definition.get().as_bytes())?.get("vars");
 
     let mut steps = Vec::new();
@@ -263,7 +266,7 @@ pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
             let (values, errors) = known.show(step, &vars);
             steps.push(TrialStep { name, action: "run", values, errors });
         } else {
-            let action = if plan.borrows(step) { "keep" } else { "skip" };
+            let action = if plan.reuses(step) { "keep" } else { "skip" };
             steps.push(TrialStep { name, action, values: Json::default(), errors: Vec::new() });
         }
     }

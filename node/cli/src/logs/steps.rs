@@ -104,6 +104,9 @@ async fn follow(client: &Client, printer: Printer, id: &str, shows_steps: bool, 
             if run.trial { " (trial)" } else { "" }
         ))?;
     }
+    for warning in &run.warnings {
+        tell!("relais: warning: {}", one_line(warning));
+    }
     if let Some(error) = &run.error {
         tell!(
             "relais: {}; `relais logs {id}` has the output, and `relais retry {id}` continues the run",

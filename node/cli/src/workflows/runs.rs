@@ -193,6 +193,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("goes on from", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);
     table.field("error", run.error.as_deref().unwrap_or_default());
+    run.warnings.iter().for_each(|warning| table.field("warning", warning));
     table.field("time", &run.local_time);
     table.field("parameters", &Some(run.params.to_string()).filter(|text| text != "{}").unwrap_or_default());
     table.field("started", &relative_time(Some(&run.created_at), response.date));

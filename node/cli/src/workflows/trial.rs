@@ -24,6 +24,9 @@ pub(super) struct TrialOptions {
     /// For a file: run only this step
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
+    /// For a file: let the trial move the cursors of real runs, which then skip the data that it loads
+    #[arg(long)]
+    move_cursors: bool,
     /// For a file: show each step with the values that are known, and start nothing
     #[arg(long, conflicts_with_all = ["wait", "follow"])]
     dry_run: bool,
@@ -36,6 +39,8 @@ impl TrialOptions {
             "--env is only for a file: a stored workflow has the variables with which it was applied; use -p for parameters"
         } else if self.needs_preview() {
             "--continue, --step and --dry-run are only for a file; to continue a real run, use `relais retry RUN`"
+        } else if self.move_cursors {
+            "--move-cursors is only for a file; a run of a stored workflow always moves its cursors"
         } else {
             return Ok(());
         };
@@ -66,6 +71,10 @@ impl TrialOptions {
         let mut options = values.clone();
         options["environment"] = json!(self.env);
         options["step"] = json!(self.step);
+        // A node of an earlier version would reject the field.
+        if self.move_cursors {
+            options["move_cursors"] = json!(true);
+        }
         if let Some(run) = &self.continues {
             options["continues"] = json!(run.resolve(client).await?);
         }

@@ -30,10 +30,15 @@ pub(super) fn payload() -> Type {
 }
 
 fn cursor() -> Type {
-    let commit = choice(&["step", "run"]).with("default", "step");
+    let after = record(vec![Field::new("after", text(), "The step that merges the data.").required()]);
+    let commit = either(vec![choice(&["step", "run"]), after]);
     record(vec![
         Field::new("name", text(), "Identifies the cursor in the whole cluster.").required(),
-        Field::new("commit", commit, "With `run`, the cursor moves only when the whole run has succeeded."),
+        Field::new(
+            "commit",
+            commit,
+            "When the cursor moves: with the copy (`step`), at the end of a successful `run`, or `after` a step of the workflow.",
+        ),
     ])
 }
 

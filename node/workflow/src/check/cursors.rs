@@ -1,40 +1,53 @@
-//! Refuses the names of cursors that can't work, and warns of incremental copies that would lose or double rows.
+//! Rejects cursors that can't work, and warns about incremental copies that would lose or duplicate rows.
 
-use crate::definition::kinds::copy::written_ends;
+use crate::definition::copy_step::{CommitPoint, CopyStep, CursorFields, Write};
+use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
+use relais_spec::json::Json;
 
 pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
-    check_name(step, errors);
-    if step.replaces() && erases_staged_rows(workflow, step) {
+    let (Some(copy), Ok(at)) = (&step.copy, workflow.position(&step.name)) else { return };
+    let load = Load { workflow, at, step, copy };
+    check_name(load, errors);
+    check_commit(load, errors);
+    if copy.write == Write::Replace && erases_staged_rows(load) {
         let why = "would delete the rows that another item or step has just staged; remove it, and empty the table in a step \
                    before them";
         push(errors, &step.pointer("/payload/to/replace"), why);
     }
 }
 
-fn erases_staged_rows(workflow: &Workflow, step: &Step) -> bool {
-    let steps = &workflow.steps;
-    let target = |step: &Step| ["connection", "table"].map(|field| step.work().get("to").get(field));
-    let Ok(own) = workflow.position(&step.name) else { return false };
-    let has_table_per_item = paths_in(&target(step)[1]).iter().any(|path| path[0] == "item");
+/// Returns the loads that stage the data of a copy. If the copy brings files, a later step loads them.
+fn stages_of(copy: Load<'_>) -> impl Iterator<Item = Load<'_>> {
+    let loads_its_files =
+        move |load: &Load<'_>| !copy.copy.is_load() && load.copy.is_load() && load.step.before[copy.at];
+    copy.workflow
+        .loads()
+        .filter(move |load| load.at == copy.at && !copy.copy.target.is_artifact || loads_its_files(load))
+}
 
-    workflow.staging_steps().into_iter().filter(|at| target(&steps[*at]) == target(step)).any(|at| {
-        let may_be_merged = (0..steps.len()).any(|between| step.before[between] && steps[between].before[at]);
-        let are_branches = step.has_condition() && steps[at].has_condition();
-        if at == own {
-            step.has_list() && !has_table_per_item
+fn erases_staged_rows(own: Load<'_>) -> bool {
+    let steps = &own.workflow.steps;
+    let has_table_per_item = paths_in(&own.copy.target.table.as_str().into()).iter().any(|path| path[0] == "item");
+
+    let staged = own.workflow.loads().filter(|load| load.copy.defers_commit()).flat_map(stages_of);
+    staged.filter(|other| other.copy.target == own.copy.target).any(|other| {
+        let may_be_merged = (0..steps.len()).any(|between| own.step.before[between] && steps[between].before[other.at]);
+        let are_branches = own.step.has_condition() && other.step.has_condition();
+        if other.at == own.at {
+            own.step.has_list() && !has_table_per_item
         } else {
-            !steps[at].before[own] && !may_be_merged && !are_branches
+            !other.step.before[own.at] && !may_be_merged && !are_branches
         }
     })
 }
 
-fn check_name(step: &Step, errors: &mut FieldErrors) {
-    let Some(name) = step.copy().and_then(|copy| copy.get("cursor").given("name")) else { return };
-    let reads = |roots: &[&str]| paths_in(&name).iter().any(|path| roots.contains(&path[0].as_str()));
+fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
+    let Some(name) = copy.cursor_name() else { return };
+    let reads = |roots: &[&str]| paths_in(&name.into()).iter().any(|path| roots.contains(&path[0].as_str()));
 
     let why = if reads(&["run", "steps", "index"]) {
         "could differ from run to run, and each new name takes everything again; use only `params`, `vars` and `item`"
@@ -46,11 +59,35 @@ fn check_name(step: &Step, errors: &mut FieldErrors) {
     push(errors, &step.pointer("/payload/cursor/name"), why);
 }
 
+fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldErrors) {
+    let written = step.work().get("cursor").get("commit");
+    let why = match copy.commit() {
+        Some(CommitPoint::After(name)) => match workflow.position(name).map(|merge| &workflow.steps[merge]) {
+            Err(why) => why,
+            Ok(merge) if !merge.before[at] => {
+                format!("`{name}` must come after this step; add `{}` to its `needs`", step.name)
+            }
+            Ok(merge) if merge.handles_failure => {
+                format!("`{name}` only runs after a failure; name the step that merges")
+            }
+            Ok(_) => return,
+        },
+        Some(CommitPoint::Step) if written != "step".into() => "must be `step`, `run` or `{after: STEP}`".to_owned(),
+        _ => return,
+    };
+    push(errors, &step.pointer("/payload/cursor/commit"), &why);
+}
+
 pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
     let mut warnings = Vec::new();
-    for (at, step) in workflow.steps.iter().enumerate().filter(|(_, step)| step.is_incremental()) {
-        let copy = Incremental { workflow, step, at };
-        let of_commit = if step.commits_with_run() { copy.doubled_rows() } else { copy.lost_night() };
+    for (at, step) in workflow.steps.iter().enumerate() {
+        let Some(copy @ CopyStep { cursor: Some(cursor), .. }) = step.copy.as_deref() else { continue };
+        let copy = Incremental { load: Load { workflow, at, step, copy }, cursor };
+        let of_commit = match cursor.commit {
+            CommitPoint::Unset => copy.unnamed_merge(),
+            CommitPoint::Step => None,
+            CommitPoint::Run | CommitPoint::After(_) => copy.stuck_cursor().or_else(|| copy.doubled_rows()),
+        };
         let details = of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files());
         warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail)));
     }
@@ -58,118 +95,117 @@ pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
 }
 
 struct Incremental<'a> {
-    workflow: &'a Workflow,
-    step: &'a Step,
-    at: usize,
+    load: Load<'a>,
+    cursor: &'a CursorFields,
 }
 
 impl Incremental<'_> {
     fn later(&self) -> impl Iterator<Item = &Step> {
-        self.workflow.steps.iter().filter(|other| other.before[self.at])
+        self.load.workflow.steps.iter().filter(|other| other.before[self.load.at])
     }
 
-    /// Says how the target is emptied, also after a failed run.
-    fn how_emptied(&self) -> Option<String> {
-        let runs_after_failure = |other: &&Step| !other.before[self.at] || other.cleans_up();
-        let mut steps = self.workflow.steps.iter().filter(runs_after_failure);
-        if let Some(other) = steps.find(|other| other.empties_target_of(self.step)) {
-            return Some(format!("`{}` empties its target in each run", other.name));
-        }
-
-        self.later().next()?;
-        if self.step.replaces() {
-            return Some("each run replaces the rows of its target".to_owned());
-        }
-        self.step.delivers().then(|| "its files reach only the steps of the same run".to_owned())
+    fn advice(&self) -> String {
+        self.load.workflow.advise_named_merge(self.load.at, self.load.copy)
     }
 
-    fn lost_night(&self) -> Option<String> {
-        // An author who has written `commit: step` has made the choice.
-        if self.step.work().get("cursor").given("commit").is_some() {
-            return None;
-        }
+    /// Warns about a copy without `commit` whose data doesn't outlast a failed run.
+    fn unnamed_merge(&self) -> Option<String> {
+        let Load { workflow, at, copy, .. } = self.load;
+        let runs_after_failure = |other: &&Step| !other.before[at] || other.cleans_up();
+        let cleaner = workflow.steps.iter().filter(runs_after_failure).find(|other| other.visibly_empties(copy));
 
-        let line = self.workflow.cursor_line(self.step, ", commit: run");
-        Some(format!("{}, so if a later step fails, no other run gets that data; add `{line}`", self.how_emptied()?))
+        let cause = match cleaner {
+            Some(other) if copy.is_load() => format!("`{}` empties its table in each run", other.name),
+            _ if self.later().next().is_none() => return None,
+            _ if copy.write == Write::Replace => "each run replaces the rows in its table".to_owned(),
+            _ if copy.target.is_artifact => "its files reach only the steps of the same run".to_owned(),
+            _ => return None,
+        };
+        Some(format!("{cause}, so the data may not survive if a later step fails; {}", self.advice()))
     }
 
-    fn doubled_rows(&self) -> Option<String> {
+    fn stuck_cursor(&self) -> Option<String> {
         if self.later().next().is_none() {
             let why = "no step comes after this copy, and its cursor does not wait for a workflow that calls or follows this \
                        one; put the steps that use the data here";
             return Some(why.to_owned());
         }
 
-        let staging = self.workflow.staging_steps().into_iter();
-        let mut own = staging.filter(|at| *at == self.at || self.workflow.steps[*at].before[self.at]);
-        own.find_map(|at| match &self.workflow.steps[at] {
-            load if load.table_of("to").is_some() => self.doubled_by_merge(at).or_else(|| self.doubled_in_table(load)),
-            _ => self.doubled_in_folder(),
+        let consumers: Vec<&Step> = self.load.consumers().map(|at| &self.load.workflow.steps[at]).collect();
+        let optional = consumers.iter().find(|step| step.has_condition() || step.tolerates_failure())?;
+        (self.cursor.commit == CommitPoint::Run && consumers.len() > 1).then(|| {
+            format!(
+                "whenever `{}` is skipped or fails, the cursor stays and the other steps get the same data again; {}",
+                optional.name,
+                self.advice()
+            )
         })
     }
 
-    fn has_lookback(&self) -> bool {
-        self.step.work().get("from").get("since").given("lookback").is_some()
+    fn doubled_rows(&self) -> Option<String> {
+        stages_of(self.load).find_map(|stage| match stage.copy.is_load() {
+            true => self.doubled_by_merge(stage).or_else(|| self.doubled_in_table(stage)),
+            false => self.doubled_in_folder(),
+        })
     }
 
     fn cause_of_repeat(&self) -> &'static str {
-        if self.has_lookback() { "`lookback` reads rows again" } else { "the rows of a failed run come again" }
+        if self.cursor.has_lookback { "`lookback` reads rows again" } else { "the rows of a failed run come again" }
     }
 
-    /// Returns whether rows can come again after a step has succeeded. Nothing can fail after the last step.
-    fn may_repeat(&self, step: &Step) -> bool {
-        let earlier_steps = step.before.iter().filter(|is_before| **is_before).count();
-        self.has_lookback() || earlier_steps + 1 < self.workflow.steps.len()
+    /// Returns whether rows can come again after a step has succeeded. They can't once the cursor has moved.
+    fn may_repeat(&self, at: usize) -> bool {
+        let steps = &self.load.workflow.steps;
+        let is_last = steps[at].before.iter().filter(|is_before| **is_before).count() + 1 == steps.len();
+        self.cursor.has_lookback || self.load.named_merge().map_or(!is_last, |merge| merge != at)
     }
 
-    fn doubled_by_merge(&self, at: usize) -> Option<String> {
-        let mut merges =
-            self.later().filter(|other| other.before[at] && other.merges_target_of(&self.workflow.steps[at]));
-        let name = &merges.find(|other| other.only_inserts() && self.may_repeat(other))?.name;
-        Some(format!(
-            "{}, and `{name}` would insert them twice; let it update or pass over the rows that its table has",
-            self.cause_of_repeat()
-        ))
+    fn doubled_by_merge(&self, stage: Load<'_>) -> Option<String> {
+        let steps = &self.load.workflow.steps;
+        let mut merges = self.load.merges().into_iter().filter(|at| steps[*at].before[stage.at]);
+        let merge = &steps[merges.find(|at| steps[*at].visibly_appends_to().is_some() && self.may_repeat(*at))?];
+
+        let advice = if self.cursor.has_lookback { "make it an upsert".to_owned() } else { self.advice() };
+        Some(format!("{}, and `{}` would insert them twice; {advice}", self.cause_of_repeat(), merge.name))
     }
 
-    fn doubled_in_table(&self, load: &Step) -> Option<String> {
+    fn doubled_in_table(&self, stage: Load<'_>) -> Option<String> {
         // A procedure or a program can empty the table without naming it here.
         let may_empty = |(other, is_before): (&Step, &bool)| match is_before {
-            true => other.copy().is_none() || other.replaces(),
-            false => other.cleans_up() && other.empties_target_of(load),
+            true => other.copy.as_ref().is_none_or(|copy| copy.write == Write::Replace),
+            false => other.cleans_up() && other.visibly_empties(stage.copy),
         };
-        let is_emptied = load.replaces() || self.workflow.steps.iter().zip(&load.before).any(may_empty);
-        if is_emptied || load.work().get("to").given("upsert").is_some() || !self.may_repeat(load) {
-            return None;
-        }
-        Some(format!(
-            "{}, and `{}` would load them twice; give it `upsert`, or empty its table in a step before it",
-            self.cause_of_repeat(),
-            load.name
-        ))
+        let is_emptied = stage.workflow.steps.iter().zip(&stage.step.before).any(may_empty);
+        (stage.copy.write == Write::Append && !is_emptied && self.may_repeat(stage.at)).then(|| {
+            format!(
+                "{}, and `{}` would load them twice; give it `upsert`, or empty its table in a step before it",
+                self.cause_of_repeat(),
+                stage.step.name
+            )
+        })
     }
 
     /// A run replaces the files of a failed run only in the same folder.
     fn doubled_in_folder(&self) -> Option<String> {
-        let path = self.step.work().get("to").get("path");
-        let has_placeholder =
-            ["{date}", "{year}", "{month}", "{day}", "{time}"].iter().any(|one| path.text().contains(one));
-        let is_dated = has_placeholder || paths_in(&path).iter().any(|read| read[0] == "run" || read[0] == "steps");
+        let path = self.load.copy.target.path.as_str();
+        let has_placeholder = ["{date}", "{year}", "{month}", "{day}", "{time}"].iter().any(|one| path.contains(one));
+        let is_dated =
+            has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
 
-        let is_export = self.step.work().get("from").given("since").is_some();
-        (self.has_lookback() || is_dated && is_export).then(|| {
+        (self.cursor.has_lookback || is_dated && self.load.copy.reads_rows).then(|| {
             format!("{}, so two files have them; their readers must drop the duplicates", self.cause_of_repeat())
         })
     }
 
     fn moved_files(&self) -> Option<String> {
-        let source = |step: &Step| ["connection", "path"].map(|field| step.work().get("from").get(field));
+        let source = &self.load.copy.source;
         let moves_all = |other: &&Step| {
-            let copy = other.copy().unwrap_or_default();
-            copy.get("mode") == "move".into() && copy.get("from").given("modified").is_none()
+            let written = other.work();
+            let has_same_source = other.copy.as_ref().is_some_and(|copy| copy.source == *source);
+            has_same_source && written.get("mode") == "move".into() && written.get("from").given("modified").is_none()
         };
-        let is_folder = source(self.step)[1].as_str().is_none_or(|path| path.ends_with('/') || !path.contains('.'));
-        let name = &self.later().filter(moves_all).find(|other| is_folder && source(other) == source(self.step))?.name;
+        let is_folder = source.path.ends_with('/') || !source.path.contains('.');
+        let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;
         Some(format!(
             "`{name}` also moves away the files that this step has left or that arrive after it; move the files first, and \
              read them from their new folder"
@@ -178,23 +214,18 @@ impl Incremental<'_> {
 
     /// Files are known by their paths, so only one mark or one list for several targets is a trap.
     fn shared_cursor(&self) -> Option<String> {
-        let copy = self.step.work();
-        let ends = written_ends(&copy);
-        let is_for_rows = copy.get("from").given("since").is_some();
-        let chosen_by = if is_for_rows { ends.clone() } else { copy.get("to").get("table") };
+        let Load { workflow, step, copy, .. } = self.load;
+        let chosen_by = if copy.reads_rows { copy.ends.clone() } else { copy.target.table.as_str().into() };
 
-        let name = copy.get("cursor").given("name");
-        let told_apart = paths_in(name.as_ref().unwrap_or(&ends));
+        let told_apart = paths_in(&copy.cursor_name().map_or_else(|| copy.ends.clone(), Json::from));
         // One field of an item stands for the whole item.
         let is_told_apart =
             |path: &Vec<String>| told_apart.iter().any(|own| own == path || own[0] == "item" && path[0] == "item");
-        let shared =
-            self.workflow.values_behind(self.step, &chosen_by).into_iter().find(|path| !is_told_apart(path))?;
+        let value = workflow.values_behind(step, &chosen_by).into_iter().find(|path| !is_told_apart(path))?.join(".");
 
-        let value = shared.join(".");
-        let advice = match name {
+        let advice = match copy.cursor_name() {
             Some(_) => format!("put `${{{{ {value} }}}}` into its name"),
-            None => format!("add `{}`", self.workflow.cursor_line(self.step, "")),
+            None => format!("add `{}`", workflow.cursor_line(step, copy, "")),
         };
         Some(format!("all values of `{value}` share one cursor, so each skips what another has read; {advice}"))
     }

@@ -64,7 +64,7 @@ fn new_data_of(step: &Step) -> Option<String> {
         return None;
     }
 
-    if let Some(name) = step.cursor_name() {
+    if let Some(name) = step.copy.as_ref()?.cursor_name() {
         return Some(format!("{name} {}", step.own.get("for_each")));
     }
 
@@ -232,8 +232,8 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
 }
 
 fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    for (field, least) in [("parallel", 1), ("max_failures", 0)] {
-        let is_valid = step.has_list() && step.count(field).is_some_and(|count| (least..=MEMBERS_MAX).contains(&count));
+    for (field, count, least) in [("parallel", step.parallel, 1), ("max_failures", step.max_failures, 0)] {
+        let is_valid = step.has_list() && count.is_some_and(|count| (least..=MEMBERS_MAX).contains(&count));
         if step.own.given(field).is_some() && !is_valid {
             let why = format!("must be an integer from {least} to {MEMBERS_MAX}, beside `for_each`");
             push(errors, &format!("{pointer}/{field}"), &why);
@@ -244,7 +244,7 @@ fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 /// Refuses fields that have the wrong type, or that contradict each other.
 fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut FieldErrors) {
     let mut refuse = |field: &str, why: &str| push(errors, &format!("{pointer}/{field}"), why);
-    let keep = step.keep();
+    let keep = &step.keep;
 
     for flag in ["allow_failure", "without_approval"] {
         if step.own.given(flag).is_some_and(|value| value.as_bool().is_none()) {
@@ -263,7 +263,7 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     if step.has_list() && job.rest.given("array").is_some() {
         refuse("for_each", "can't be combined with `array`");
     }
-    if step.has_list() && step.count("parallel").is_some() && job.rest.given("concurrency").is_some() {
+    if step.has_list() && step.parallel.is_some() && job.rest.given("concurrency").is_some() {
         refuse("parallel", "can't be combined with `concurrency`");
     }
 

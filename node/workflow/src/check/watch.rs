@@ -102,7 +102,7 @@ fn scan_of(given: &Json, steps: &[Step], param: &str) -> Json {
 /// Returns the pattern of the folder below the watched one to which a step moves the file of each run. A step with `if` may
 /// move a file there for a second run on purpose.
 fn folder_for_finished_files(given: &Json, step: &Step, param: &str) -> Option<String> {
-    let copy = step.copy()?;
+    let copy = step.copy.is_some().then(|| step.work())?;
     let stays_in_store = ["from", "to"].iter().all(|end| copy.get(end).get("connection") == given.get("connection"));
     let moves_file = copy.get("mode") == "move".into() && reads_param(&copy.get("from"), param);
     if !stays_in_store || !moves_file || step.has_condition() {

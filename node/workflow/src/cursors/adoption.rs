@@ -6,8 +6,6 @@
 use super::schedules::position_of;
 use super::store::{Cursor, Use};
 use super::user::{USES_MAX, User};
-use crate::definition::kinds::copy::written_ends;
-use crate::expression::template::paths_in;
 use relais_core::ledger::Ledger;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -26,8 +24,8 @@ pub(super) enum Past {
 }
 
 pub(super) fn find(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Past, String> {
-    let of_name = paths_in(&user.written.get("cursor"));
-    let of_ends = paths_in(&written_ends(&user.written));
+    let of_name = user.paths_in_name();
+    let of_ends = user.paths_in(|copy| copy.ends.clone());
     let Some(exact) = user.unnamed(ledger)? else {
         let is_before_apply = user.is_trial() && of_name.is_subset(&of_ends);
         return Ok(if is_before_apply { Past::InTarget } else { Past::None });

@@ -1,8 +1,8 @@
 //! Warns if a new version of a workflow would start a cursor anew, or take that of another workflow.
 
 use super::store::Cursor;
-use crate::definition::kinds::copy::written_ends;
-use crate::definition::{Step, Workflow};
+use crate::definition::Workflow;
+use crate::definition::staging::Load;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::spec::JobSpec;
@@ -28,8 +28,8 @@ pub fn warnings_of_change(
 
     let mut warnings = Vec::new();
     let mut others = None;
-    for step in copies(new) {
-        if old.iter().flat_map(|old| copies(old)).any(|before| shares_cursor(before, step)) {
+    for load in copies(new) {
+        if old.iter().flat_map(|old| copies(old)).any(|before| shares_cursor(before, load)) {
             continue;
         }
 
@@ -40,15 +40,18 @@ pub fn warnings_of_change(
                 .filter_map(|name| stored(name))
                 .collect()
         });
-        let of_others = others.iter().find_map(|other| of_twin(step, other));
-        let details = old.iter().filter_map(|old| of_edit(step, old, new)).chain(of_others);
-        warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail)));
+        let of_others = others.iter().find_map(|other| of_twin(load, other));
+        let details = old.iter().filter_map(|old| of_edit(load, old, new)).chain(of_others);
+        warnings.extend(details.map(|detail| Warning::new(&load.step.pointer("/payload"), detail)));
     }
     warnings
 }
 
-fn copies(workflow: &Workflow) -> impl Iterator<Item = &Step> {
-    workflow.steps.iter().filter(|step| step.is_incremental() && step.work().get("dry_run").as_bool() != Some(true))
+fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
+    workflow.steps.iter().enumerate().filter_map(move |(at, step)| {
+        let copy = step.copy.as_deref().filter(|copy| copy.cursor.is_some() && !copy.is_dry_run)?;
+        Some(Load { workflow, at, step, copy })
+    })
 }
 
 fn workflows_with_cursors(source: &impl Source) -> BTreeSet<String> {
@@ -56,49 +59,51 @@ fn workflows_with_cursors(source: &impl Source) -> BTreeSet<String> {
     Cursor::names(&ledger).filter_map(|name| Cursor::find(&ledger, name).ok()??.definition).collect()
 }
 
-fn has_same_ends(one: &Step, other: &Step) -> bool {
-    written_ends(&one.work()) == written_ends(&other.work())
+fn has_same_ends(one: Load<'_>, other: Load<'_>) -> bool {
+    one.copy.ends == other.copy.ends
 }
 
-fn shares_cursor(one: &Step, other: &Step) -> bool {
-    let [first, second] = [one, other].map(|step| step.cursor_name().map(|name| name.replace(' ', "")));
+fn shares_cursor(one: Load<'_>, other: Load<'_>) -> bool {
+    let [first, second] = [one, other].map(|load| load.copy.cursor_name().map(|name| name.replace(' ', "")));
     first == second && (first.is_some() || has_same_ends(one, other))
 }
 
-fn of_edit(step: &Step, old: &Workflow, new: &Workflow) -> Option<String> {
-    let left_behind = || copies(old).filter(|before| !copies(new).any(|now| shares_cursor(before, now)));
-    let renamed = || left_behind().find(|before| new.position(&before.name).is_err());
-    let before = left_behind().find(|before| before.name == step.name).or_else(renamed)?;
+fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
+    let left_behind = || copies(old).filter(|before| !copies(new).any(|now| shares_cursor(*before, now)));
+    let renamed = || left_behind().find(|before| new.position(&before.step.name).is_err());
+    let before = left_behind().find(|before| before.step.name == load.step.name).or_else(renamed)?;
 
     let anew = "so the next run takes again what earlier runs have taken";
-    let keep_step = format!("keep the step's name `{}` until it has run once", before.name);
-    let column = |step: &Step| step.work().get("from").get("since").get("column");
-    let has_other_table = before.table_of("from").zip(step.table_of("from")).is_some_and(|(old, new)| old != new);
+    let keep_step = format!("keep the step's name `{}` until it has run once", before.step.name);
+    let column = |load: Load<'_>| load.copy.cursor.as_ref().map(|cursor| cursor.column.clone());
+    let table =
+        |load: Load<'_>| load.copy.source.table.rsplit('.').find(|name| !name.is_empty()).map(str::to_lowercase);
+    let has_other_table = table(before).zip(table(load)).is_some_and(|(old, new)| old != new);
 
-    match (before.cursor_name(), step.cursor_name()) {
+    match (before.copy.cursor_name(), load.copy.cursor_name()) {
         (Some(name), _) => Some(format!("this leaves the cursor `{name}` behind, {anew}; to go on, keep that name")),
-        _ if has_other_table || column(before) != column(step) => Some(format!(
+        _ if has_other_table || column(before) != column(load) => Some(format!(
             "with another table or column, its cursor begins anew, {anew}; to begin later, give a value in `since.after`"
         )),
         (None, None) => {
-            let line = new.cursor_line(step, "");
-            let also = if before.name == step.name { String::new() } else { format!(", and {keep_step}") };
+            let line = new.cursor_line(load.step, load.copy, "");
+            let also = if before.step.name == load.step.name { String::new() } else { format!(", and {keep_step}") };
             Some(format!("this edit starts its cursor anew, {anew}; to go on, add `{line}` before that run{also}"))
         }
-        (None, Some(_)) if before.name == step.name || has_same_ends(before, step) => None,
+        (None, Some(_)) if before.step.name == load.step.name || has_same_ends(before, load) => None,
         (None, Some(_)) => Some(format!("its cursor begins anew, {anew}; to go on, {keep_step}")),
     }
 }
 
-fn of_twin(step: &Step, other: &Workflow) -> Option<String> {
+fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     let workflow = &other.name;
-    copies(other).find_map(|twin| match twin.cursor_name() {
-        None if has_same_ends(twin, step) => Some(format!(
+    copies(other).find_map(|twin| match twin.copy.cursor_name() {
+        None if has_same_ends(twin, load) => Some(format!(
             "this takes again what the workflow `{workflow}` has taken; if that is only renamed, first add `{}` there and \
              run it once, and then use the same line here",
-            other.cursor_line(twin, "")
+            other.cursor_line(twin.step, twin.copy, "")
         )),
-        Some(name) if shares_cursor(twin, step) && !has_same_ends(twin, step) => Some(format!(
+        Some(name) if shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
             "the workflow `{workflow}` has the cursor `{name}` for another source or target, so each would skip what the \
              other has read; choose another name, unless this workflow replaces that one"
         )),

@@ -3,6 +3,7 @@
 use super::schedules::{jobs_of, position_in_result, position_of};
 use super::store::{Cursor, Position, cursor_id};
 use super::user::User;
+use crate::definition::Step;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_copy_spec::Payload;
@@ -63,7 +64,8 @@ fn copies_of(source: &impl Source, versions: &Versions, name: &ScheduleName) -> 
     if spec.kind() == JobKind::Copy {
         return jobs;
     }
-    if !versions.of(source, &spec).is_ok_and(|workflow| workflow.steps.iter().any(|step| step.is_incremental())) {
+    let has_cursor = |step: &Step| step.copy.as_ref().is_some_and(|copy| copy.cursor.is_some());
+    if !versions.of(source, &spec).is_ok_and(|workflow| workflow.steps.iter().any(has_cursor)) {
         return Vec::new();
     }
 

@@ -2,7 +2,7 @@
 
 use super::schedules::position_of;
 use super::store::{
-    Cursor, MARK, Pending, Position, cursor_id, new_key, pending_id, position_id, put, read, remove, seen_id,
+    Cursor, MARK, Pending, Position, batch_id, cursor_id, new_key, pending_id, position_id, put, read, remove, seen_id,
 };
 use relais_copy_spec::FILES_REMEMBERED;
 use relais_core::ledger::Ledger;
@@ -55,7 +55,10 @@ impl Status {
 }
 
 fn remove_position(ledger: &Ledger, key: &str) -> impl Iterator<Item = Record> {
-    [position_id(key), seen_id(key), pending_id(key)].into_iter().filter(|id| ledger.document(id).is_some()).map(remove)
+    [position_id(key), seen_id(key), pending_id(key), batch_id(key)]
+        .into_iter()
+        .filter(|id| ledger.document(id).is_some())
+        .map(remove)
 }
 
 /// Reads a date or a time. Without an offset, it is in UTC.

@@ -12,7 +12,7 @@ use serde_json::Value;
 /// That is its source and its target. But `days/${{ run.date }}/` is one target, or each night would take all files again.
 pub(super) fn increments_identity(workflow: &Workflow, run: &Job, job: &Job) -> Option<String> {
     let step = &workflow.steps[workflow.position(&job.role().step()?.name).ok()?];
-    let written: Value = serde_json::from_str(step.copy()?.text()).ok()?;
+    let written: Value = serde_json::from_str(step.copy.as_ref().map(|_| step.work())?.text()).ok()?;
 
     let of_query =
         written["from"]["params"].as_object().into_iter().flatten().map(|(name, _)| format!("/from/params/{name}"));

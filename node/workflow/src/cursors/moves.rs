@@ -1,18 +1,24 @@
-//! Moves a cursor: after its copy, or after the whole run.
+//! Moves a cursor: after its copy, or after the steps that it waits for.
 
-use super::arrival;
 use super::store::{Cursor, Pending, Position, new_key, pending_id, position_id, put, read, remove, seen_id};
+use super::unconsumed;
+use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
+use crate::run::consumption::Consumption;
 use crate::run::locks;
-use crate::run::state::{Source, each_job_of};
+use crate::run::state::{Source, each_job_of, item_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::{Commit, CopyTask};
+use relais_copy_spec::{Commit, CopyTask, Payload};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 use relais_protocol::state::JobState;
 use relais_spec::json::Json;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// A run lists this many warnings at most. Each of a thousand items could have its own.
+const WARNINGS_MAX: usize = 20;
 
 /// Returns the records that store how far an attempt has come. `result` is that of a success, and `seen` the text that the engine
 /// has written. An attempt that has failed may have taken some files, too.
@@ -25,8 +31,19 @@ pub fn after_attempt(task: &CopyTask, result: Option<&Value>, seen: Option<Strin
 
     if let (Commit::Run, Some(cursor), Some(run)) = (task.commit(), &task.cursor, &task.run) {
         let Some(position) = position else { return Vec::new() };
-        let run = run.id.to_string();
-        let pending = Pending { run, round: cursor.round, fence: task.fence, version: cursor.version, position, seen };
+        let is_zero = |count: &Value| *count == 0;
+        let is_empty =
+            result.is_some_and(|result| result.get("rows").map_or(is_zero(&result["files"]["copied"]), is_zero));
+        let pending = Pending {
+            run: run.id.to_string(),
+            round: cursor.round,
+            fence: task.fence,
+            version: cursor.version,
+            position,
+            seen,
+            is_empty,
+            warning: cursor.warning.clone(),
+        };
         return vec![put(pending_id(key), json!(pending).to_string(), owner)];
     }
 
@@ -52,10 +69,9 @@ fn position_after(task: &CopyTask, result: &Value) -> Position {
 
 /// Returns the cursor of a successful copy and the position that it has reached, if that is still pending.
 fn pending_of(ledger: &Ledger, job: &Job) -> Result<Option<(Cursor, Pending)>, String> {
-    let payload = Json::parse(&job.spec.payload).map_err(|error| error.to_string())?;
-    let name = payload.get("cursor").get("name");
-    let name = name.as_str().unwrap_or(name.text().into());
-    let Some(cursor) = Cursor::find(ledger, &name)? else { return Ok(None) };
+    let Ok(Payload::Copy(copy)) = Payload::parse(&job.spec.payload) else { return Ok(None) };
+    let Some(named) = copy.cursor else { return Ok(None) };
+    let Some(cursor) = Cursor::find(ledger, &named.name)? else { return Ok(None) };
 
     // An attempt that was given up may have read further than the one whose rows the run has used.
     let is_own = |pending: &Pending| {
@@ -64,48 +80,100 @@ fn pending_of(ledger: &Ledger, job: &Job) -> Result<Option<(Cursor, Pending)>, S
     Ok(read(ledger, &pending_id(&cursor.key))?.filter(is_own).map(|pending| (cursor, pending)))
 }
 
-/// Returns the records that move the cursors of a run which has its turn, and whose steps have all ended well.
-pub(crate) fn at_success(
+/// Returns the records that are due once the merges of a load have ended. For each job whose data they all processed, that
+/// moves the pending cursor and closes the batch.
+pub(crate) fn settle(
     source: &impl Source,
     versions: &Versions,
-    workflow: &Workflow,
     run: &Job,
+    load: Load<'_>,
 ) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
-
-    for (at, step) in workflow.steps.iter().enumerate() {
-        if !step.commits_with_run() || arrival::doubt(source, versions, workflow, run, at)?.is_some() {
-            continue;
-        }
-        each_job_of(source, run, step, |job| {
-            let ledger = source.ledger();
-            let Some((Cursor { key, .. }, pending)) = pending_of(&ledger, &job)? else { return Ok(()) };
-
-            let is_unmoved = pending.version == ledger.next_version(&position_id(&key));
-            if job.state == JobState::Succeeded && is_unmoved && pending.round >= locks::first_round(run) {
-                records.extend(pending.seen.map(|text| put(seen_id(&key), text, None)));
-                records.push(pending.position.record(&key, None));
-                records.push(remove(pending_id(&key)));
-            }
-            Ok(())
-        })?;
+    let is_load_undisturbed = run.round_of(&load.step.name) >= locks::undisturbed_since(run);
+    if !is_load_undisturbed || run.reused_from(&load.step.name).is_some() {
+        return Ok(records);
     }
+
+    let consumption = Consumption::read(source, versions, run, load, load.named_merge())?;
+    each_job_of(source, run, load.step, |job| {
+        if job.state != JobState::Succeeded || consumption.of(item_of(&job).map(|(_, item)| item)).missing.is_some() {
+            return Ok(());
+        }
+        records.extend(unconsumed::close_batch(source, versions, &job)?);
+
+        let ledger = source.ledger();
+        let Some((Cursor { key, .. }, pending)) = pending_of(&ledger, &job)? else { return Ok(()) };
+        let is_unmoved = pending.version == ledger.next_version(&position_id(&key));
+        if is_unmoved && !run.is_trial() && pending.round >= locks::undisturbed_since(run) {
+            records.extend(pending.seen.map(|text| put(seen_id(&key), text, None)));
+            records.push(pending.position.record(&key, None));
+            records.push(remove(pending_id(&key)));
+        }
+        Ok(())
+    })?;
     Ok(records)
 }
 
-/// Says why the cursor of a step's job has stayed behind, although its run has succeeded.
+/// Returns the warnings of a run's incremental loads, and says which of its cursors have stayed behind.
 #[must_use]
-pub fn why_not_moved(ledger: &Ledger, workflow: &Workflow, run: &Job, step: &Step, job: &Job) -> Option<String> {
-    if run.state != JobState::Succeeded || !step.commits_with_run() {
-        return None;
+pub fn warnings(source: &impl Source, workflow: &Workflow, run: &Job) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for load in workflow.loads().filter(|load| load.copy.cursor.is_some() && run.reused_from(&load.step.name).is_none())
+    {
+        let mut add =
+            |text: String| found.len() < WARNINGS_MAX && found.insert(format!("`{}`: {text}", load.step.name));
+        let mut consumption = None;
+        let read = each_job_of(source, run, load.step, |job| {
+            let result = Json::parse(job.result.as_deref().unwrap_or("null")).map_err(|error| error.to_string())?;
+            result.get("warning").as_str().map(|text| add(text.into_owned()));
+            explain_pending(source, run, load, &mut consumption, &job)?.map(&mut add);
+            Ok(())
+        });
+        read.err().map(add);
     }
-    let name = match pending_of(ledger, job) {
-        Ok(found) => found?.0.name,
-        Err(why) => return Some(why),
+    found.into_iter().collect()
+}
+
+/// Says why the cursor of a step's job has stayed behind, although its run succeeded.
+#[must_use]
+pub fn why_not_moved(source: &impl Source, workflow: &Workflow, run: &Job, step: &Step, job: &Job) -> Option<String> {
+    let load = workflow.load_at(workflow.position(&step.name).ok()?)?;
+    explain_pending(source, run, load, &mut None, job).unwrap_or_else(Some)
+}
+
+/// `consumption` is read on first use, and shared between the items of a step.
+fn explain_pending(
+    source: &impl Source,
+    run: &Job,
+    load: Load<'_>,
+    consumption: &mut Option<Consumption>,
+    job: &Job,
+) -> Result<Option<String>, String> {
+    if run.state != JobState::Succeeded || !load.copy.defers_commit() {
+        return Ok(None);
+    }
+    let Some((cursor, _)) = pending_of(&source.ledger(), job)?.filter(|(_, pending)| !pending.is_empty) else {
+        return Ok(None);
+    };
+    let consumption = match consumption {
+        Some(known) => known,
+        None => consumption.insert(Consumption::read(source, &Versions::default(), run, load, load.named_merge())?),
     };
 
-    let at = workflow.position(&step.name).ok()?;
-    let why = arrival::doubt(&|| ledger, &Versions::default(), workflow, run, at).unwrap_or_else(Some);
-    let why = why.unwrap_or_else(|| "the cursor or its target was changed after this step".to_owned());
-    Some(format!("the cursor `{name}` has not moved, because {why}; the next run takes this data again"))
+    let mut advice = String::new();
+    let why = match consumption.of(item_of(job).map(|(_, item)| item)).missing {
+        _ if run.is_trial() => "this run is a trial".to_owned(),
+        Some(missing) => {
+            if load.named_merge().is_none() {
+                advice =
+                    format!(". If that step doesn't merge, {}", load.workflow.advise_named_merge(load.at, load.copy));
+            }
+            missing
+        }
+        None => "the cursor or its destination was changed after this step".to_owned(),
+    };
+    Ok(Some(format!(
+        "the cursor `{}` has not moved, because {why}; the next run reads this data again{advice}",
+        cursor.name
+    )))
 }

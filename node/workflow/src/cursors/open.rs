@@ -3,6 +3,7 @@
 use super::adoption::{self, Past};
 use super::schedules::position_of;
 use super::store::{Cursor, Position, cursor_id, new_key, position_id, put, seen_id};
+use super::unconsumed;
 use super::user::User;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
@@ -87,12 +88,7 @@ pub fn open(
             Some(cursor) => Opened::read(&ledger, cursor)?,
             None => create(&ledger, &user, &named.name, &mut changes)?,
         },
-        (None, Some(mut unnamed)) => {
-            // An old run can be continued with the version from before the name.
-            let successor = unnamed.successors.remove(&user.own_use.step);
-            let successor = successor.map(|name| Cursor::find(&ledger, &name)).transpose()?.flatten();
-            Opened::read(&ledger, successor.unwrap_or(unnamed))?
-        }
+        (None, Some(unnamed)) => Opened::read(&ledger, user.stored_cursor(&ledger)?.unwrap_or(unnamed))?,
         (None, None) => return without_cursor(&user, task),
     };
     check_fit(&user, &opened)?;
@@ -104,16 +100,33 @@ pub fn open(
     } else {
         opened.cursor = user.describe(opened.cursor);
     }
+    // A load commits its position together with its rows, so it can't leave the cursor alone without duplicating them.
+    let moves_in_target = spec.load().is_some() && spec.commit() == Commit::Step && !spec.dry_run && !is_bypassed;
+    if moves_in_target && user.leaves_cursors() && user.stored_cursor(&ledger)?.is_some() {
+        return Err(format!(
+            "this trial would load the real table and move the cursor `{}`, so real runs would skip its rows; try it with \
+             another destination, or add --move-cursors",
+            opened.cursor.name
+        ));
+    }
+
     user.note_use(&mut opened.cursor);
     changes.extend(opened.cursor.change(&ledger));
-    if !spec.dry_run && !is_bypassed {
+    drop(ledger);
+    let stores_progress = !spec.dry_run && !is_bypassed && !(user.leaves_cursors() && spec.commit() == Commit::Step);
+    if stores_progress {
         records.extend(changes);
     }
 
     if let Some(problem) = &opened.cursor.problem {
         return Err(format!("the cursor `{}` has no position: {problem}", opened.cursor.name));
     }
-    fill(task, &user, opened, is_bypassed);
+    let cursor = opened.cursor.clone();
+    let mut cursor_task = fill(task, &user, opened, stores_progress);
+    if stores_progress {
+        records.extend(unconsumed::prepare(source, versions, &user, &cursor, &mut cursor_task)?);
+    }
+    task.cursor = Some(Box::new(cursor_task));
     Ok(())
 }
 
@@ -187,7 +200,7 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
     Ok(())
 }
 
-fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, is_bypassed: bool) {
+fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: bool) -> CursorTask {
     let Opened { cursor, position, version, seen } = opened;
     let spec = user.spec;
     let loads_files = spec.load().is_some() && spec.export().is_none();
@@ -206,23 +219,24 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, is_bypassed: bool)
 
     // The data that a trial delivers to its own steps must still reach the next real run.
     let stays = user.is_trial() && spec.delivers() && spec.commit() == Commit::Step;
-    if !stays && !is_bypassed && !user.leaves_cursors() && !spec.dry_run {
+    if stores_progress && !stays {
         let of_schedule = if is_in_cluster { None } else { user.document_of_schedule.clone() };
         task.success_key = of_schedule.or_else(|| Some(cursor.key.clone()));
         task.schedule = cursor.owner().cloned();
     }
 
     let position = position.unwrap_or_default();
-    task.cursor = Some(Box::new(CursorTask {
+    task.increments_key = Some(cursor.key.clone());
+    CursorTask {
         commit: spec.commit(),
         mark: if is_in_cluster { position.mark() } else { None },
-        target_key: position.target_key.unwrap_or_else(|| cursor.key.clone()),
+        target_key: position.target_key.unwrap_or(cursor.key),
         path: user.lasting_path(),
         former_path: position.path,
         newest_file: position.newest_file,
         round: user.run.as_ref().map_or(0, |(run, _)| run.rerun),
         name: cursor.name,
         version,
-    }));
-    task.increments_key = Some(cursor.key);
+        ..CursorTask::default()
+    }
 }

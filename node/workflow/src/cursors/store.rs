@@ -4,7 +4,8 @@
 //!   cursor_NAME   what it is for, and its KEY
 //!   KEY           its position
 //!   seen_KEY      the files that it has passed; only the engine reads this text
-//!   pending_KEY   both of these, as they will be if a run succeeds
+//!   pending_KEY   both of these, as they will be once later steps have succeeded
+//!   batch_KEY     the rows that it has passed, but that later steps haven't processed yet
 //! ```
 
 use relais_copy_spec::{Commit, FILES_REMEMBERED, UNNAMED_PREFIX};
@@ -43,6 +44,9 @@ pub struct Cursor {
     pub column: Option<String>,
     /// The success with which it moves.
     pub commit: Commit,
+    /// The step in `commit: {after: STEP}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_after: Option<String>,
     /// Why no copy can use it until a person has set it.
     pub problem: Option<String>,
     /// The table that the source names.
@@ -82,7 +86,7 @@ pub(super) struct Position {
     pub(super) set_by: Option<String>,
 }
 
-/// The position that a copy with `commit: run` has reached.
+/// The position that a copy has reached, while its cursor waits for later steps.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Pending {
     pub(super) run: String,
@@ -93,6 +97,11 @@ pub(super) struct Pending {
     pub(super) position: Position,
     /// `None` if the files are the same as before.
     pub(super) seen: Option<String>,
+    /// Whether the copy found nothing new.
+    #[serde(default)]
+    pub(super) is_empty: bool,
+    /// The copy's warning that a step has already had its data. It applies until the cursor moves.
+    pub(super) warning: Option<String>,
 }
 
 pub(super) fn cursor_id(name: &str) -> DocumentId {
@@ -109,6 +118,10 @@ pub(super) fn seen_id(key: &str) -> DocumentId {
 
 pub(super) fn pending_id(key: &str) -> DocumentId {
     DocumentKind::CopyMark.named(&format!("pending_{key}"))
+}
+
+pub(super) fn batch_id(key: &str) -> DocumentId {
+    DocumentKind::CopyMark.named(&format!("batch_{key}"))
 }
 
 /// Returns the label of the cursor whose first key this is.

@@ -3,7 +3,9 @@
 use super::store::{Cursor, Use, label_of};
 use super::{identity, schedules};
 use crate::definition::Workflow;
+use crate::definition::copy_step::CopyStep;
 use crate::definition::params;
+use crate::definition::staging::Load;
 use crate::expression::template::paths_in;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
@@ -14,6 +16,7 @@ use relais_protocol::old_form::copy_mark_name;
 use relais_spec::job::hash;
 use relais_spec::json::Json;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A cursor without a name notes so many different uses. A parameter with a date makes a new one each day.
@@ -30,8 +33,6 @@ pub(super) struct User<'a> {
     /// For a schedule: the document in which 0.7.0 expects the position.
     pub(super) document_of_schedule: Option<String>,
     pub(super) run: Option<(Job, Arc<Workflow>)>,
-    /// For a step: its field `copy`, with the expressions.
-    pub(super) written: Json,
     pub(super) own_use: Use,
 }
 
@@ -52,7 +53,6 @@ impl<'a> User<'a> {
                 first_key: row.and_then(|row| schedules::key_of(row, &job.spec.payload)),
                 document_of_schedule: row.map(|row| copy_mark_name(row, &job.spec.payload)),
                 run: None,
-                written: Json::default(),
                 own_use: Use::default(),
             });
         };
@@ -73,10 +73,38 @@ impl<'a> User<'a> {
             definition: Some(workflow.name.clone()),
             first_key: Some(key),
             document_of_schedule: None,
-            written: workflow.steps[workflow.position(&step.name)?].work(),
             run: Some((run, workflow)),
             own_use: Use { step: step.name.clone(), values },
         })
+    }
+
+    /// For a step: returns its definition.
+    pub(super) fn load(&self) -> Option<Load<'_>> {
+        let (_, workflow) = self.run.as_ref()?;
+        let at = workflow.position(&self.own_use.step).ok()?;
+        let step = &workflow.steps[at];
+        Some(Load { workflow, at, step, copy: step.copy.as_deref()? })
+    }
+
+    /// For a step: returns what the expressions in one of its fields read, such as `params.region`.
+    pub(super) fn paths_in(&self, field: impl Fn(&CopyStep) -> Json) -> BTreeSet<Vec<String>> {
+        self.load().map(|load| paths_in(&field(load.copy))).unwrap_or_default()
+    }
+
+    pub(super) fn paths_in_name(&self) -> BTreeSet<Vec<String>> {
+        self.paths_in(|copy| copy.cursor_name().unwrap_or_default().into())
+    }
+
+    /// Returns its cursor, if it has one that is stored.
+    pub(super) fn stored_cursor(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
+        if let Some(named) = &self.spec.cursor {
+            return Cursor::find(ledger, &named.name);
+        }
+        let Some(key) = self.first_key.as_ref().filter(|_| self.has_stored_definition(ledger)) else { return Ok(None) };
+        let Some(unnamed) = Cursor::find(ledger, &label_of(key))? else { return Ok(None) };
+        // An old run can be retried with the version from before the name.
+        let successor = unnamed.successors.get(&self.own_use.step).map(|name| Cursor::find(ledger, name));
+        Ok(successor.transpose()?.flatten().or(Some(unnamed)))
     }
 
     /// Returns whether it belongs to a file that was run without being applied.
@@ -84,7 +112,7 @@ impl<'a> User<'a> {
         self.run.as_ref().is_some_and(|(run, _)| run.is_trial())
     }
 
-    /// Returns whether it belongs to a trial that goes on from another run.
+    /// Returns whether it belongs to a trial that wasn't told to move cursors.
     pub(super) fn leaves_cursors(&self) -> bool {
         self.run.as_ref().and_then(|(run, _)| run.spec.fields.trial()).is_some_and(|trial| trial.leaves_cursors)
     }
@@ -121,6 +149,7 @@ impl<'a> User<'a> {
             target: in_words(&self.spec.to, self.spec.load().map(|load| load.table.join("."))),
             column: self.spec.since_column().map(str::to_owned),
             commit: self.spec.commit(),
+            commit_after: self.load().and_then(|load| Some(load.workflow.steps[load.named_merge()?].name.clone())),
             table,
             ..cursor
         }
@@ -140,12 +169,13 @@ impl<'a> User<'a> {
     /// Returns the path of the source, unless each run has another one.
     pub(super) fn lasting_path(&self) -> Option<String> {
         let (End::Connection { path, .. } | End::Local(path)) = &self.spec.from else { return None };
-        let of_name = paths_in(&self.written.get("cursor"));
+        let of_name = self.paths_in_name();
         let is_fixed = |read: &Vec<String>| match self.spec.cursor {
             Some(_) => of_name.contains(read),
             None => read[0] != "run" && read[0] != "steps",
         };
-        let is_lasting = !path.contains('{') && paths_in(&self.written.get("from").get("path")).iter().all(is_fixed);
+        let is_lasting =
+            !path.contains('{') && self.paths_in(|copy| copy.source.path.as_str().into()).iter().all(is_fixed);
         is_lasting.then(|| path.clone())
     }
 }

@@ -1,6 +1,6 @@
 //! The field `allowed_names`: the names of tables and columns that the expressions of a step may make.
 
-use crate::definition::Step;
+use crate::definition::copy_step::CopyStep;
 use crate::expression::template::OPEN;
 use relais_copy_spec::statement::names;
 use relais_spec::json::Json;
@@ -8,21 +8,23 @@ use relais_spec::json::Json;
 pub(crate) const FIELD: &str = "allowed_names";
 
 /// Refuses a payload in which an expression has made a name that the step does not allow.
-pub(crate) fn check(step: &Step, payload: &str) -> Result<(), String> {
+pub(crate) fn check(patterns: Option<&[String]>, copy: Option<&CopyStep>, payload: &str) -> Result<(), String> {
     // Without the field, `apply` has made sure that the author has listed all values.
-    let Some(patterns) = step.own.given(FIELD) else { return Ok(()) };
+    let Some(patterns) = patterns else { return Ok(()) };
     let payload = Json::parse(payload).map_err(|error| error.to_string())?;
 
-    let chosen_ends = ["from", "to"].into_iter().filter(|end| step.work().get(end).get("table").text().contains(OPEN));
+    let ends = copy.into_iter().flat_map(|copy| [("from", &copy.source), ("to", &copy.target)]);
+    let chosen_ends = ends.filter(|(_, written)| written.table.contains(OPEN));
     let mut made: Vec<String> =
-        chosen_ends.map(|end| payload.get(end).get("table").as_str().unwrap_or_default().into_owned()).collect();
+        chosen_ends.map(|(end, _)| payload.get(end).get("table").as_str().unwrap_or_default().into_owned()).collect();
     for query in [payload.get("query"), payload.get("from").get("query")] {
         made.extend(names::marked_in(&query.as_str().unwrap_or_default()).map(str::to_owned));
     }
 
-    let is_allowed = |name: &str| patterns.items().any(|one| one.as_str().is_some_and(|one| matches(&one, name)));
+    let is_allowed = |name: &str| patterns.iter().any(|pattern| matches(pattern, name));
+    let listed = Json::of(&patterns);
     match made.iter().find(|name| !is_allowed(name)) {
-        Some(name) => Err(format!("the name `{name:.200}` is not among the `{FIELD}` {patterns:.500}; add it there")),
+        Some(name) => Err(format!("the name `{name:.200}` is not among the `{FIELD}` {listed:.500}; add it there")),
         None => Ok(()),
     }
 }

@@ -18,6 +18,7 @@ mod sql;
 mod task;
 mod wait;
 
+use super::copy_step::End;
 use super::job::{Draft, Expressions, Work};
 use relais_copy_spec::FileAction;
 use relais_protocol::kind::JobKind;
@@ -190,7 +191,7 @@ impl StepKind {
     pub(crate) fn takes_kept_files(self, work: &Json, has_folder: bool) -> bool {
         match self {
             Self::Run | Self::Command => has_folder,
-            Self::Copy => copy::reads_kept_files(work),
+            Self::Copy => End::read(&work.get("from")).is_artifact,
             Self::Message => work.given("attach").is_some(),
             Self::Http | Self::Sql | Self::Task | Self::Approval | Self::Wait | Self::FileWait | Self::Child => false,
             Self::List | Self::Delete => false,

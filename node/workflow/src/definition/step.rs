@@ -1,10 +1,13 @@
-//! The steps of a definition. A step keeps its fields as text, and its job is put together when it is needed.
+//! The steps of a definition, parsed into types. A step's job stays text until the step starts, because it has expressions.
 
+use super::allowed_names;
+use super::copy_step::{CopyStep, text_of};
 use super::graph::{self, Need, Sorted};
 use super::job::{self, Draft, WrittenJob};
-use super::kinds::{StepKind, copy};
-use super::links::Wait;
+use super::kinds::StepKind;
+use super::links::{Wait, duration_ms};
 use super::script::Script;
+use super::sql_step::SqlStep;
 use crate::definition::vars;
 use crate::expression::template::Template;
 use crate::expression::{Expr, Scope};
@@ -33,7 +36,25 @@ pub struct Step {
     pub allow_failure: bool,
     /// For each step, whether that comes before this one.
     pub(crate) before: Vec<bool>,
-    /// Its own fields and the defaults, as they are written.
+    /// Whether it only runs after another step has failed.
+    pub(crate) handles_failure: bool,
+    pub(crate) queue: String,
+    /// The values of `if` and `for_each`, with their expressions.
+    pub(crate) condition: Option<Json>,
+    pub(crate) for_each: Option<Json>,
+    pub(crate) parallel: Option<u32>,
+    pub(crate) max_failures: Option<u32>,
+    /// The files and directories that become its artifacts.
+    pub(crate) keep: Vec<String>,
+    /// Its own alert rule, which is checked like that of a job.
+    pub(crate) alert: Option<Json>,
+    pub(crate) allowed_names: Option<Vec<String>>,
+    /// What it waits for, if it needs no worker for that, and for how long.
+    pub(crate) wait: Option<Wait>,
+    pub(crate) wait_timeout_ms: Option<u64>,
+    pub(crate) copy: Option<Box<CopyStep>>,
+    pub(crate) sql: Option<Box<SqlStep>>,
+    /// Its own fields and the defaults, as they are written. Only parsing and checking read them.
     pub(crate) own: Json,
     defaults: Json,
     /// The variables of its workflow.
@@ -61,10 +82,51 @@ impl JobTemplate {
 }
 
 impl Step {
+    fn read(name: &str, own: &Json, defaults: &Json, needs: Vec<(usize, Need)>, before: Vec<bool>) -> Self {
+        // The checks reject a step without a kind.
+        let kind = StepKind::of(own).unwrap_or(StepKind::Run);
+        let work = own.get(kind.name());
+        let count = |field: &str| own.get(field).as_u64()?.try_into().ok();
+        let texts = |list: Json| list.items().map(|item| item.as_str().unwrap_or_default().into_owned()).collect();
+        let queue = own.given("queue").or_else(|| defaults.given("queue")).unwrap_or_default();
+        let wait = match kind {
+            StepKind::Child => Some(Wait::Child(text_of(&work.given("name").unwrap_or_else(|| work.clone())))),
+            StepKind::Wait => Some(work.given("workflow").map_or(Wait::Time, |other| Wait::Run(text_of(&other)))),
+            _ => None,
+        };
+        let timeout = work.given("timeout").or_else(|| own.given("timeout"));
+
+        Self {
+            name: name.to_owned(),
+            kind,
+            needs,
+            has_items: has_items(own, defaults),
+            allow_failure: own.get("allow_failure").as_bool() == Some(true),
+            before,
+            handles_failure: false,
+            queue: queue.as_str().unwrap_or("default".into()).into_owned(),
+            condition: own.given("if"),
+            for_each: own.given("for_each"),
+            parallel: count("parallel"),
+            max_failures: count("max_failures"),
+            keep: texts(own.get("keep")),
+            alert: own.given("alert"),
+            allowed_names: own.given(allowed_names::FIELD).map(texts),
+            wait,
+            wait_timeout_ms: timeout.and_then(|timeout| duration_ms(&timeout).ok()),
+            copy: (kind == StepKind::Copy).then(|| Box::new(CopyStep::read(&work))),
+            sql: (kind == StepKind::Sql).then(|| Box::new(SqlStep::read(&work))),
+            own: own.clone(),
+            defaults: defaults.clone(),
+            vars: Json::default(),
+            choices: Json::default(),
+        }
+    }
+
     /// Returns the name of its queue.
     #[must_use]
-    pub fn queue(&self) -> String {
-        self.own_or_default("queue").unwrap_or_default().as_str().unwrap_or("default".into()).into_owned()
+    pub fn queue(&self) -> &str {
+        &self.queue
     }
 
     fn own_or_default(&self, field: &str) -> Option<Json> {
@@ -76,20 +138,10 @@ impl Step {
         self.own.get(self.kind.name())
     }
 
-    /// Returns that value if it is a copy.
-    pub(crate) fn copy(&self) -> Option<Json> {
-        (self.kind == StepKind::Copy).then(|| self.work())
-    }
-
     /// Returns what it waits for, if it needs no worker for that.
     #[must_use]
     pub fn wait(&self) -> Option<Wait> {
-        let name = |value: Json| value.as_str().unwrap_or_default().into_owned();
-        match self.kind {
-            StepKind::Child => Some(Wait::Child(name(self.work().given("name").unwrap_or_else(|| self.work())))),
-            StepKind::Wait => Some(self.work().given("workflow").map(name).map_or(Wait::Time, Wait::Run)),
-            _ => None,
-        }
+        self.wait.clone()
     }
 
     /// Returns whether it needs the step at this position, directly or through others.
@@ -100,7 +152,7 @@ impl Step {
 
     /// Returns whether it has an `if`.
     pub(crate) fn has_condition(&self) -> bool {
-        self.own.given("if").is_some()
+        self.condition.is_some()
     }
 
     /// Returns whether its job has `on_lost: fail`.
@@ -111,28 +163,18 @@ impl Step {
 
     /// Returns whether it has a `for_each`.
     pub(crate) fn has_list(&self) -> bool {
-        self.own.given("for_each").is_some()
-    }
-
-    /// Returns the value of `parallel` or `max_failures`.
-    pub(crate) fn count(&self, field: &str) -> Option<u32> {
-        self.own.get(field).as_u64()?.try_into().ok()
-    }
-
-    /// Returns the files and folders that it keeps.
-    pub(crate) fn keep(&self) -> Vec<String> {
-        self.own.get("keep").items().map(|path| path.as_str().unwrap_or_default().into_owned()).collect()
+        self.for_each.is_some()
     }
 
     /// Returns whether later steps get files from it.
     #[must_use]
     pub fn keeps_files(&self) -> bool {
-        self.own.get("keep").item(0).is_some() || self.delivers()
+        !self.keep.is_empty() || self.delivers()
     }
 
     /// Returns whether it is a copy whose files later steps get.
     pub(crate) fn delivers(&self) -> bool {
-        self.copy().is_some_and(|written| copy::delivers(&written))
+        self.copy.as_ref().is_some_and(|copy| copy.target.is_artifact)
     }
 
     /// Returns whether it gets the files that earlier steps keep.
@@ -147,7 +189,7 @@ impl Step {
 
     /// Returns whether the run can succeed although this step or one of its items fails.
     pub(crate) fn tolerates_failure(&self) -> bool {
-        self.allow_failure || self.count("max_failures") > Some(0)
+        self.allow_failure || self.max_failures > Some(0)
     }
 
     /// Returns whether it runs a program in a private folder.
@@ -202,9 +244,9 @@ impl Step {
         Ok(JobTemplate { payload, rest: Template::parse(rest, &[], &place)?, files })
     }
 
-    /// Parses the expressions in its `if` or `for_each`, if it has that field.
-    pub(crate) fn template(&self, field: &str) -> Result<Option<Template>, String> {
-        self.own.given(field).map(Template::of_json).transpose().map_err(|why| format!("{field}: {why}"))
+    /// Returns whether another version of it has the same value in this field.
+    pub(crate) fn has_same(&self, other: &Self, field: &str) -> bool {
+        self.own.get(field) == other.own.get(field)
     }
 
     /// Returns whether another version of it does the same work. Limits, retries and places don't count.
@@ -281,20 +323,18 @@ pub(super) fn read_all(
         }
     };
 
-    let steps = written.iter().zip(needs).zip(before).map(|(((name, own), needs), before)| Step {
-        name: name.clone(),
-        // The checks refuse a step without a kind.
-        kind: StepKind::of(own).unwrap_or(StepKind::Run),
-        needs,
-        has_items: has_items(own, defaults),
-        allow_failure: own.get("allow_failure").as_bool() == Some(true),
-        before,
-        own: own.clone(),
-        defaults: defaults.clone(),
-        vars: Json::default(),
-        choices: Json::default(),
-    });
-    (steps.collect(), order)
+    let read =
+        |(((name, own), needs), before): ((&(String, Json), _), _)| Step::read(name, own, defaults, needs, before);
+    let mut steps: Vec<Step> = written.iter().zip(needs).zip(before).map(read).collect();
+    for &at in &order {
+        let is_for_failure = |(other, need): &(usize, Need)| match need {
+            Need::Failed => true,
+            Need::Succeeded | Need::Ran => steps[*other].handles_failure,
+            Need::Finished | Need::NotFailed => false,
+        };
+        steps[at].handles_failure = steps[at].needs.iter().any(is_for_failure);
+    }
+    (steps, order)
 }
 
 fn has_items(own: &Json, defaults: &Json) -> bool {

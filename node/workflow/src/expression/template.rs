@@ -201,6 +201,13 @@ impl Text {
     }
 }
 
+/// Returns a text with each expression replaced. `replace` gets the expression without its braces.
+pub(crate) fn replace_expressions(text: &str, mut replace: impl FnMut(&str) -> String) -> String {
+    let Ok(parsed) = Text::parse(text, Place::Text) else { return text.to_owned() };
+    let parts = parsed.parts.iter().map(|(before, _, source)| format!("{before}{}", replace(source)));
+    parts.collect::<String>() + &parsed.end
+}
+
 /// Returns whether the beginning of a URL reaches beyond its host.
 pub(crate) fn has_host(start: &str) -> bool {
     start.split_once("://").is_some_and(|(_, rest)| rest.find(['/', '?']) > Some(0))

@@ -20,7 +20,7 @@ fn keeping_steps(workflow: &Workflow) -> impl Iterator<Item = &Step> {
 /// Returns that store for the queue of each step that keeps files.
 #[must_use]
 pub fn store_uses(workflow: &Workflow) -> Vec<(QueueName, KeepIn)> {
-    keeping_steps(workflow).filter_map(|step| QueueName::parse(&step.queue()).ok().zip(store_of(workflow))).collect()
+    keeping_steps(workflow).filter_map(|step| QueueName::parse(&step.queue).ok().zip(store_of(workflow))).collect()
 }
 
 /// Checks that those steps may use it.

@@ -13,6 +13,7 @@ use relais_protocol::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use look::describe;
+pub(crate) use look::other_workflow;
 
 #[derive(Default)]
 pub(crate) struct Waits {
@@ -86,13 +87,13 @@ impl Waits {
         record
     }
 
-    /// The end of an item gives the next one its turn. Only after the last one do the children count as having ended.
+    /// The end of an item frees a slot for the next one. Only after the last one do the children count as having ended.
     fn follow_end(&mut self, ledger: &Ledger, id: JobId) {
         if self.asleep.is_empty() {
             return;
         }
 
-        self.wake(WakeOn::Turn(GroupId::of(id)), 1);
+        self.wake(WakeOn::ItemSlot(GroupId::of(id)), 1);
         if let Some(wait) = ledger.job(id).filter(|job| job.child_id().is_some()) {
             self.wake(WakeOn::EndOfRun(look::other_workflow(&wait)), usize::MAX);
         }

@@ -60,7 +60,7 @@ impl<S: Source> Executions<'_, S> {
     /// Returns whether a step has built on an execution that the ledger does not have any more.
     pub(crate) fn is_outdated(&mut self, step: &Step, state: &StepState) -> bool {
         // A trial must not contest the job of another run.
-        if self.run.borrowed_from(&step.name).is_some() {
+        if self.run.reused_from(&step.name).is_some() {
             return false;
         }
 

@@ -4,6 +4,8 @@ use crate::definition::Workflow;
 use relais_protocol::job::Job;
 use relais_protocol::role::WorkflowRun;
 use relais_protocol::time::UnixMs;
+use relais_spec::json::Json;
+use serde_json::json;
 
 pub(crate) fn time(run: &Job) -> UnixMs {
     run.role().workflow_run().and_then(WorkflowRun::time).unwrap_or(run.created_at)
@@ -28,4 +30,19 @@ pub(crate) fn previous_time(run: &Job, workflow: &Workflow) -> Option<UnixMs> {
 
 pub(crate) fn is_backfill(run: &Job) -> bool {
     run.role().workflow_run().is_some_and(WorkflowRun::is_backfill)
+}
+
+/// Returns the value of the name `run`. Finding the previous time takes a search, so callers that don't read it leave it out.
+pub(crate) fn fields(run: &Job, workflow: &Workflow, has_previous_time: bool) -> Json {
+    let (time, time_zone) = (time(run), time_zone(run, workflow));
+    let previous_time = if has_previous_time { previous_time(run, workflow) } else { None };
+    Json::of(&json!({
+        "id": run.id.to_string(),
+        "workflow": workflow.name,
+        "time": time.rfc3339(),
+        "time_zone": time_zone,
+        "date": time.in_zone(&time_zone).date().to_string(),
+        "previous_time": previous_time.map(|time| time.rfc3339()),
+        "last_success_time": run.spec.fields.last_success_time().map(|time| time.rfc3339()),
+    }))
 }

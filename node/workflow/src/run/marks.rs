@@ -60,7 +60,8 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
 }
 
 fn reads_result(reader: &Step, name: &str) -> bool {
-    let own: Vec<Template> = ["if", "for_each"].into_iter().filter_map(|field| reader.template(field).ok()?).collect();
+    let written = reader.condition.iter().chain(&reader.for_each);
+    let own: Vec<Template> = written.filter_map(|value| Template::of_json(value.clone()).ok()).collect();
     let job = reader.job_template().ok();
     let of_job = job.iter().flat_map(|job| job.expressions());
 

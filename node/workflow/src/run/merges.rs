@@ -41,7 +41,7 @@ impl<S: Source> Executions<'_, S> {
 
     fn may_discard(&self, step: &Step, job: &Job) -> bool {
         // The needs of such steps have not decided them.
-        if self.run.only_step().is_some() || self.run.borrowed_from(&step.name).is_some() {
+        if self.run.only_step().is_some() || self.run.reused_from(&step.name).is_some() {
             return false;
         }
 

@@ -5,9 +5,9 @@ mod restart;
 
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
-use crate::run::locks::Claims;
+use crate::run::locks::Locks;
 use crate::run::rules::{Gate, gate, is_unfinished};
-use crate::run::state::{Progress, Source, StepState, groups_of};
+use crate::run::state::{Progress, Source, StepState, groups_of, unfinished_children};
 use receipts::NextReceipts;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Side;
@@ -15,6 +15,7 @@ use relais_protocol::job::Job;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{ODD_SIDE, Receipts, Rounds};
 use restart::Restart;
+pub(crate) use restart::disturbance;
 use std::fmt;
 
 /// Ends the warning about a retry of work whose outcome is unknown.
@@ -31,8 +32,8 @@ pub struct Wish<'a> {
     pub keeps_staged_data: bool,
     /// The positions of the steps that are [marked as done](crate::run::marks).
     pub marked: &'a [usize],
-    /// The claims of the runs that the same request continues before this one.
-    pub claimed: Option<&'a Claims>,
+    /// The locks of the runs that the same request retries before this one.
+    pub claimed: Option<&'a Locks>,
 }
 
 /// Why a step is decided again.
@@ -52,7 +53,7 @@ pub enum Reason {
     After(String),
     /// It is marked as done, so it ends without work.
     Marked,
-    /// The run reads its data anew, for this cause.
+    /// The run loads its data again, for this cause.
     Restarted(String),
 }
 
@@ -65,7 +66,7 @@ impl fmt::Display for Reason {
             Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or its files have changed"),
-            Self::Restarted(cause) => write!(f, "the run reads its data anew, because {cause}"),
+            Self::Restarted(cause) => write!(f, "the run loads its data again, because {cause}"),
             Self::After(need) => write!(f, "it comes after `{need}`"),
         }
     }
@@ -86,6 +87,8 @@ pub struct Repetition {
     pub is_conditional: bool,
     /// Whether its children go on where they have stopped. Otherwise a step with `workflow` starts new ones.
     pub continues_children: bool,
+    /// Whether it replaces a failed child, some of whose steps may have succeeded.
+    pub restarts_children: bool,
 }
 
 /// The next round of a run.
@@ -99,10 +102,10 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The [receipts](crate::run::receipts) of all steps.
     pub receipts: Receipts,
-    /// The cursors and targets for which the run takes a turn.
-    pub claims: Claims,
+    /// The tables and cursors that the run locks.
+    pub locks: Locks,
     /// This round, if the data that earlier rounds have staged may be gone.
-    turn_since: Option<u16>,
+    undisturbed_since: Option<u16>,
 }
 
 impl Plan {
@@ -116,7 +119,7 @@ impl Plan {
         fields
             .with(field::Rounds(self.rounds.clone()))
             .with(field::Receipts(self.receipts.clone()))
-            .with_optional(self.turn_since.map(field::TurnSince))
+            .with_optional(self.undisturbed_since.map(field::TurnSince))
     }
 }
 
@@ -141,15 +144,13 @@ struct Past<'a> {
 }
 
 impl Past<'_> {
-    fn has_same(&self, step: &Step, field: &str) -> bool {
-        self.old.own.get(field) == step.own.get(field)
-    }
-
     /// Returns whether what it has done counts in the new version.
     fn counts_for(&self, step: &Step, wish: Wish<'_>) -> bool {
         let can_be_kept = match self.progress {
-            _ if self.is_unfinished => self.has_same(step, "for_each"),
-            Progress::Skipped(_) => self.has_later_success && self.has_same(step, "needs") && self.has_same(step, "if"),
+            _ if self.is_unfinished => self.old.has_same(step, "for_each"),
+            Progress::Skipped(_) => {
+                self.has_later_success && self.old.has_same(step, "needs") && self.old.has_same(step, "if")
+            }
             _ => self.old.has_items == step.has_items,
         };
         wish.keeps_succeeded && can_be_kept || self.old.does_the_same(step)
@@ -202,6 +203,25 @@ pub fn next(
     new: &Workflow,
     wish: Wish<'_>,
 ) -> Result<Plan, PlanError> {
+    // Loading one table again can repeat steps that read another one, so the plan grows until it is stable.
+    let mut restart = Restart::of(source, run, new, wish);
+    loop {
+        let mut plan = plan_with(source, run, old, new, wish, &restart)?;
+        if !restart.extend(&plan) {
+            restart.finish(&mut plan);
+            return Ok(plan);
+        }
+    }
+}
+
+fn plan_with<S: Source>(
+    source: &S,
+    run: &Job,
+    old: &Workflow,
+    new: &Workflow,
+    wish: Wish<'_>,
+    restart: &Restart<'_, S>,
+) -> Result<Plan, PlanError> {
     let pasts = read_past(source, run, old, new);
     let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
 
@@ -209,7 +229,6 @@ pub fn next(
     if run.has_unknown_outcome() {
         plan.warnings.push(format!("the outcome of this run is unknown, {MAY_REPEAT_WORK}"));
     }
-    let restart = Restart::of(source, run, new, wish);
     let mut receipts = NextReceipts::new(run, new, wish);
     let mut is_repeated = vec![false; new.steps.len()];
     // How each step ends if all that start succeed.
@@ -241,7 +260,7 @@ pub fn next(
         let progress = past.map_or(Progress::Pending, |past| past.progress);
         let succeeded_items = past.map_or(0, |past| past.succeeded_items);
         let has_nodes = || {
-            let is_same = step.has_items && past.is_some_and(|past| past.has_same(step, "array"));
+            let is_same = step.has_items && past.is_some_and(|past| past.old.has_same(step, "array"));
             is_same && groups_of(source, run, step).iter().any(|group| !group.spec.nodes.is_empty())
         };
         let can_keep_items = reason == Reason::Unfinished && (step.has_list() || has_nodes())
@@ -259,7 +278,7 @@ pub fn next(
         let has_void_success = past.is_some_and(|past| past.has_void_success) && reason != Reason::Marked;
         let repeats_success =
             progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
-        let must_keep = repeats_success && wish.keeps_succeeded && !restart.repeats(new, at);
+        let must_keep = repeats_success && wish.keeps_succeeded && !restart.repeats(at);
         if must_keep && is_only_for_version(old, new, &pasts, at, &reason, wish) {
             return Err(PlanError::CannotKeep(step.name.clone()));
         }
@@ -287,12 +306,12 @@ pub fn next(
             repeats_success,
             kept_items: if keeps_items { succeeded_items } else { 0 },
             continues_children,
+            restarts_children: !continues_children && !unfinished_children(source, run, step, 1).is_empty(),
             is_conditional: step.has_condition() || expected[at] != Progress::Succeeded,
         };
         plan.warnings.extend(receipts.add(source, at, progress, &repetition, restart.voids(at)));
         plan.repeated.push(repetition);
     }
-    restart.finish(&mut plan, run, new, &is_repeated);
     plan.receipts = receipts.finish();
 
     let has_succeeded = run.state.name() == StateName::Succeeded;

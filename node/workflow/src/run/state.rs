@@ -88,7 +88,7 @@ impl StepState {
     /// Reads a step of a run.
     #[must_use]
     pub fn read(ledger: &Ledger, run: &Job, step: &Step) -> Self {
-        let (owner, round) = run.borrowed_from(&step.name).unwrap_or((run.id, run.round_of(&step.name)));
+        let (owner, round) = run.reused_from(&step.name).unwrap_or((run.id, run.round_of(&step.name)));
         let (group, job) = step_ids(owner, round, &step.name);
         let group = ledger.group(group);
         let job = if group.is_none() { ledger.job(job).filter(|job| !job.is_discarded()) } else { None };
@@ -212,7 +212,8 @@ pub(crate) fn item_in_words(index: usize, value: &str) -> String {
 
 /// Returns the groups that a step had in its rounds, oldest first. The first one has all items.
 pub fn groups_of(source: &impl Source, run: &Job, step: &Step) -> Vec<GroupView> {
-    let ids = run.rounds_with_loan(&step.name).into_iter().map(|(owner, round)| step_ids(owner, round, &step.name).0);
+    let ids =
+        run.rounds_including_reused(&step.name).into_iter().map(|(owner, round)| step_ids(owner, round, &step.name).0);
     ids.filter_map(|id| source.ledger().group(id)).collect()
 }
 

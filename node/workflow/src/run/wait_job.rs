@@ -14,12 +14,6 @@ use relais_spec::json::Json;
 /// The default timeout of a wait for another workflow.
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Returns the timeout that a wait names, in its work or beside it.
-pub(crate) fn timeout_ms(step: &Step) -> Option<u64> {
-    let given = step.work().given("timeout").or_else(|| step.own.given("timeout"))?;
-    duration_ms(&given).ok()
-}
-
 /// Does nothing for other steps.
 pub(crate) fn shape(spec: &mut JobSpec, step: &Step, run: &Job, now: UnixMs) -> Result<(), String> {
     let Some(wait) = step.wait() else { return Ok(()) };
@@ -28,12 +22,12 @@ pub(crate) fn shape(spec: &mut JobSpec, step: &Step, run: &Job, now: UnixMs) -> 
     match wait {
         Wait::Child(_) => spec.make_wait(WaitFor::Child { first_round: run.rounds_of(&step.name)[0] }),
         Wait::Run(_) => {
-            spec.fields.set(field::Timeout(timeout_ms(step).unwrap_or(DAY_MS)));
+            spec.fields.set(field::Timeout(step.wait_timeout_ms.unwrap_or(DAY_MS)));
             spec.make_wait(WaitFor::Run);
         }
         Wait::Time => {
             let (start, wait_ms) = start_of(spec, now)?;
-            if let Some(most) = timeout_ms(step).filter(|most| wait_ms > *most) {
+            if let Some(most) = step.wait_timeout_ms.filter(|most| wait_ms > *most) {
                 return Err(format!("it would wait longer than its timeout of {}", duration_text(most)));
             }
             spec.options.get_or_insert_default().start = start;

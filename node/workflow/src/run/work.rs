@@ -91,10 +91,14 @@ impl<S: Source> Decision<'_, S> {
         let fuel = Fuel::default();
         let started = self.try_start(&fuel);
         self.effort.set(self.effort.get() + fuel.used());
-        started.unwrap_or_else(|why| self.no_work(StateName::Failed, Some(failure::error(ErrorKind::Spawn, why)), None))
+        started.unwrap_or_else(|why| self.fail(why))
     }
 
-    fn mark(&self) -> Option<&Mark> {
+    pub(crate) fn fail(&self, why: String) -> RunChange {
+        self.no_work(StateName::Failed, Some(failure::error(ErrorKind::Spawn, why)), None)
+    }
+
+    pub(crate) fn mark(&self) -> Option<&Mark> {
         self.run.marks()?.get(&self.step.name)
     }
 
@@ -104,7 +108,7 @@ impl<S: Source> Decision<'_, S> {
     }
 
     fn no_work(&self, state: StateName, error: Option<JobError>, skip: Option<Skip>) -> RunChange {
-        let queue = QueueName::parse(&self.step.queue()).unwrap_or_default();
+        let queue = QueueName::parse(&self.step.queue).unwrap_or_default();
         let mut spec = JobSpec {
             kind: JobKind::Noop.name().to_owned(),
             queue,
@@ -123,7 +127,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Returns the rule of the step, so that its channels also hear of a step that ends without a job.
     fn own_alert(&self, queue: &QueueName) -> Option<field::Alert> {
-        let written: RawAlert = serde_json::from_str(self.step.own.given("alert")?.text()).ok()?;
+        let written: RawAlert = serde_json::from_str(self.step.alert.as_ref()?.text()).ok()?;
         let rule = written.check(&mut Vec::new())?;
         access::authorize_alert(&self.source.ledger(), &rule.0, queue, access::Hints::None).ok()?;
         Some(rule)
@@ -152,11 +156,11 @@ impl<S: Source> Decision<'_, S> {
             return Ok(vec![KeepPattern::ALL.to_owned()]);
         }
 
-        let written = self.step.own.get("keep");
-        if written.count() > FILES_MAX || written.text().len() > LIST_BYTES_MAX {
+        let paths = &self.step.keep;
+        if paths.len() > FILES_MAX || Json::of(paths).text().len() > LIST_BYTES_MAX {
             return Err(format!("keep: it has more than {FILES_MAX} paths or 256 KiB; keep their folder instead"));
         }
-        Ok(self.step.keep())
+        Ok(paths.clone())
     }
 
     fn as_step(&self, mut spec: JobSpec, skip: Option<Skip>) -> JobSpec {
@@ -180,21 +184,6 @@ impl<S: Source> Decision<'_, S> {
         step.skip = skip;
         spec.make_step(if spec.kind == APPROVAL { step.into_approval() } else { step });
         spec
-    }
-
-    /// Returns the value of the name `run`.
-    fn run_fields(&self, has_previous_time: bool) -> Json {
-        let Run { schedule, id, time, time_zone } = self.of_run();
-        let previous_time = if has_previous_time { clock::previous_time(self.run, self.workflow) } else { None };
-        Json::of(&json!({
-            "id": id.to_string(),
-            "workflow": schedule,
-            "time": time.rfc3339(),
-            "time_zone": time_zone,
-            "date": time.in_zone(&time_zone).date().to_string(),
-            "previous_time": previous_time.map(|time| time.rfc3339()),
-            "last_success_time": self.run.spec.fields.last_success_time().map(|time| time.rfc3339()),
-        }))
     }
 
     /// Reads the states and results of other steps.
@@ -225,7 +214,11 @@ impl<S: Source> Decision<'_, S> {
     }
 
     fn names(&self, uses: &Uses) -> [(&'static str, Json); 3] {
-        [("params", self.params.clone()), ("run", self.run_fields(uses.run)), ("vars", self.workflow.vars.clone())]
+        [
+            ("params", self.params.clone()),
+            ("run", clock::fields(self.run, self.workflow, uses.run)),
+            ("vars", self.workflow.vars.clone()),
+        ]
     }
 
     /// Returns a value of the definition with its expressions filled in.
@@ -241,8 +234,11 @@ impl<S: Source> Decision<'_, S> {
 
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
         let step = self.step;
-        let condition = step.template("if")?;
-        let for_each = step.template("for_each")?;
+        let parse = |field: &str, value: &Option<Json>| {
+            value.clone().map(Template::of_json).transpose().map_err(|why| format!("{field}: {why}"))
+        };
+        let condition = parse("if", &step.condition)?;
+        let for_each = parse("for_each", &step.for_each)?;
         let template = step.job_template()?;
 
         let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
@@ -268,7 +264,7 @@ impl<S: Source> Decision<'_, S> {
 
         let Some(for_each) = for_each else {
             job.payload = template.payload.render(Some(scope))?;
-            allowed_names::check(step, job.payload.text())?;
+            self.check_names(job.payload.text())?;
             return self.work(job, None);
         };
 
@@ -283,7 +279,7 @@ impl<S: Source> Decision<'_, S> {
             return Ok(self.no_work(StateName::Succeeded, None, None));
         }
         job.payload = Json::parse(&items.first_payload).map_err(|error| error.to_string())?;
-        job.rest = job.rest.with("array", Json::of(&json!({"count": 1, "max_failures": step.count("max_failures")})));
+        job.rest = job.rest.with("array", Json::of(&json!({"count": 1, "max_failures": step.max_failures})));
         self.work(job, Some(items))
     }
 
@@ -322,7 +318,7 @@ impl<S: Source> Decision<'_, S> {
                 spec.fields.set(field::DistinctItems(()));
             }
         }
-        if let Some(limit) = step.count("parallel")
+        if let Some(limit) = step.parallel
             && spec.role().takes_slot()
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
@@ -346,6 +342,10 @@ impl<S: Source> Decision<'_, S> {
         spec.fields.set(field::RemainingNodes(remaining));
         spec.fields.extend(last.spec.spec.fields.left_out_nodes().cloned().map(field::LeftOutNodes));
         true
+    }
+
+    fn check_names(&self, payload: &str) -> Result<(), String> {
+        allowed_names::check(self.step.allowed_names.as_deref(), self.step.copy.as_deref(), payload)
     }
 
     fn describe(&self, error: SpecError) -> String {
@@ -374,7 +374,7 @@ impl<S: Source> Decision<'_, S> {
         let are_distinct = list.items().all(|item| seen.insert(xxh3_64(item.text().as_bytes())));
 
         let mut cursors = BTreeSet::new();
-        let has_cursor = self.step.cursor_name().is_some();
+        let has_cursor = self.step.copy.as_ref().is_some_and(|copy| copy.cursor_name().is_some());
         let mut items = Items { pieces, lines: String::new(), first_payload: String::new(), are_distinct };
         for (index, item) in list.items().enumerate() {
             if succeeded.get(&index).is_some_and(|earlier| earlier == item.text()) {
@@ -392,7 +392,7 @@ impl<S: Source> Decision<'_, S> {
             let (.., payload) =
                 fill(&items.pieces, &line).ok_or_else(|| of_item("it is nested too deeply".to_owned()))?;
             scope.fuel.burn(payload.len()).map_err(of_item)?;
-            allowed_names::check(self.step, &payload).map_err(of_item)?;
+            self.check_names(&payload).map_err(of_item)?;
             if has_cursor {
                 claim_cursor(&mut cursors, &payload).map_err(of_item)?;
             }

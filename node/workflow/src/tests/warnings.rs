@@ -127,8 +127,8 @@ fn staging(clear: &str, cursor: &Value, merge: &str) -> Value {
 }
 
 #[test]
-fn a_staging_table_needs_a_cursor_that_moves_with_the_run() {
-    let line = r#"add `cursor: {name: "w-pull", commit: run}`"#;
+fn a_staging_table_needs_a_cursor_that_waits_for_its_merge() {
+    let line = r#"add `cursor: {name: "w-pull", commit: {after: merge}}`"#;
     for (clear, words) in [
         ("DELETE\nFROM \"etl\".\"Stage\"", line),
         ("truncate table other, stage", line),
@@ -199,7 +199,7 @@ fn a_merge_in_another_workflow_gets_a_warning() {
     let child = read("child", json!({"pull": {"copy": steps["pull"]["copy"]}}));
     let parent =
         read("parent", json!({"clear": steps["clear"], "pull": {"workflow": "child"}, "merge": steps["merge"]}));
-    assert!(crate::links::check(&[&parent, &child])[0].detail.contains("moves before `stage` is merged"));
+    assert!(crate::links::check(&[&parent, &child])[0].detail.contains("moves before `etl.stage` is merged"));
     assert!(crate::links::check(&[&parent, &read("child", steps)]).is_empty());
 }
 

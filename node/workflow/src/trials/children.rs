@@ -1,6 +1,6 @@
 //! The children of a trial are trials. Their definitions and files travel with the first run.
 
-use super::loans::{self, Earlier};
+use super::reuse::{self, Earlier};
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::fields::{Fields, field};
@@ -47,8 +47,8 @@ pub(crate) fn spec_of(parent: &Job, child: &TrialChild) -> JobSpec {
 
 /// Returns the child that the same call has in the run from which the parent goes on.
 fn earlier_child(source: &impl Source, parent: &Job, wait: &Job) -> Option<Job> {
-    let loan = parent.loan_of(&wait.role().step()?.name)?;
-    loan.rounds.iter().rev().find_map(|(run, round)| source.ledger().job(wait.child_id_in(*run, *round)?))
+    let result = parent.reused_result_of(&wait.role().step()?.name)?;
+    result.rounds.iter().rev().find_map(|(run, round)| source.ledger().job(wait.child_id_in(*run, *round)?))
 }
 
 /// Returns the submit of a child whose workflow has the job `spec`.
@@ -69,7 +69,7 @@ pub(crate) fn start(
 
         let old = versions.of(source, &earlier.spec)?;
         let new = versions.of(source, &spec)?;
-        trial = loans::plan(source, &new, Some(Earlier { run: &earlier, workflow: &old }), None)?.trial;
+        trial = reuse::plan(source, &new, Some(Earlier { run: &earlier, workflow: &old }), None)?.trial;
         spec.fields.extend(earlier.spec.fields.last_success_time().copied().map(field::LastSuccessTime));
     }
 

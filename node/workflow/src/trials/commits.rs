@@ -1,20 +1,25 @@
-//! Finds the rows that both a trial and a real run would add. The two share no receipts, and a trial moves no cursor that has
-//! `commit: run`.
+//! Finds the rows that both a trial and a real run would add. The two share no receipts, and a trial never moves a cursor that
+//! waits for later steps.
 
 use super::TrialPlan;
-use crate::definition::{Step, StepKind, Workflow};
+use crate::definition::{Step, Workflow};
 use crate::run::rounds::Plan;
 use crate::run::state::{Source, last_jobs_of};
 use crate::run::versions::Versions;
+use relais_copy_spec::SqlResult;
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::state::JobState;
-use relais_spec::json::Json;
 
-/// SQL with none of these words can be repeated.
-const CHANGING: [&str; 7] = ["insert", "update", "merge", "copy", "call", "exec", "execute"];
+/// A step that a trial has already run, and that a retry would run again.
+pub struct RepeatedCommit {
+    /// Names the trial and the step.
+    pub message: String,
+    /// Whether the step is known to write, and isn't a merge that is expected to see rows twice.
+    pub is_harmful: bool,
+}
 
-/// Says which step of a run's next round would repeat a commit, if a trial has made one since the run has ended.
+/// Finds such a step among those of a run's next round, preferring a harmful one.
 ///
 /// # Errors
 /// If the definition of a trial can't be read.
@@ -24,64 +29,76 @@ pub fn repeated_commit(
     run: &Job,
     new: &Workflow,
     plan: &Plan,
-) -> Result<Option<String>, String> {
+) -> Result<Option<RepeatedCommit>, String> {
+    let mut found = Vec::new();
     let trials = trials_after(&source.ledger(), run);
     for trial in trials {
         let tried = versions.of(source, &trial.spec)?;
-        let is_own_success = |job: Job| job.state == JobState::Succeeded && job.workflow_run_id() == Some(trial.id);
+        let is_own_success = |job: &Job| job.state == JobState::Succeeded && job.workflow_run_id() == Some(trial.id);
 
-        let steps = new.order.iter().map(|at| &new.steps[*at]);
-        for step in steps.filter(|step| plan.runs(step) && !is_repeatable_merge(new, step)) {
-            let Some(target) = target_of(step) else { continue };
-            let Some(same) = tried.steps.iter().find(|other| other.name == step.name) else { continue };
-            if target_of(same) == Some(target) && last_jobs_of(source, &trial, same).any(is_own_success) {
-                let name = &step.name;
-                return Ok(Some(format!(
-                    "trial {} has committed `{name}`, and this run would commit it again",
-                    trial.id
-                )));
+        for (at, step) in new.order.iter().map(|at| (*at, &new.steps[*at])).filter(|(_, step)| plan.runs(step)) {
+            let is_same = |other: &&Step| {
+                other.name == step.name && target_of(other).is_some() && target_of(other) == target_of(step)
+            };
+            let Some(same) = tried.steps.iter().find(is_same) else { continue };
+            let commits: Vec<Job> = last_jobs_of(source, &trial, same).filter(is_own_success).collect();
+            if commits.is_empty() {
+                continue;
             }
+
+            let is_merge = new.loads().any(|load| load.copy.defers_commit() && load.merges().contains(&at));
+            let writes =
+                step.sql.as_ref().is_some_and(|sql| sql.effects.may_write) || commits.iter().any(has_changed_rows);
+            found.push(RepeatedCommit {
+                message: format!(
+                    "trial {} has committed `{}`, and this run would commit it again",
+                    trial.id, step.name
+                ),
+                is_harmful: step.visibly_appends_to().is_some() || writes && !is_merge,
+            });
         }
     }
-    Ok(None)
+    Ok(found.into_iter().min_by_key(|commit| !commit.is_harmful))
 }
 
-/// With `commit: run`, rows are merged at least once. So a merge that does more than to append them is made to be repeated.
-fn is_repeatable_merge(workflow: &Workflow, step: &Step) -> bool {
-    step.appended_table().is_none() && workflow.merges().iter().any(|(_, merge)| merge.name == step.name)
+fn has_changed_rows(job: &Job) -> bool {
+    serde_json::from_str::<SqlResult>(job.result.as_deref().unwrap_or_default()).is_ok_and(|result| result.changed > 0)
 }
 
-/// Warns of each step of a trial that appends staged rows, which the next run will read again. `stored` is the real workflow.
+/// Warns about each step of a trial that merges staged rows, because the next run reads them again. `stored` is the real workflow.
 ///
 /// # Errors
-/// If the real workflow appends the same rows to the same table.
-pub fn check_appends(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialPlan) -> Result<(), String> {
-    let real_merges = stored.map(Workflow::merges).unwrap_or_default();
+/// If the real workflow visibly appends the same rows to the same table.
+pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialPlan) -> Result<(), String> {
+    for load in new.loads().filter(|load| load.copy.defers_commit()) {
+        let real_loads =
+            || stored.into_iter().flat_map(Workflow::loads).filter(|real| real.copy.target == load.copy.target);
+        let merges: Vec<&Step> =
+            load.merges().into_iter().map(|at| &new.steps[at]).filter(|step| plan.runs(step)).collect();
 
-    for (staging, merge) in new.merges() {
-        let Some(table) = merge.appended_table().filter(|_| plan.runs(merge)) else { continue };
-        let cause = format!("`{}` appends the staged rows to `{table}`, but a trial moves no cursor", merge.name);
-
-        let is_same = |(real_staging, real_merge): &(&Step, &Step)| {
-            places(real_staging, real_merge) == places(staging, merge)
-                && real_merge.appended_table().as_ref() == Some(&table)
-        };
-        if real_merges.iter().any(is_same) {
-            return Err(format!(
-                "{cause}, so the next run would add them again; try it with another target, make it an upsert, or apply the file \
-                 and retry the real run"
+        let appending = merges.iter().find_map(|merge| Some((*merge, merge.visibly_appends_to()?)));
+        if let Some((merge, table)) = appending {
+            let cause = format!("`{}` appends rows to `{table}`, but a trial doesn't move the cursor", merge.name);
+            let is_same = |real: &Step| target_of(real) == target_of(merge) && real.visibly_appends_to() == Some(table);
+            if real_loads().any(|real| real.merges().into_iter().any(|at| is_same(&real.workflow.steps[at]))) {
+                let mut advice =
+                    "try it with another destination, make it an upsert, or apply the file and retry the real run"
+                        .to_owned();
+                if merges.len() > 1 {
+                    advice +=
+                        &format!(". If that step isn't the merge, {}", new.advise_named_merge(load.at, load.copy));
+                }
+                return Err(format!("{cause}, so the next run would add them again; {advice}"));
+            }
+            plan.warnings.push(format!("{cause}; if real runs use that table, they will add the rows again"));
+        } else if let Some(merge) = merges.first().filter(|_| real_loads().next().is_some()) {
+            plan.warnings.push(format!(
+                "a trial doesn't move the cursor, so the next run gives `{}` the same rows again; make sure it can be repeated",
+                merge.name
             ));
         }
-        plan.warnings.push(format!("{cause}; if real runs use that table, they will add the rows again"));
     }
     Ok(())
-}
-
-/// Returns where the rows are staged, and the connection of their merge.
-fn places(staging: &Step, merge: &Step) -> [Json; 3] {
-    let staged_in = staging.work().get("to");
-    let merged_in = merge.copy().map_or_else(|| merge.work(), |copy| copy.get("to"));
-    [staged_in.get("connection"), staged_in.get("table"), merged_in.get("connection")]
 }
 
 /// Returns the trials that go on from a run, directly or through each other.
@@ -97,15 +114,12 @@ fn trials_after(ledger: &Ledger, run: &Job) -> Vec<Job> {
     found
 }
 
-/// Returns the connection and the table to which a step adds rows. A load with a cursor or a key adds none twice.
-fn target_of(step: &Step) -> Option<[Json; 2]> {
-    if step.kind == StepKind::Sql {
-        let may_change = step.has_any_word(&CHANGING) || step.work().given("file").is_some();
-        return may_change.then(|| [step.work().get("connection"), Json::default()]);
-    }
-
-    let to = step.copy()?.get("to");
-    let table = to.given("table")?;
-    let appends = !step.is_incremental() && !step.replaces() && to.given("upsert").is_none();
-    appends.then(|| [to.get("connection"), table])
+/// Returns the connection to which a step could add rows twice, and the table if it is known.
+fn target_of(step: &Step) -> Option<(&str, &str)> {
+    let of_load = step
+        .copy
+        .as_ref()
+        .filter(|copy| copy.only_appends())
+        .map(|copy| (&*copy.target.connection, &*copy.target.table));
+    of_load.or_else(|| Some((&step.sql.as_ref()?.connection, "")))
 }

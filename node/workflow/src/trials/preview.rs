@@ -1,6 +1,6 @@
 //! Shows the steps of a trial with the values that are known before it starts, and finds the cursors that it would move.
 
-use super::loans::{Earlier, TrialPlan};
+use super::reuse::{Earlier, TrialPlan};
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
 use crate::expression::template::{Place, Text, walk};
@@ -86,9 +86,9 @@ impl Known {
     pub fn show(&self, step: &Step, vars: &Json) -> (Json, Vec<String>) {
         let payload = step.written_job().payload;
         let mut written = if payload.is_map() { payload } else { Json::map([("payload", payload)]) };
-        for field in ["if", "for_each"] {
-            if let Some(value) = step.own.given(field) {
-                written = written.with(field, value);
+        for (field, value) in [("if", &step.condition), ("for_each", &step.for_each)] {
+            if let Some(value) = value {
+                written = written.with(field, value.clone());
             }
         }
 
@@ -117,14 +117,13 @@ impl Known {
                 open.extend(child.steps.iter().map(|step| (child, step)));
             }
 
-            // A load commits its position together with its rows, or else the next run would load them twice.
-            let is_left = plan.trial.leaves_cursors && step.table_of("to").is_none();
-            if !step.is_incremental() || step.commits_with_run() || step.delivers() || is_left {
+            let Some(copy) = step.copy.as_ref().filter(|copy| copy.cursor.is_some()) else { continue };
+            if plan.trial.leaves_cursors || copy.defers_commit() || step.delivers() {
                 continue;
             }
 
             let place = format!("of the step `{}.{}`", owner.name, step.name);
-            cursors.insert(match step.cursor_name() {
+            cursors.insert(match copy.cursor_name() {
                 // The parameters of a child are not known yet.
                 Some(name) if owner.name != workflow.name => format!("`{name}` {place}"),
                 Some(name) => {
@@ -141,7 +140,7 @@ impl Known {
 fn borrowed_values(source: &impl Source, plan: &TrialPlan, earlier: Earlier<'_>) -> BTreeMap<StepField, Json> {
     let mut values = BTreeMap::new();
     let mut bytes = 0;
-    for step in earlier.workflow.steps.iter().filter(|step| plan.borrows(step)) {
+    for step in earlier.workflow.steps.iter().filter(|step| plan.reuses(step)) {
         let key = |field: &str| StepField { step: step.name.clone(), field: field.to_owned() };
         let progress = StepState::read(&source.ledger(), earlier.run, step).progress;
         values.insert(key("state"), Json::from(progress.as_str()));

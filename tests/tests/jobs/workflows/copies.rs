@@ -1,6 +1,6 @@
 //! Copies in steps: each file once, the files of a run's own day, and files for later steps.
 
-use super::{ended, id_of, one_node, relais, send, start, write};
+use super::{ended, get, id_of, one_node, relais, send, start, write};
 use relais_tests::cluster::Cluster;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
@@ -104,7 +104,7 @@ fn later_steps_get_the_new_files_also_when_the_copy_is_repeated_or_finds_none() 
 }
 
 #[test]
-fn a_trial_names_the_cursor_that_it_moves_and_leaves_that_of_a_run_from_which_it_goes_on() {
+fn a_trial_moves_a_cursor_only_when_told_to_and_names_it_first() {
     let cluster = with_share();
     let from = json!({"connection": "share", "path": "in/", "modified": {"since": "last_success"}});
     let copy = json!({"from": from, "to": {"connection": "share", "path": "out/"}, "cursor": {"name": "inbox"}});
@@ -113,11 +113,12 @@ fn a_trial_names_the_cursor_that_it_moves_and_leaves_that_of_a_run_from_which_it
     let real = start(&cluster, &definition);
     succeeded(&cluster, &real);
 
-    let preview = send(&cluster, "POST", "runs:preview", &json!({"definition": definition}));
+    assert_eq!(send(&cluster, "POST", "runs:preview", &json!({"definition": definition}))["cursors"], json!([]));
+    let preview = send(&cluster, "POST", "runs:preview", &json!({"definition": definition, "move_cursors": true}));
     assert_eq!(preview["cursors"], json!(["`inbox` of the step `w.fetch`"]));
 
     arrive(&cluster, "b", 1);
-    let mut edited = definition;
+    let mut edited = definition.clone();
     edited["steps"]["fetch"]["copy"]["to"]["path"] = json!("scratch/");
     let body = json!({"definition": edited, "continues": real, "step": "fetch"});
     assert_eq!(send(&cluster, "POST", "runs:preview", &body)["cursors"], json!([]));
@@ -126,6 +127,15 @@ fn a_trial_names_the_cursor_that_it_moves_and_leaves_that_of_a_run_from_which_it
 
     succeeded(&cluster, &run_for(&cluster, 12));
     assert_eq!(names(&cluster, "out"), "ab");
+
+    let position = || get(&cluster, "cursors/inbox")["moved_at"].take();
+    let before = position();
+    arrive(&cluster, "c", 1);
+    for moves in [false, true] {
+        let body = json!({"definition": definition, "move_cursors": moves});
+        succeeded(&cluster, &id_of(&send(&cluster, "POST", "runs", &body)));
+        assert_eq!(position() != before, moves);
+    }
 }
 
 #[test]

@@ -117,10 +117,14 @@ fn the_real_table_gets_each_row_once_whatever_table_a_trial_loads() {
     for first in [1, 3] {
         for (id, table) in [(first, "orders"), (first + 1, "scratch")] {
             sql(&cluster, "erp", &format!("insert into orders values ({id})"));
-            try_out(&cluster, &json!({"definition": load_of(table)}));
+            try_out(&cluster, &json!({"definition": load_of(table), "move_cursors": first > 1 && table == "orders"}));
         }
         assert_eq!(ended(&cluster, &start(&cluster, &load_of("orders")))["state"], "succeeded");
     }
+
+    sql(&cluster, "erp", "insert into orders values (5)");
+    let unasked = ended(&cluster, &id_of(&send(&cluster, "POST", "runs", &json!({"definition": load_of("orders")}))));
+    assert!(unasked["error"].to_string().contains("add --move-cursors"), "{unasked}");
     assert_eq!(ids_in(&cluster, "orders"), "1,2,3,4");
     assert_eq!(ids_in(&cluster, "scratch"), "1,2,4");
 }

@@ -278,7 +278,7 @@ impl CopySpec {
         let replaces = self.load().is_some_and(|load| load.replace);
         if replaces && self.since_column().is_some() && self.commit() == Commit::Step {
             let why = "with `since`, this would keep only the new rows; use `upsert`, or for a staging table add \
-                       `cursor: {name: NAME, commit: run}`";
+                       `cursor: {name: NAME, commit: {after: STEP}}`";
             return Err(Invalid::new("/to/replace", why));
         }
 

@@ -1,6 +1,7 @@
 //! The fields `cursor` and `lookback` of an incremental copy, and the facts that an attempt gets about its cursor.
 
 use crate::json::{Field, Parsed};
+use crate::unconsumed::Batch;
 use relais_protocol::document::check_name;
 use relais_protocol::time::parse_duration_ms;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub enum Commit {
     /// The cursor moves with the copy.
     #[default]
     Step,
-    /// The cursor moves when the whole run has succeeded.
+    /// The cursor moves later in the run: at its end, or after the step that the workflow names.
     Run,
 }
 
@@ -103,4 +104,11 @@ pub struct CursorTask {
     pub round: u16,
     /// The version of the position at which the attempt begins.
     pub version: u64,
+    /// Set for a load whose rows are tracked until later steps have processed them.
+    pub batch: Option<Batch>,
+    /// Whether an earlier load read beyond the cursor without moving it, so that this one reads the same rows again.
+    #[serde(default)]
+    pub reads_again: bool,
+    /// Added to the warnings in the attempt's result.
+    pub warning: Option<String>,
 }

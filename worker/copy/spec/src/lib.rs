@@ -21,6 +21,7 @@ mod sql;
 mod task;
 #[cfg(test)]
 mod tests;
+mod unconsumed;
 mod wait;
 
 pub use bandwidth::Timetable;
@@ -45,4 +46,5 @@ pub use task::{
     CopyTask, FarEnd, FilesTask, JOURNAL_DEVICE_VARIABLE, LastSeen, SEEN_VARIABLE, SOCKET_VARIABLE, ScanTask, Secrets,
     Task, TestTask, WaitTask,
 };
+pub use unconsumed::{Batch, Leftover, ambiguous_loss};
 pub use wait::{PathPattern, WaitSpec};

@@ -3,9 +3,11 @@
 pub mod names;
 
 mod batches;
+mod effects;
 mod tokens;
 
 pub use batches::split_with_clause;
+pub use effects::Effects;
 
 use crate::connection::database::Database;
 use serde_json::{Map, Value};

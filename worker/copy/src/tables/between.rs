@@ -37,5 +37,7 @@ fn cursor_of(task: &CopyTask) -> Option<RowCursor> {
         key: task.target_key()?.to_owned(),
         key_of_range: format!("{} range", task.increments_key.as_ref()?),
         mark: task.cursor.as_ref().and_then(|cursor| cursor.mark.clone()),
+        name: task.cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default(),
+        batch: task.cursor.as_ref().and_then(|cursor| cursor.batch.clone()),
     })
 }

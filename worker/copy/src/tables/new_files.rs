@@ -4,6 +4,7 @@
 //! The cluster has a list only for a cursor that has a name or was set, and that list outlasts a change of the database.
 
 use super::Attempt;
+use super::file_batch::{FileBatch, id_of};
 use super::load_window::Window;
 use super::transaction::Transaction;
 use crate::error::{Error, Kind, Result};
@@ -16,15 +17,9 @@ use relais_copy_spec::{Commit, Load, SEEN_VARIABLE};
 use relais_copy_tables::{self as tables, Login};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// How many files the database is asked about at a time.
 const FILES_PER_QUERY: usize = 400;
-
-/// Identifies this version of a file for the cursor or the receipt with this key.
-fn id_of(key: &str, file: &Entry) -> String {
-    format!("{:032x}", xxh3_128(format!("{key}\n{}\n{}\n{}", file.name, file.size, file.tag).as_bytes()))
-}
 
 fn pages_of(listing: &Listing) -> Result<impl Iterator<Item = Result<Vec<(Key, Entry)>>>> {
     let mut files = listing.cursor()?;
@@ -96,17 +91,20 @@ impl<'a> NewFiles<'a> {
         let mut new = Listing::default();
         let mut has_new = false;
         let mut missed = None;
+        let mut batch = FileBatch::open(self.attempt, transaction).await?;
 
         for page in pages_of(all)? {
             let page = page?;
-            let ids = page.iter().flat_map(|(_, file)| self.ids_of(file)).collect();
+            let ids = page.iter().flat_map(|(_, file)| self.ids_of(file).into_iter().chain(batch.id_of(file)));
+            let ids = ids.collect();
             let known = transaction.step(move |loader| loader.known_files(&ids)).await?;
 
             let mut noted = BTreeSet::new();
             for (Key { name, .. }, file) in page {
                 let is_loaded = self.is_loaded(&file, &known);
                 let is_young = !is_loaded && self.window.is_too_young(&file);
-                let is_due = !is_loaded && !is_young && !self.window.is_too_old(&file);
+                let is_new = !is_loaded && !is_young && !self.window.is_too_old(&file);
+                let is_due = batch.must_reload(&file, &known) || is_new;
                 if !is_loaded && !is_due && self.tell_of_left_file(&name, &file, is_young)? {
                     missed = Some(name.clone());
                 }
@@ -122,6 +120,7 @@ impl<'a> NewFiles<'a> {
                 }
                 if is_due {
                     has_new = true;
+                    noted.extend(batch.ids_to_add(&file));
                     new.add(&name, file)?;
                 }
             }
@@ -129,6 +128,7 @@ impl<'a> NewFiles<'a> {
             transaction.step(move |loader| loader.add_files(noted)).await?;
         }
 
+        batch.finish()?;
         match missed {
             Some(name) if !has_new => Err(Kind::Fatal.because(format!(
                 "this run is for \"{name:.200}\", but the time of that file is outside `modified`, so nothing would be \

@@ -1,14 +1,14 @@
 //! Copies rows from one database into another. It exports them to temporary files and loads those, so neither database
 //! waits for the other, and both may be the same one.
 
-use crate::database::Login;
+use crate::database::{Login, Session};
 use crate::error::{Error, Result};
 use crate::export::{Exporter, PartFile, RowRange};
 use crate::load::{LoadJob, Loader, Mark, NewTable};
 use crate::row::Column;
 use crate::tally::Tally;
 use parking_lot::Mutex;
-use relais_copy_spec::{Commit, Export, Load, TableCopy};
+use relais_copy_spec::{Batch, Commit, Export, Leftover, Load, TableCopy, ambiguous_loss};
 use std::fs::File;
 use std::sync::Arc;
 
@@ -23,6 +23,10 @@ pub struct RowCursor {
     pub key_of_range: String,
     /// The mark that the cluster knows. It counts if the target has none.
     pub mark: Option<String>,
+    /// The cursor's name, for errors.
+    pub name: String,
+    /// Set if the rows are tracked until later steps have processed them.
+    pub batch: Option<Batch>,
 }
 
 /// The rows that a cursor has in the target.
@@ -33,6 +37,12 @@ struct Stored {
     last_range: Mark,
 }
 
+/// The row that records the mark at which a batch began.
+struct BatchStart {
+    row: Mark,
+    batch_key: String,
+}
+
 /// One attempt of such a copy. Call its steps in their order.
 pub struct Between {
     target: Login,
@@ -41,6 +51,8 @@ pub struct Between {
     job: LoadJob,
     tally: Arc<Tally>,
     stored: Option<Stored>,
+    /// Set if this load would add the first rows to its batch.
+    new_batch: Option<BatchStart>,
     /// The mark at which this run begins.
     start: Option<String>,
     files: Vec<PartFile>,
@@ -85,9 +97,39 @@ impl Between {
         }
 
         let in_target = stored.as_ref().and_then(|stored| stored.before.clone());
-        let start = in_target.or_else(|| cursor?.mark).filter(|mark| mark != AT_START);
-        let range = RowRange::default();
-        Ok(Self { target, spec, load, job, tally, stored, start, files: Vec::new(), columns: Vec::new(), range })
+        let start = in_target.or_else(|| cursor.as_ref()?.mark.clone()).filter(|mark| mark != AT_START);
+        let (files, columns, range) = (Vec::new(), Vec::new(), RowRange::default());
+        let mut copy = Self { target, spec, load, job, tally, stored, new_batch: None, start, files, columns, range };
+        if let Some(cursor) = cursor {
+            copy.join_batch(&mut *session, cursor, is_missing)?;
+        }
+        Ok(copy)
+    }
+
+    /// Goes back to the start of the batch if its rows were removed before any step had processed them.
+    fn join_batch(&mut self, session: &mut dyn Session, cursor: RowCursor, is_table_missing: bool) -> Result<()> {
+        let (Some(batch), Some(stored)) = (cursor.batch, &self.stored) else { return Ok(()) };
+        let row = stored.mark.with_key(&format!("{} of batch", cursor.key_of_range));
+        let parse = |text: String| serde_json::from_str(&text).map_err(|_| unreadable(&text));
+        let recorded: Option<(String, Option<String>)> = row.read(session)?.map(parse).transpose()?;
+
+        let Some((_, batch_start)) = recorded.filter(|(key, _)| *key == batch.key) else {
+            self.new_batch = Some(BatchStart { row, batch_key: batch.key });
+            return Ok(());
+        };
+        // Without a position, as after the table was dropped, the load reads everything anyway.
+        let (Some(leftover), Some(position)) = (batch.leftover, &self.start) else { return Ok(()) };
+
+        let table = session.quote_table(&self.load.table);
+        if !is_table_missing && !self.load.replace && session.has_rows(&table)? {
+            leftover.warning_if_kept().into_iter().for_each(|warning| self.tally.warn(warning));
+        } else if let Some(used_by) = leftover.used_by {
+            return Err(Error::Fatal(ambiguous_loss(&cursor.name, &used_by, batch_start.as_deref(), position)));
+        } else {
+            self.tally.warn(Leftover::RELOADED);
+            self.start = batch_start;
+        }
+        Ok(())
     }
 
     /// Reads the source. `now` is in seconds since 1970, and `create` makes an empty temporary file.
@@ -152,6 +194,9 @@ impl Between {
                 loader.write_mark(mark, to)?;
             }
         }
+        if let Some(BatchStart { row, batch_key }) = self.new_batch.as_ref().filter(|_| read > 0) {
+            loader.write_mark(row, &serde_json::json!([batch_key, self.start]).to_string())?;
+        }
 
         self.files.into_iter().try_for_each(|part| loader.load(None, &[], part.file))?;
         match self.tally.rows() + self.tally.bad_rows() {
@@ -168,8 +213,11 @@ impl Between {
         let Some(stored) = &self.stored else { return Ok(unmoved) };
         let Some(text) = stored.last_range.read(&mut *self.target.connect()?)? else { return Ok(unmoved) };
 
-        let (receipt, from, to): (String, _, _) = serde_json::from_str(&text)
-            .map_err(|_| Error::Fatal(format!("\"{text:.100}\" in relais_marks can't be read; delete that row")))?;
+        let (receipt, from, to): (String, _, _) = serde_json::from_str(&text).map_err(|_| unreadable(&text))?;
         Ok(if receipt == self.job.receipt { RowRange { from, to } } else { unmoved })
     }
+}
+
+fn unreadable(text: &str) -> Error {
+    Error::Fatal(format!("\"{text:.100}\" in relais_marks can't be read; delete that row"))
 }

@@ -41,6 +41,8 @@ pub struct LoadJob {
     pub is_incremental: bool,
     /// The success with which its cursor moves.
     pub commit: Commit,
+    /// Whether it reads rows that an earlier run has already staged.
+    pub reads_again: bool,
 }
 
 /// One attempt of a load. If it is dropped before [`Loader::commit`], the table stays as it was.
@@ -113,6 +115,13 @@ impl Loader {
                 replace::delete_rows(&mut *session, table)?;
             }
         }
+        let appends_again = job.reads_again && !load.replace && mapping.key.is_empty();
+        let quoted_table = session.quote_table(table);
+        if appends_again && session.has_rows(&quoted_table)? {
+            tally.warn(
+                "an earlier run staged some of the same rows and the table isn't empty, so it may now hold them twice",
+            );
+        }
         let is_staging = job.commit == Commit::Run;
         Ok(Some(Self {
             session,
@@ -141,6 +150,15 @@ impl Loader {
     /// If the database fails.
     pub fn add_files(&mut self, ids: BTreeSet<String>) -> Result<()> {
         self.loaded_files.as_ref().map_or(Ok(()), |files| files.add(&mut *self.session, ids))
+    }
+
+    /// Returns whether the table is empty, which it always is at the start of a load with `replace`.
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub fn is_table_empty(&mut self) -> Result<bool> {
+        let table = self.session.quote_table(&self.load.table);
+        Ok(self.load.replace || !self.session.has_rows(&table)?)
     }
 
     /// Fails if another run has moved a mark since it was `before`.

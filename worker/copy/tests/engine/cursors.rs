@@ -1,6 +1,7 @@
 //! Cursors on real nodes: a pipeline that empties a staging table, fills it with the new orders of a shop, and merges them.
 
 mod complete_files;
+mod hidden_sql;
 mod lake;
 mod nights;
 mod runs;

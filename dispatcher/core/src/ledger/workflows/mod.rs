@@ -38,7 +38,7 @@ use scans::Scans;
 use std::collections::{BTreeMap, BTreeSet};
 use steps::StepIndex;
 use times::RunTimes;
-use trials::OpenLoans;
+use trials::ReusedRuns;
 
 /// What memory holds of each run that is stored or has a summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ pub(in crate::ledger) struct Workflows {
     /// The deleted runs that may still have steps, each with the id at which their deletion goes on.
     deleted_runs: BTreeMap<JobId, JobId>,
     times: RunTimes,
-    open_loans: OpenLoans,
+    reused_runs: ReusedRuns,
     /// The waits that are running, each after the id of its run.
     open_waits: BTreeSet<(JobId, JobId)>,
     /// The runs whose followers are still to be started, each with the round in which it has ended.
@@ -140,7 +140,7 @@ impl Workflows {
 
         match job.role() {
             JobRole::Run(_) => {
-                self.open_loans.add(job);
+                self.reused_runs.add(job);
                 self.change_entry(job.id, |index| index.runs.extend(RunEntry::of(job).map(|entry| (job.id, entry))))
             }
             JobRole::Scan(watch) => self.scans.add(&watch.workflow, job),
@@ -153,7 +153,7 @@ impl Workflows {
 
     /// Removes a job in its old state.
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
-        self.open_loans.remove(job);
+        self.reused_runs.remove(job);
         if let Some(run) = job.role().deleted_with() {
             self.steps.count(run, job, -1);
             self.open_waits.remove(&(run, job.id));

@@ -10,21 +10,21 @@ use std::collections::BTreeSet;
 
 /// The trials that have not ended, each after the id of a run from which it borrows.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct OpenLoans(BTreeSet<(JobId, JobId)>);
+pub(super) struct ReusedRuns(BTreeSet<(JobId, JobId)>);
 
-impl OpenLoans {
+impl ReusedRuns {
     pub(super) fn add(&mut self, job: &Job) {
         if let Some(trial) = job.spec.fields.trial()
             && !job.state.is_terminal()
         {
-            self.0.extend(trial.lenders().into_iter().map(|lender| (lender, job.id)));
+            self.0.extend(trial.reused_runs().into_iter().map(|origin| (origin, job.id)));
         }
     }
 
     pub(super) fn remove(&mut self, job: &Job) {
         let Some(trial) = job.spec.fields.trial() else { return };
-        for lender in trial.lenders() {
-            self.0.remove(&(lender, job.id));
+        for origin in trial.reused_runs() {
+            self.0.remove(&(origin, job.id));
         }
     }
 }
@@ -32,8 +32,8 @@ impl OpenLoans {
 impl Ledger {
     /// Returns an open trial that reads the jobs of this run.
     pub(in crate::ledger) fn borrowing_trial(&self, run: JobId) -> Option<JobId> {
-        let mut loans = self.workflows.open_loans.0.range((run, JobId(0))..=(run, JobId(u128::MAX)));
-        loans.next().map(|(_, trial)| *trial)
+        let mut trials = self.workflows.reused_runs.0.range((run, JobId(0))..=(run, JobId(u128::MAX)));
+        trials.next().map(|(_, trial)| *trial)
     }
 
     /// Does nothing if the child exists.

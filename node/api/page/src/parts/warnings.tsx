@@ -1,4 +1,4 @@
-// The warnings in a dialog that asks for confirmation.
+// The warnings of a run, or of a dialog that asks for confirmation.
 
 import { Prose } from "./widgets";
 

@@ -1,6 +1,7 @@
 //! A step with `copy`. Unlike a plain copy, it can read and write the files that the steps of its run pass on.
 
 use super::Kind;
+use crate::definition::copy_step::{CommitPoint, End};
 use crate::definition::job::{Draft, Expressions, Work};
 use crate::expression::template::{OPEN, Place};
 use relais_protocol::kind::JobKind;
@@ -20,8 +21,16 @@ impl Kind for Copy {
 
     fn payload(&self, job: &mut Draft<'_>) -> Json {
         // Outside of a workflow, a relative path stays a mistake.
-        let kept_ends = ["from", "to"].into_iter().filter(|end| is_kept(&job.work.get(end)));
-        kept_ends.fold(job.work.clone(), |payload, end| payload.with(end, job.work.get(end).with("kept", true.into())))
+        let kept_ends = ["from", "to"].into_iter().filter(|end| End::read(&job.work.get(end)).is_artifact);
+        let payload = kept_ends
+            .fold(job.work.clone(), |payload, end| payload.with(end, job.work.get(end).with("kept", true.into())));
+
+        // The job only needs to know that its cursor moves later. The driver decides when.
+        let cursor = payload.get("cursor");
+        match CommitPoint::read(&cursor.get("commit")) {
+            CommitPoint::After(_) => payload.with("cursor", cursor.with("commit", "run".into())),
+            _ => payload,
+        }
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {
@@ -44,34 +53,6 @@ impl Kind for Copy {
     fn pointer(&self, _: &str) -> Option<String> {
         None
     }
-}
-
-/// Returns whether a source or a target is among the files of the run: it has a relative path, and no connection.
-fn is_kept(end: &Json) -> bool {
-    end.given("connection").is_none() && end.get("path").as_str().is_some_and(|path| !path.starts_with('/'))
-}
-
-/// Returns whether later steps get the files of a copy.
-pub(crate) fn delivers(copy: &Json) -> bool {
-    is_kept(&copy.get("to"))
-}
-
-pub(super) fn reads_kept_files(copy: &Json) -> bool {
-    is_kept(&copy.get("from"))
-}
-
-/// Returns the fields that say what a copy takes and where it puts that. A cursor without a name belongs to these.
-pub(crate) fn written_ends(copy: &Json) -> Json {
-    let [from, to] = ["from", "to"].map(|end| copy.get(end));
-    let of_source = ["connection", "path", "url", "table", "query", "params"].map(|field| from.get(field));
-    let of_since = ["column", "after"].map(|field| from.get("since").get(field));
-    let of_target = ["connection", "path", "table"].map(|field| to.get(field));
-
-    let mut fields = [&of_source[..], &of_since, &of_target].concat();
-    if copy.get("layout") == "merge".into() {
-        fields.extend(["include", "exclude", "modified"].map(|field| from.get(field)));
-    }
-    Json::list(fields)
 }
 
 /// Gives the expressions in a window and in the key of an upsert values that pass the checks. `source` has the window.

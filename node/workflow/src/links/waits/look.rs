@@ -8,7 +8,7 @@ use crate::links::run_times::{RunsInPeriod, Standing, Upstream};
 use crate::links::same_work::{self, Catalog};
 use crate::run::state::Source;
 use crate::run::versions::Versions;
-use crate::run::{children, clock, failure, outcome, wait_job};
+use crate::run::{children, clock, failure, outcome};
 use crate::trials;
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
@@ -32,7 +32,7 @@ use relais_spec::json::Json;
 pub(super) enum WakeOn {
     Child(JobId),
     /// Another item of this step has ended.
-    Turn(GroupId),
+    ItemSlot(GroupId),
     /// A run of the workflow with this name has ended.
     EndOfRun(String),
 }
@@ -73,7 +73,7 @@ fn payload_of(wait: &Job) -> Json {
 }
 
 /// Returns the name of the workflow that a wait calls or waits for.
-pub(super) fn other_workflow(wait: &Job) -> String {
+pub(crate) fn other_workflow(wait: &Job) -> String {
     let payload = payload_of(wait);
     payload.given("name").unwrap_or_else(|| payload.get("workflow")).as_str().unwrap_or_default().into_owned()
 }
@@ -235,7 +235,7 @@ impl<S: Source> OpenWait<'_, S> {
             }
             Some(child) if is_of_this_round(&child) => Ok(self.end_like(child)),
             _ if is_stopped => Ok(Look::cancelled(self.wait)),
-            _ if !self.has_turn() => Ok(Look::sleep(WakeOn::Turn(GroupId::of(self.wait.id)))),
+            _ if !self.has_item_slot() => Ok(Look::sleep(WakeOn::ItemSlot(GroupId::of(self.wait.id)))),
             Some(child) => self.continue_child(&child),
             None => self.start_child(id),
         }
@@ -266,13 +266,13 @@ impl<S: Source> OpenWait<'_, S> {
     }
 
     /// The children of a workflow whose runs may not overlap start in the order of their items.
-    fn has_turn(&self) -> bool {
+    fn has_item_slot(&self) -> bool {
         let ledger = self.source.ledger();
         let is_exclusive = match self.child_of_trial() {
             Some(child) => child.is_exclusive,
             None => stored_workflow(&ledger, self.wait).is_ok_and(|child| child.overlap != Overlap::Allow),
         };
-        let limit = if is_exclusive { Some(1) } else { self.step.count("parallel") };
+        let limit = if is_exclusive { Some(1) } else { self.step.parallel };
 
         let mut items = ledger.open_waits_of(self.run.id, Some(GroupId::of(self.wait.id)));
         let first_held = limit.and_then(|limit| items.nth(limit as usize));
@@ -336,7 +336,7 @@ impl<S: Source> OpenWait<'_, S> {
             time: clock::time(self.run),
             time_zone: clock::time_zone(self.run, self.workflow),
             is_backfill: clock::is_backfill(self.run),
-            timeout_ms: wait_job::timeout_ms(self.step),
+            timeout_ms: self.step.wait_timeout_ms,
             started_by: self.origin(),
         };
         if self.run.is_trial() {
@@ -353,7 +353,7 @@ impl<S: Source> OpenWait<'_, S> {
 
         let spec = child.spec_in(&fields);
         self.authorize(&spec)?;
-        let timeout_ms = spec.fields.timeout().copied().into_iter().chain(wait_job::timeout_ms(self.step)).min();
+        let timeout_ms = spec.fields.timeout().copied().into_iter().chain(self.step.wait_timeout_ms).min();
         fields.extend(timeout_ms.map(field::Timeout));
         fields.set(field::StartedBy(Box::new(self.origin())));
         Ok(Look::change(self.wait, WaitChange::ContinueChild(child.rerun, fields)))

@@ -2,6 +2,7 @@
 
 use super::{Pipeline, Way, sql_step};
 use crate::run::{THEN, wait_until};
+use crate::servers::databases::output;
 use serde_json::{Value, json};
 
 /// Order 1 is merged, and order 2 is new.
@@ -69,7 +70,7 @@ fn a_step_that_cleans_up_costs_no_rows() {
     pipeline.ended(&run);
     assert_eq!(pipeline.ids("orders"), "1 2");
 
-    // Nor does that of a run which is cancelled while it waits for its turn.
+    // Nor does that of a run which is cancelled while it waits for its locks.
     pipeline.definition["steps"]["ask"] = json!({"needs": ["pull"], "approval": {"text": "Merge?"}});
     pipeline.definition["steps"]["merge"]["needs"] = json!(["ask"]);
     pipeline.apply();
@@ -99,6 +100,11 @@ fn a_green_run_that_has_merged_nothing_moves_no_cursor() {
     pipeline.definition["steps"]["merge"]["allow_failure"] = json!(true);
     pipeline.apply();
     pipeline.failing("merge", |pipeline| pipeline.night());
+
+    // Any consumer could be the merge, so a trial may only run the one that appends once the workflow names the real merge.
+    assert!(pipeline.said("run project/orders.yaml --wait").contains("commit: {after: STEP}"));
+    pipeline.copy()["cursor"]["commit"] = json!({"after": "merge"});
+    pipeline.apply();
     pipeline.nodes[0].run("run project/orders.yaml --wait");
     assert_eq!([pipeline.night()["rows"].clone(), pipeline.night()["rows"].clone()], [1, 0]);
 }
@@ -222,4 +228,54 @@ fn one_retry_of_a_parent_mends_all_its_shops() {
     pipeline.nodes[0].run(&format!("retry {run} --yes"));
     assert_eq!(pipeline.ended(run)["state"], "succeeded");
     assert_eq!(pipeline.ids("orders"), "1 2");
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn each_item_moves_its_cursor_with_its_own_merge() {
+    let mut pipeline = Pipeline::on_sqlite(Way::Table);
+    pipeline.copy()["from"]["since"]["lookback"] = Value::Null;
+    pipeline.copy()["from"]["params"]["shop"] = json!("${{ item }}");
+    pipeline.copy()["cursor"] = json!({"name": "orders-${{ item }}", "commit": {"after": "merge"}});
+    let query = "INSERT INTO orders SELECT id, shop, version FROM stage WHERE shop = :shop; SELECT * FROM faults WHERE step = :shop";
+    let steps = &mut pipeline.definition["steps"];
+    steps["merge"]["sql"] =
+        json!({"connection": "dwh", "query": query, "params": {"shop": "${{ item }}"}, "expect": "empty"});
+    for step in ["pull", "merge"] {
+        steps[step]["for_each"] = json!(["north", "south"]);
+    }
+    pipeline.apply();
+
+    pipeline.change("north", 1, 1, 0);
+    pipeline.change("south", 2, 1, 0);
+    let run = pipeline.failing("south", |pipeline| pipeline.ended(&pipeline.start("north")));
+    assert_eq!([run["state"].as_str().unwrap(), &pipeline.ids("orders")], ["failed", "1"]);
+
+    pipeline.night();
+    assert_eq!([pipeline.ids("stage"), pipeline.ids("orders")], ["2", "1 2"]);
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_load_without_commit_asks_if_removed_rows_may_have_been_merged() {
+    for (way, reloads) in [(Way::Table, true), (Way::Table, false), (Way::Files, true), (Way::Files, false)] {
+        let mut pipeline = after_first_night(way);
+        pipeline.copy()["cursor"]["commit"] = Value::Null;
+        pipeline.apply();
+        failed_merge(&mut pipeline, "north");
+        pipeline.night();
+        assert_eq!(pipeline.ids("orders"), "1 2", "no consumer had succeeded, so the rows are read again");
+
+        pipeline.add(3);
+        pipeline.failing("report", |pipeline| pipeline.ended(&pipeline.start("north")));
+        pipeline.add(4);
+        let stopped = pipeline.ended(&pipeline.start("north"));
+        let commands: Vec<&str> =
+            stopped["error"].as_str().unwrap().split('`').filter(|part| part.starts_with("relais ")).collect();
+
+        let (command, value) = commands[usize::from(!reloads)].trim_start_matches("relais ").split_once(" '").unwrap();
+        output(pipeline.nodes[0].command(command).args([value.trim_end_matches('\''), "--yes"]));
+        pipeline.night();
+        assert_eq!(pipeline.ids("stage"), if reloads { "3 4" } else { "4" }, "{way:?}");
+    }
 }

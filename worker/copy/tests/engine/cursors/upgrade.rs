@@ -1,16 +1,20 @@
-//! The incremental copies of 0.7.0 keep their place through the upgrade, and when they get a name.
+//! The incremental copies of released versions keep their place through the upgrade, and when they get a name.
 
 use super::{Pipeline, Way};
 use crate::node::Node;
-use crate::run::wait_until;
+use crate::run::{THEN, wait_until};
 use crate::servers::databases::sqlite;
 use serde_json::{Value, json};
 use std::path::Path;
 
+fn on_release(version: &str, way: Way) -> Pipeline {
+    let released = Path::new(&std::env::var("RELAIS_RELEASED").expect("RELAIS_RELEASED")).join(version).join("relais");
+    Pipeline::new(way, vec![Node::start_program(released, "--name one")], sqlite())
+}
+
 /// Nothing empties the table `stage`, so it shows each row that comes twice.
 fn appending(way: Way) -> Pipeline {
-    let released = Path::new(&std::env::var("RELAIS_RELEASED").expect("RELAIS_RELEASED")).join("0.7.0/relais");
-    let mut pipeline = Pipeline::new(way, vec![Node::start_program(released, "--name one")], sqlite());
+    let mut pipeline = on_release("0.7.0", way);
     pipeline.definition["steps"]["clear"]["sql"]["query"] = json!("SELECT * FROM faults");
     pipeline.copy().as_object_mut().unwrap().remove("cursor");
     if way == Way::Table {
@@ -96,5 +100,37 @@ fn a_schedule_goes_on_after_the_upgrade_and_after_it_gets_a_name() {
         night(&pipeline, 3);
         night(&pipeline, 4);
         assert_eq!(pipeline.ids("stage"), "1 2 3 4", "{way:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and the released programs"]
+fn a_load_that_0_8_0_left_half_finished_completes_after_the_upgrade() {
+    for (way, is_disturbed) in [(Way::Table, false), (Way::Table, true), (Way::Files, false), (Way::Files, true)] {
+        let mut pipeline = on_release("0.8.0", way);
+        pipeline.apply();
+        pipeline.add(1);
+        let failed = pipeline.failing("merge", |pipeline| pipeline.ended(&pipeline.start("north")));
+        let run = failed["id"].as_str().unwrap();
+
+        pipeline.nodes[0].upgrade();
+        let mut named_merge = pipeline.definition.clone();
+        named_merge["steps"]["pull"]["copy"]["cursor"]["commit"] = json!({"after": "merge"});
+        pipeline.nodes[0].home.write("named.yaml", &named_merge.to_string(), THEN);
+        assert!(
+            pipeline.said("apply named.yaml").contains("upgrade"),
+            "a node of 0.8.0 couldn't read it after a rollback"
+        );
+
+        if is_disturbed {
+            finish_upgrade(&pipeline);
+            pipeline.ended(&pipeline.start("south"));
+        }
+        pipeline.nodes[0].run(&format!("retry {run} --yes"));
+        let retried = pipeline.ended(run);
+        assert_eq!(retried["state"], "succeeded", "{}", retried["error"]);
+        assert_eq!(retried["steps"]["pull"]["job"] != failed["steps"]["pull"]["job"], is_disturbed, "{way:?}");
+        assert_eq!(pipeline.ids("orders"), "1");
+        assert!(pipeline.said("cursors show orders-north").contains("2020-01-01"), "the cursor has moved");
     }
 }

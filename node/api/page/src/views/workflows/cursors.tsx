@@ -77,6 +77,11 @@ function askToReset(cursor: Cursor, onChange: () => void): void {
   });
 }
 
+function commitPoint({ commit, commit_after }: Cursor): string {
+  if (commit_after) return `step ${commit_after}`;
+  return commit === "run" ? "its whole run" : "its copy";
+}
+
 function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
   const { name, workflow, schedule, pending, problem, job } = cursor;
   return (
@@ -90,7 +95,7 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
       <td>
         {positionOf(cursor)}
         <small>
-          by {cursor.column ?? "files"}; moves when its {cursor.commit === "run" ? "whole run" : "copy"} succeeds
+          by {cursor.column ?? "files"}; moves when {commitPoint(cursor)} succeeds
         </small>
         {pending && (
           <small>

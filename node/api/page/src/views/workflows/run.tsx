@@ -6,6 +6,7 @@ import { ENDED, RETRIABLE, type RunStep, type WorkflowRun } from "../../api/type
 import { plural, shortId, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
+import { Warnings } from "../../parts/warnings";
 import { Badge, ErrorMessage, Loading, MARKED, Prose, StateBadge } from "../../parts/widgets";
 import { may } from "../../rights";
 import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun, setInQuery, where } from "../../router";
@@ -172,6 +173,7 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
           </span>
         )}
       </p>
+      <Warnings texts={run.warnings ?? []} />
       <div class="buttons">
         <a class="button" href={hrefOf("output", { run: run.id })}>
           Search output

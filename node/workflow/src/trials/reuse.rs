@@ -1,15 +1,17 @@
-//! Chooses the work that a trial borrows. It is the work that would stay if the other run were continued.
+//! Chooses the work that a trial reuses. It is the work that would stay if the other run were continued.
 
 use crate::definition::{Step, StepKind, Workflow};
 use crate::expression::Expr;
 use crate::expression::template::each_expression;
+use crate::run::clock;
+use crate::run::locks::Locks;
 use crate::run::rounds::{self, Plan, PlanError, Wish};
 use crate::run::rules::{Gate, gate};
 use crate::run::state::{Progress, Source, StepState};
-use crate::run::{clock, locks};
+use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
-use relais_protocol::trial::{Loan, Trial};
+use relais_protocol::trial::{ReusedResult, Trial};
 use relais_protocol::workflow::Skip;
 use relais_spec::json::Json;
 use std::collections::BTreeSet;
@@ -28,8 +30,8 @@ impl<'a> Earlier<'a> {
         self.workflow.steps.iter().find(|step| step.name == name)
     }
 
-    fn loan(self, step: &Step, is_whole: bool) -> (String, Loan) {
-        (step.name.clone(), Loan { rounds: self.run.rounds_with_loan(&step.name), is_whole })
+    fn result_of(self, step: &Step, is_whole: bool) -> (String, ReusedResult) {
+        (step.name.clone(), ReusedResult { rounds: self.run.rounds_including_reused(&step.name), is_whole })
     }
 }
 
@@ -42,14 +44,14 @@ pub struct TrialPlan {
     pub warnings: Vec<String>,
 }
 
-/// Refuses a trial whose borrowed work is gone. Its steps would read null for a result, or repeat a success.
+/// Refuses a trial whose reused work is gone. Its steps would read null for a result, or repeat a success.
 ///
 /// # Errors
 /// Names the run that was deleted.
-pub fn check_lenders(ledger: &Ledger, run: &Job) -> Result<(), String> {
-    let mut lenders = run.spec.fields.trial().into_iter().flat_map(|trial| trial.lenders());
-    match lenders.find(|lender| ledger.state_of_work(*lender).is_none()) {
-        Some(lender) => Err(format!("this trial builds on run {lender}, which was deleted; start a new trial")),
+pub fn check_reused_runs(ledger: &Ledger, run: &Job) -> Result<(), String> {
+    let mut reused_runs = run.spec.fields.trial().into_iter().flat_map(|trial| trial.reused_runs());
+    match reused_runs.find(|origin| ledger.state_of_work(*origin).is_none()) {
+        Some(origin) => Err(format!("this trial builds on run {origin}, which was deleted; start a new trial")),
         None => Ok(()),
     }
 }
@@ -65,17 +67,17 @@ pub fn plan(
     only: Option<usize>,
 ) -> Result<TrialPlan, String> {
     let mut plan = TrialPlan::default();
-    let mut borrowed = vec![Progress::Skipped(Skip::Cancel); new.steps.len()];
+    let mut reused = vec![Progress::Skipped(Skip::Cancel); new.steps.len()];
 
     if let Some(earlier) = earlier {
         plan.go_on_from(source, new, earlier)?;
         match only {
-            Some(only) => plan.borrow_around(source, new, earlier, only, &mut borrowed),
+            Some(only) => plan.borrow_around(source, new, earlier, only, &mut reused),
             None => plan.borrow_successes(source, new, earlier)?,
         }
     }
     if let Some(only) = only {
-        plan.run_alone(new, &new.steps[only], &borrowed)?;
+        plan.run_alone(new, &new.steps[only], &reused)?;
     }
     Ok(plan)
 }
@@ -83,14 +85,14 @@ pub fn plan(
 impl TrialPlan {
     /// Returns whether the trial takes a whole step from another run.
     #[must_use]
-    pub fn borrows(&self, step: &Step) -> bool {
-        self.trial.loans.get(&step.name).is_some_and(|loan| loan.is_whole)
+    pub fn reuses(&self, step: &Step) -> bool {
+        self.trial.reused.get(&step.name).is_some_and(|result| result.is_whole)
     }
 
     /// Returns whether the trial runs a step, if the conditions of that step hold.
     #[must_use]
     pub fn runs(&self, step: &Step) -> bool {
-        !self.borrows(step) && self.trial.only_step.as_ref().is_none_or(|only| *only == step.name)
+        !self.reuses(step) && self.trial.only_step.as_ref().is_none_or(|only| *only == step.name)
     }
 
     fn go_on_from(&mut self, source: &impl Source, new: &Workflow, earlier: Earlier<'_>) -> Result<(), String> {
@@ -101,20 +103,21 @@ impl TrialPlan {
         if !run.state.is_terminal() {
             return Err(format!("run {} has not ended; wait for it, or cancel it", run.id));
         }
-        check_lenders(&source.ledger(), run)?;
+        check_reused_runs(&source.ledger(), run)?;
 
         self.trial.continues = Some(run.id);
-        self.trial.leaves_cursors = true;
         self.trial.time_zone = Some(clock::time_zone(run, old));
         self.trial.previous_time = clock::previous_time(run, old);
 
-        if let Some(cause) = locks::why_lost(source, run, new, None) {
-            self.warnings.push(format!("the data that run {} has staged may be gone, because {cause}", run.id));
-        } else if !run.is_trial() && !locks::claims(new, run).is_empty() {
-            self.warnings.push(format!(
-                "the trial takes its turn at the staged data, so run {} must read that data anew if it is continued",
-                run.id
-            ));
+        let locks = Locks::of(source, &Versions::default(), new, run);
+        if !locks.has_exclusive() {
+            return Ok(());
+        }
+        if let Some(cause) = rounds::disturbance(source, run, new, &locks, None) {
+            self.warnings.push(format!("the data that run {} staged may be gone, because {cause}", run.id));
+        } else if !run.is_trial() {
+            self.warnings
+                .push(format!("the trial uses the staged data, so run {} must load it again if it is retried", run.id));
         }
         Ok(())
     }
@@ -136,7 +139,7 @@ impl TrialPlan {
         for step in &new.steps {
             let repeated = next.repeated.iter().find(|repeated| repeated.step == step.name);
             if repeated.is_none() || next.rounds.contains_key(&step.name) {
-                self.trial.loans.extend([earlier.loan(step, repeated.is_none())]);
+                self.trial.reused.extend([earlier.result_of(step, repeated.is_none())]);
             }
 
             match repeated {
@@ -155,14 +158,14 @@ impl TrialPlan {
         Ok(())
     }
 
-    /// Also borrows the steps beside the one that runs, so that a later trial can go on from this one without repeating them.
+    /// Also reuses the steps beside the one that runs, so that a later trial can go on from this one without repeating them.
     fn borrow_around(
         &mut self,
         source: &impl Source,
         new: &Workflow,
         earlier: Earlier<'_>,
         only: usize,
-        borrowed: &mut [Progress],
+        reused: &mut [Progress],
     ) {
         for (at, step) in new.steps.iter().enumerate() {
             let Some(old) = earlier.step(&step.name) else { continue };
@@ -179,22 +182,22 @@ impl TrialPlan {
                 _ => false,
             };
             if is_whole {
-                borrowed[at] = progress;
+                reused[at] = progress;
             }
             if is_whole || step.has_items || step.kind == StepKind::Child {
-                self.trial.loans.extend([earlier.loan(step, is_whole)]);
+                self.trial.reused.extend([earlier.result_of(step, is_whole)]);
             }
         }
     }
 
-    fn run_alone(&mut self, new: &Workflow, step: &Step, borrowed: &[Progress]) -> Result<(), String> {
+    fn run_alone(&mut self, new: &Workflow, step: &Step, reused: &[Progress]) -> Result<(), String> {
         self.trial.only_step = Some(step.name.clone());
 
         // If its needs hold, the step gets just what it would get in the other run, such as null from a skipped step.
-        let has_its_needs = gate(new, step, borrowed, 0) == Gate::Start;
+        let has_its_needs = gate(new, step, reused, 0) == Gate::Start;
         let mut missing = Vec::new();
         for (at, other) in new.steps.iter().enumerate() {
-            let is_there = borrowed[at] == Progress::Succeeded || has_its_needs && self.borrows(other);
+            let is_there = reused[at] == Progress::Succeeded || has_its_needs && self.reuses(other);
             if step.before[at] && !is_there {
                 missing.push(other);
             }
@@ -220,7 +223,8 @@ impl TrialPlan {
 
 fn steps_read_by(step: &Step) -> BTreeSet<String> {
     let job = step.written_job();
-    let written = Json::list([step.own.get("if"), step.own.get("for_each"), job.payload, job.rest]);
+    let written =
+        Json::list([job.payload, job.rest].into_iter().chain(step.condition.clone()).chain(step.for_each.clone()));
 
     let mut names = BTreeSet::new();
     each_expression(&written, &mut |expression| {

@@ -1,0 +1,140 @@
+//! Tells a copy about data that an earlier run read, but didn't finish processing.
+//!
+//! A cursor that waits for later steps delivers that data again, and warns if a step has already had it. A cursor without
+//! `commit` has moved past it, so the load [tracks it as a batch](relais_copy_spec::Batch).
+
+use super::store::{Cursor, Pending, batch_id, pending_id, position_id, put, read, remove};
+use super::user::User;
+use crate::definition::copy_step::CommitPoint;
+use crate::definition::staging::Load;
+use crate::run::consumption::{Consumption, Tally};
+use crate::run::locks;
+use crate::run::state::{Source, item_of};
+use crate::run::versions::Versions;
+use relais_copy_spec::{Batch, CursorTask, Leftover, Payload};
+use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
+use relais_protocol::record::Record;
+use relais_protocol::state::JobState;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// A batch whose rows haven't been processed yet, and the last job that added to it.
+#[derive(Serialize, Deserialize)]
+struct OpenBatch {
+    batch: Batch,
+    job: String,
+}
+
+/// What the run of an earlier copy did with its data.
+struct Fate {
+    tally: Tally,
+    run_succeeded: bool,
+}
+
+/// `current` is the load that asks. If it names its merge, the same step decides for the earlier run.
+fn fate_of(source: &impl Source, versions: &Versions, job: &str, current: Load<'_>) -> Result<Fate, String> {
+    let job = job.parse::<JobId>().ok().and_then(|id| source.ledger().job(id));
+    let step = job.as_ref().and_then(|job| job.role().step());
+    let run = step.and_then(|step| source.ledger().job(step.run.id));
+    let (Some(job), Some(step), Some(run)) = (&job, step, run) else {
+        let used_by = Some("a run that has since been deleted".to_owned());
+        return Ok(Fate { tally: Tally { missing: used_by.clone(), used_by }, run_succeeded: false });
+    };
+
+    let workflow = versions.of(source, &run.spec)?;
+    let mut tally = match workflow.position(&step.name).ok().and_then(|at| workflow.load_at(at)) {
+        Some(load) => {
+            let named_now =
+                current.named_merge().and_then(|at| workflow.position(&current.workflow.steps[at].name).ok());
+            let consumption = Consumption::read(source, versions, &run, load, named_now.or(load.named_merge()))?;
+            consumption.of(item_of(job).map(|(_, item)| item))
+        }
+        None => Tally { used_by: None, missing: Some("its step was removed".to_owned()) },
+    };
+
+    tally.used_by = tally.used_by.map(|name| format!("`{name}` in run {}", run.id));
+    // The merges of such a run may have seen another run's rows.
+    if run.round_of(&step.name) < locks::undisturbed_since(&run) {
+        tally.missing.get_or_insert_default();
+    }
+    Ok(Fate { tally, run_succeeded: run.state == JobState::Succeeded })
+}
+
+/// Fills in what `task` needs to know about unprocessed data. Returns the record that tracks its own rows, if it needs one.
+pub(super) fn prepare(
+    source: &impl Source,
+    versions: &Versions,
+    user: &User<'_>,
+    cursor: &Cursor,
+    task: &mut CursorTask,
+) -> Result<Option<Record>, String> {
+    let Some(load) = user.load() else { return Ok(None) };
+    if load.copy.defers_commit() {
+        warn_of_repeat(source, versions, load, cursor, task)?;
+    }
+
+    let id = batch_id(&cursor.key);
+    let open: Option<OpenBatch> = read(&source.ledger(), &id)?;
+    if !load.copy.is_load() || !load.has_consumers() || load.copy.commit() == Some(&CommitPoint::Step) {
+        return Ok(open.map(|_| remove(id)));
+    }
+
+    let job = user.job.id.to_string();
+    let inherited = match &open {
+        Some(open) if open.job == job => Some(open.batch.clone()),
+        Some(open) => {
+            let Fate { tally, run_succeeded } = fate_of(source, versions, &open.job, load)?;
+            let earlier = open.batch.leftover.clone().and_then(|leftover| leftover.used_by);
+            let leftover = Leftover { used_by: earlier.or(tally.used_by), run_succeeded };
+            tally.missing.map(|_| Batch { key: open.batch.key.clone(), leftover: Some(leftover) })
+        }
+        None => None,
+    };
+
+    // A cursor that waits for later steps only has to finish a batch from before it did so.
+    let new = (!load.copy.defers_commit()).then(|| Batch { key: job.clone(), leftover: None });
+    task.batch = inherited.or(new);
+    Ok(match task.batch.clone() {
+        Some(batch) => Some(put(id, json!(OpenBatch { batch, job }).to_string(), cursor.owner())),
+        None => open.map(|_| remove(id)),
+    })
+}
+
+fn warn_of_repeat(
+    source: &impl Source,
+    versions: &Versions,
+    load: Load<'_>,
+    cursor: &Cursor,
+    task: &mut CursorTask,
+) -> Result<(), String> {
+    let pending: Option<Pending> = read(&source.ledger(), &pending_id(&cursor.key))?;
+    let version = source.ledger().next_version(&position_id(&cursor.key));
+    let Some(pending) = pending.filter(|pending| !pending.is_empty && pending.version == version) else {
+        return Ok(());
+    };
+    task.reads_again = true;
+
+    let used_by = fate_of(source, versions, pending.position.job.as_deref().unwrap_or_default(), load)?.tally.used_by;
+    task.warning = pending.warning.or(used_by.map(|used_by| {
+        let mut warning =
+            format!("{used_by} has already had some of this data, so check for duplicates if it only appends");
+        if load.named_merge().is_none() {
+            warning += &format!(". To avoid this, {}", load.workflow.advise_named_merge(load.at, load.copy));
+        }
+        warning
+    }));
+    Ok(())
+}
+
+/// Returns the record that closes the batch to which a job added its rows, unless a later job has added more.
+pub(super) fn close_batch(source: &impl Source, versions: &Versions, job: &Job) -> Result<Option<Record>, String> {
+    let Ok(Payload::Copy(spec)) = Payload::parse(&job.spec.payload) else { return Ok(None) };
+    let Some(cursor) = User::of(source, versions, job, &spec)?.stored_cursor(&source.ledger())? else {
+        return Ok(None);
+    };
+
+    let id = batch_id(&cursor.key);
+    let open: Option<OpenBatch> = read(&source.ledger(), &id)?;
+    Ok(open.filter(|open| open.job == job.id.to_string()).map(|_| remove(id)))
+}
