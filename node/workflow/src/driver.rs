@@ -469,8 +469,8 @@ impl OpenRun {
                         continue;
                     }
                     decision.fail(format!(
-                        "run {holder} has locked a table that this run needs, and is itself waiting for this run; retry once \
-                         that run has ended, or give each workflow its own staging table"
+                        "run {holder} has locked a table that this run needs, and is itself waiting for this run; cancel \
+                         that run, or give each workflow its own staging table"
                     ))
                 }
             };

@@ -218,8 +218,9 @@ impl<'a> Graph<'a> {
         let definition = |name: &String| Some(self.0.get(name.as_str())?.0);
         let users: Vec<&Workflow> = [own].into_iter().chain(of(own).calls.iter().filter_map(definition)).collect();
         for mention in self.mentions_of(&own.name) {
-            if let Some(detail) = definition(&mention.other).and_then(|other| staging::unprotected_load(other, &users))
-            {
+            let is_called = matches!(mention.relation, Relation::Calls(_));
+            let filler = definition(&mention.other);
+            if let Some(detail) = filler.and_then(|filler| staging::unprotected_load(filler, &users, is_called)) {
                 found.push(warning(vec![mention.other.clone()], &mention.pointer, detail));
             }
             if matches!(mention.relation, Relation::WaitsFor { is_for_own_time: true, .. })

@@ -1,6 +1,6 @@
 //! Rejects cursors that can't work, and warns about incremental copies that would lose or duplicate rows.
 
-use crate::definition::copy_step::{CommitPoint, CopyStep, CursorFields, Write};
+use crate::definition::copy_step::{CommitPoint, CopyStep, CursorFields, End, Write};
 use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
@@ -31,10 +31,12 @@ fn stages_of(copy: Load<'_>) -> impl Iterator<Item = Load<'_>> {
 
 fn erases_staged_rows(own: Load<'_>) -> bool {
     let steps = &own.workflow.steps;
-    let has_table_per_item = paths_in(&own.copy.target.table.as_str().into()).iter().any(|path| path[0] == "item");
+    let End { connection, table, .. } = &own.copy.target;
+    let read = paths_in(&format!("{connection} {table}").as_str().into());
+    let has_table_per_item = read.iter().any(|path| path[0] == "item" || path[0] == "index");
 
-    let staged = own.workflow.loads().filter(|load| load.copy.defers_commit()).flat_map(stages_of);
-    staged.filter(|other| other.copy.target == own.copy.target).any(|other| {
+    let staged = own.workflow.loads().filter(|load| load.copy.defers_commit() || load.has_consumers());
+    staged.flat_map(stages_of).filter(|other| other.copy.target == own.copy.target).any(|other| {
         let may_be_merged = (0..steps.len()).any(|between| own.step.before[between] && steps[between].before[other.at]);
         let are_branches = own.step.has_condition() && other.step.has_condition();
         if other.at == own.at {
@@ -86,7 +88,7 @@ pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
         let of_commit = match cursor.commit {
             CommitPoint::Unset => copy.unnamed_merge(),
             CommitPoint::Step => None,
-            CommitPoint::Run | CommitPoint::After(_) => copy.stuck_cursor().or_else(|| copy.doubled_rows()),
+            CommitPoint::Run | CommitPoint::After(_) => copy.stuck_cursor().or_else(|| copy.early_commit()).or_else(|| copy.doubled_rows()),
         };
         let details = of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files());
         warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail)));
@@ -140,6 +142,20 @@ impl Incremental<'_> {
                 self.advice()
             )
         })
+    }
+
+    /// Warns if the named merge only passes the rows on to a second staging table.
+    fn early_commit(&self) -> Option<String> {
+        let steps = &self.load.workflow.steps;
+        let merge = self.load.named_merge()?;
+        let effects = &steps[merge].sql.as_ref()?.effects;
+        let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
+        let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
+        Some(format!(
+            "`{}` replaces the rows of `{refilled}` in each run, so they are lost if `{}` still needs them and fails; in that \
+             case, name the last step that merges in `commit`",
+            steps[merge].name, steps[later].name
+        ))
     }
 
     fn doubled_rows(&self) -> Option<String> {

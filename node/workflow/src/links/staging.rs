@@ -1,19 +1,30 @@
-//! Warns if one workflow fills a staging table, and another one merges it. A cursor waits only for its own run.
+//! Warns if one workflow fills a staging table, and another one merges it. Cursors and locks only cover their own run.
 
 use crate::definition::Workflow;
 use crate::definition::copy_step::Write;
 
-/// `filler` is called or followed by the first of `users`. The others are the workflows which that one calls.
-pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow]) -> Option<String> {
+/// `filler` is called or followed by the first of `users`. The others are the workflows which that one calls. A caller holds
+/// the lock for the workflow that it calls.
+pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called: bool) -> Option<String> {
     let steps = || users.iter().copied().chain([filler]).flat_map(|workflow| &workflow.steps);
     let load = filler.loads().find(|load| {
-        let is_emptied = load.copy.write == Write::Replace || steps().any(|step| step.visibly_empties(load.copy));
-        load.copy.is_load() && load.copy.cursor.is_some() && !load.has_consumers() && is_emptied
+        let copy = load.copy;
+        let is_emptied = copy.write == Write::Replace || steps().any(|step| step.visibly_empties(copy));
+        let is_used = users[0].steps.iter().any(|step| step.could_consume(copy));
+        // A table that every run fills from the same source is a snapshot, and any run's rows will do.
+        let differs_by_run = copy.cursor.is_some() || copy.has_variable_source && is_used && !is_called;
+        copy.is_load() && differs_by_run && !load.has_consumers() && is_emptied
     })?;
 
-    Some(format!(
-        "the cursor of `{}` in `{}` moves before `{}` is merged, so a failed merge loses those rows; put the copy and the \
-         merge into one workflow, and add `commit: {{after: STEP}}` to the cursor",
-        load.step.name, filler.name, load.copy.target.table
-    ))
+    let (step, workflow, table) = (&load.step.name, &filler.name, &load.copy.target.table);
+    Some(match load.copy.cursor {
+        Some(_) => format!(
+            "the cursor of `{step}` in `{workflow}` moves before `{table}` is merged, so a failed merge loses those rows; put \
+             the copy and the merge into one workflow, and add `commit: {{after: STEP}}` to the cursor"
+        ),
+        None => format!(
+            "the next run of `{workflow}` can replace the rows in `{table}` before this workflow has used them; put the copy \
+             and the merge into one workflow, or call `{workflow}` from a step here"
+        ),
+    })
 }

@@ -211,3 +211,39 @@ fn a_delete_by_pattern_after_a_copy_could_take_unread_files() {
         warns(&json!({"fetch": {"copy": copy}, "tidy": tidy}), words);
     }
 }
+
+fn load_of_day() -> Value {
+    let from = json!({"connection": "lake", "path": "${{ run.date }}.csv"});
+    json!({"copy": {"from": from, "to": {"connection": "dwh", "table": "stage", "replace": true}}})
+}
+
+#[test]
+fn items_without_a_cursor_must_not_replace_each_other_either() {
+    let mut steps = json!({"pull": load_of_day(), "merge": {"needs": ["pull"], "run": "./merge.sh"}});
+    warns(&steps, "");
+
+    steps["pull"]["for_each"] = json!(["eu", "us"]);
+    let error = crate::check(json!({"workflow": "w", "steps": steps}).to_string().as_bytes(), None).unwrap_err();
+    assert!(format!("{error:?}").contains("has just staged"), "{error:?}");
+}
+
+#[test]
+fn a_downstream_merge_gets_a_warning_because_it_holds_no_lock() {
+    let read = |definition: Value| crate::check(definition.to_string().as_bytes(), None).unwrap().definition;
+    let filler = read(json!({"workflow": "fill", "steps": {"pull": load_of_day()}}));
+    let merge = json!({"run": "./merge.sh"});
+    let follower = read(json!({"workflow": "w", "on": {"after": {"workflows": ["fill"]}}, "steps": {"merge": merge}}));
+    let caller = read(json!({"workflow": "w", "steps": {"pull": {"workflow": "fill"}, "merge": merge}}));
+
+    assert!(crate::links::check(&[&filler, &follower])[0].detail.contains("can replace the rows in `stage`"));
+    assert!(crate::links::check(&[&filler, &caller]).is_empty());
+}
+
+#[test]
+fn a_cursor_must_not_move_with_a_second_staging_table() {
+    let refill = "delete from clean; insert into clean select * from stage";
+    let mut steps = staging("truncate stage", &json!({"name": "a", "commit": {"after": "merge"}}), refill);
+    warns(&steps, "");
+    steps["publish"] = json!({"needs": ["merge"], "run": "./publish.sh"});
+    warns(&steps, "replaces the rows of `clean`");
+}

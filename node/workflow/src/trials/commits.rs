@@ -70,14 +70,19 @@ fn has_changed_rows(job: &Job) -> bool {
 /// # Errors
 /// If the real workflow visibly appends the same rows to the same table.
 pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialPlan) -> Result<(), String> {
-    for load in new.loads().filter(|load| load.copy.defers_commit()) {
+    for load in new.loads().filter(|load| load.copy.defers_commit() || load.copy.cursor.is_none()) {
         let real_loads =
             || stored.into_iter().flat_map(Workflow::loads).filter(|real| real.copy.target == load.copy.target);
         let merges: Vec<&Step> =
             load.merges().into_iter().map(|at| &new.steps[at]).filter(|step| plan.runs(step)).collect();
 
         let appending = merges.iter().find_map(|merge| Some((*merge, merge.visibly_appends_to()?)));
-        if let Some((merge, table)) = appending {
+        if load.copy.cursor.is_none() {
+            let real_append = appending.filter(|_| real_loads().next().is_some());
+            plan.warnings.extend(real_append.map(|(merge, table)| {
+                format!("`{}` appends rows to `{table}`, and a real run for the same data will add them again", merge.name)
+            }));
+        } else if let Some((merge, table)) = appending {
             let cause = format!("`{}` appends rows to `{table}`, but a trial doesn't move the cursor", merge.name);
             let is_same = |real: &Step| target_of(real) == target_of(merge) && real.visibly_appends_to() == Some(table);
             if real_loads().any(|real| real.merges().into_iter().any(|at| is_same(&real.workflow.steps[at]))) {

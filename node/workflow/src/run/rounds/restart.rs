@@ -66,6 +66,13 @@ impl<'a, S: Source> Restart<'a, S> {
     /// Adds the loads that this plan depends on. Returns whether the plan must be made again.
     pub(super) fn extend(&mut self, plan: &Plan) -> bool {
         let count = self.steps.len();
+        // A script can empty the table unnoticed, and the merge would then move the cursor past rows that it never saw.
+        // Repeating a load that replaces its table can't do any harm.
+        for load in self.workflow.loads().filter(|load| load.copy.write == Write::Replace && !self.is_overruled) {
+            if load.named_merge().is_some_and(|merge| plan.runs(&self.workflow.steps[merge])) {
+                self.steps.insert(load.at);
+            }
+        }
         for load in self.workflow.loads().filter(|_| self.cause.is_some()) {
             // If nothing empties its table first, repeating a load would only duplicate its rows.
             let accumulates = load.copy.only_appends() && load.preparers().next().is_none();
@@ -83,7 +90,8 @@ impl<'a, S: Source> Restart<'a, S> {
 
     /// Returns the cause if that step must run again.
     pub(super) fn cause_for(&self, at: usize) -> Option<String> {
-        if self.voids(at) && !self.is_overruled { self.cause.clone() } else { None }
+        let cause = || self.cause.clone().unwrap_or_else(|| "its cursor hasn't moved, and its table may have changed".to_owned());
+        (self.voids(at) && !self.is_overruled).then(cause)
     }
 
     /// Returns whether that step runs again for this cause, or comes after such a step.
@@ -96,8 +104,8 @@ impl<'a, S: Source> Restart<'a, S> {
         if let Some(cause) = &self.cause {
             warnings.extend(self.kept_step(plan).map(|kept| {
                 format!(
-                    "{cause}, so the remaining steps may see missing or unrelated rows; to load the data again, retry the run \
-                     with `--from {}`",
+                    "{cause}, so the remaining steps may see missing or unrelated rows, or that run may have merged them \
+                     already; check the destination, and if the rows are missing, retry the run with `--from {}`",
                     kept.name
                 )
             }));

@@ -279,3 +279,18 @@ fn a_load_without_commit_asks_if_removed_rows_may_have_been_merged() {
         assert_eq!(pipeline.ids("stage"), if reloads { "3 4" } else { "4" }, "{way:?}");
     }
 }
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_retry_survives_a_cleanup_that_relais_cannot_see() {
+    let mut pipeline = after_first_night(Way::Table);
+    pipeline.copy()["cursor"]["commit"] = json!({"after": "merge"});
+    pipeline.copy()["to"]["replace"] = json!(true);
+    pipeline.apply();
+
+    let run = failed_merge(&mut pipeline, "north");
+    pipeline.database.sql("DELETE FROM stage");
+    pipeline.nodes[0].run(&format!("retry {run} --yes"));
+    assert_eq!(pipeline.ended(&run)["warnings"], Value::Null);
+    assert_eq!(pipeline.ids("orders"), "1 2");
+}
