@@ -180,6 +180,8 @@ pub(crate) async fn input(
                 let (key, check) = found.map_err(InputError::Unavailable)?;
                 copy.receipt = Some(key);
                 copy.receipt_check = check;
+                copy.expects_no_rows =
+                    cursors::expects_no_rows(&|| node.ledger.read(), versions, job).map_err(refused)?;
             }
             if spec.filter.since.or(spec.filter.until).is_some() {
                 copy.own_files = own_files(&node.ledger.read(), job, &spec.from, &copy);

@@ -215,6 +215,13 @@ impl<'a> Graph<'a> {
             found.extend(pairing::of_follower(&years).map(|detail| warning(of(own).follows, "/on/after", detail)));
         }
 
+        let has_cursors =
+            own.steps.iter().any(|step| step.copy.as_ref().is_some_and(|copy| copy.cursor_name().is_some()));
+        for (other, _) in self.0.values().filter(|(other, _)| has_cursors && other.name < own.name) {
+            let shared = staging::shared_cursor(own, other);
+            found.extend(shared.map(|(pointer, detail)| warning(vec![other.name.clone()], &pointer, detail)));
+        }
+
         let definition = |name: &String| Some(self.0.get(name.as_str())?.0);
         let users: Vec<&Workflow> = [own].into_iter().chain(of(own).calls.iter().filter_map(definition)).collect();
         for mention in self.mentions_of(&own.name) {

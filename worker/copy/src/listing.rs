@@ -38,8 +38,22 @@ pub(crate) struct Listing {
 
 impl Listing {
     pub(crate) fn add(&mut self, name: &str, entry: Entry) -> Result<()> {
-        self.recent_bytes += 400 + 2 * (name.len() + entry.name.len());
-        self.recent.insert((Key::new(name), entry.name.clone()), entry);
+        self.insert(Key::new(name), entry)
+    }
+
+    /// Sorts the files by their modification times, and those with the same time by name.
+    pub(crate) fn oldest_first(self) -> Result<Self> {
+        let (mut sorted, mut files) = (Self::default(), self.cursor()?);
+        while let Some((Key { folded, name }, entry)) = files.pop()? {
+            let time = entry.modified.map_or(0, |time| time.0);
+            sorted.insert(Key { folded: format!("{time:020} {folded}"), name }, entry)?;
+        }
+        Ok(sorted)
+    }
+
+    fn insert(&mut self, key: Key, entry: Entry) -> Result<()> {
+        self.recent_bytes += 400 + 2 * (key.name.len() + entry.name.len());
+        self.recent.insert((key, entry.name.clone()), entry);
         if self.recent_bytes > MEMORY {
             let file = self.file.take().map_or_else(host::scratch_file, Ok)?;
             self.spill(&file).map_err(Error::scratch)?;

@@ -20,8 +20,10 @@ use crate::host;
 use crate::report::{Report, Stage};
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{CopySpec, CopyTask, Direction, FILES_REMEMBERED, Moment, TableCopy};
-use relais_copy_tables::{LoadJob, RowRange, Tally};
+use relais_copy_spec::{
+    CopySpec, CopyTask, Direction, FILES_REMEMBERED, Moment, SEEN_VARIABLE, STAMP, Stamp, TableCopy,
+};
+use relais_copy_tables::{LoadJob, Login, RowRange, StampCheck, Tally};
 use scratch::Scratch;
 use serde_json::{Value, json};
 use std::cell::{OnceCell, RefCell};
@@ -49,6 +51,8 @@ struct Attempt<'a> {
     bad_rows: Option<(File, String)>,
     /// The statement that has created the table. A dry run only makes it.
     create_table: OnceCell<String>,
+    /// The stamp that the load has committed.
+    stamp: OnceCell<Stamp>,
 }
 
 pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut cancel: Signal) -> Result<()> {
@@ -68,6 +72,7 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
         tally: Arc::new(Tally::new(table, file.try_clone().map_err(Error::scratch)?)),
         bad_rows: folder.map(|folder| (file, name(folder))),
         create_table: OnceCell::new(),
+        stamp: OnceCell::new(),
     };
     let work = async {
         let (from, to) = (|| ends::login_of(&spec.from, task), || ends::login_of(&spec.to, task));
@@ -93,7 +98,14 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
         attempt.store().sweep(false).await;
     }
     attempt.tell();
-    host::write(host::RESULT, &attempt.result(&range?)).map_err(Error::scratch)
+    let range = range?;
+    if let (Some(boundary), Some(stored)) = (&range.boundary, &task.seen)
+        && boundary != stored
+        && !spec.dry_run
+    {
+        host::write_text(SEEN_VARIABLE, boundary).map_err(Error::scratch)?;
+    }
+    host::write(host::RESULT, &attempt.result(&range)).map_err(Error::scratch)
 }
 
 impl Attempt<'_> {
@@ -114,6 +126,7 @@ impl Attempt<'_> {
 
     fn result(&self, range: &RowRange) -> Value {
         self.report.borrow_mut().warnings.extend(self.tally.warnings());
+        self.report.borrow_mut().left_out_rows.clone_from(&range.warnings);
         let mut result = self.report.borrow().result(self.task, self.spec);
         let bad_rows = self.bad_rows.as_ref().filter(|_| self.tally.bad_rows() > 0 && !self.spec.dry_run);
         let root = if matches!(self.table.bad_rows, Some(relais_copy_spec::End::Local(_))) { "/" } else { "" };
@@ -126,6 +139,9 @@ impl Attempt<'_> {
         }
         if let Some(statement) = self.create_table.get() {
             result["create_table"] = json!(format!("{statement:.8000}"));
+        }
+        if let Some(stamp) = self.stamp.get() {
+            result[STAMP] = json!(stamp);
         }
         if self.key_of_files().is_some() {
             result[FILES_REMEMBERED] = json!(true);
@@ -142,8 +158,24 @@ impl Attempt<'_> {
         !self.spec.dry_run
     }
 
-    fn load_job(&self, is_incremental: bool) -> LoadJob {
+    /// A cursor whose position is only in the destination needs no stamp, because another database has its own position.
+    fn stamp_check(&self, destination: &Login) -> Option<StampCheck> {
+        let (cursor, key) = self.task.cursor.as_ref().zip(self.task.increments_key.as_ref())?;
+        let last = self.task.last_result.as_ref().and_then(|result| serde_json::from_value(result[STAMP].clone()).ok());
+        (self.task.seen.is_some() && !self.spec.dry_run).then(|| StampCheck::new(&cursor.name, key, last, destination))
+    }
+
+    /// Call it after the load's commit.
+    fn note_stamp(&self, destination: &Login) {
+        if let Some(check) = self.stamp_check(destination) {
+            self.stamp.get_or_init(|| check.next);
+        }
+    }
+
+    fn load_job(&self, destination: &Login, is_incremental: bool) -> LoadJob {
         LoadJob {
+            stamp: self.stamp_check(destination),
+            expects_no_rows: self.task.expects_no_rows,
             receipt: self.task.receipt_key().to_owned(),
             receipt_check: self.task.receipt_check.clone(),
             dry_run: self.spec.dry_run,

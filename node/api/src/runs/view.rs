@@ -108,6 +108,10 @@ pub(super) struct RunStep {
     /// The run from which a trial has taken this step. Its job belongs to that run.
     taken_from: Option<Id>,
     items: Option<ItemCounts>,
+    /// How many rows a successful load or export copied. Other steps leave it out.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rows: Option<u64>,
     started_at: Option<Time>,
     finished_at: Option<Time>,
     /// When the steps that it needs had ended.
@@ -297,6 +301,7 @@ impl RunStep {
             child: child.map(Id),
             taken_from: None,
             items,
+            rows: job.and_then(|job| CopyResult::of(job, step)?.rows),
             started_at: first_attempt
                 .map(|first| first.started_at)
                 .or(group.map(|group| group.row.created_at))
@@ -334,19 +339,25 @@ fn describe_lock(backend: &dyn Backend, workflow: &Workflow, run: &Job, step: &S
     Some(format!("it is waiting for run {other}, which has locked the same table or cursor"))
 }
 
+/// The parts of a copy's result that its step shows.
+#[derive(Deserialize)]
+struct CopyResult {
+    rows: Option<u64>,
+    bad_rows: Option<u64>,
+    bad_rows_file: Option<String>,
+    warning: Option<String>,
+}
+
+impl CopyResult {
+    fn of(job: &Job, step: &Step) -> Option<Self> {
+        let has_copied = step.kind == StepKind::Copy && job.state == JobState::Succeeded;
+        serde_json::from_str(job.result.as_ref().filter(|_| has_copied)?).ok()
+    }
+}
+
 /// Says what a successful copy has left out or warns of, which only its result would show.
 fn describe_copy(job: &Job, step: &Step) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Remarks {
-        bad_rows: Option<u64>,
-        bad_rows_file: Option<String>,
-        warning: Option<String>,
-    }
-
-    if step.kind != StepKind::Copy || job.state != JobState::Succeeded {
-        return None;
-    }
-    let Remarks { bad_rows, bad_rows_file, warning } = serde_json::from_str(job.result.as_ref()?).ok()?;
+    let CopyResult { bad_rows, bad_rows_file, warning, .. } = CopyResult::of(job, step)?;
 
     let mut sentences = Vec::new();
     match (bad_rows, bad_rows_file) {

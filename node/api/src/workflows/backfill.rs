@@ -5,7 +5,7 @@
 
 use super::find_current;
 use crate::commit::commit_guarded;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::runs::work::{Work, timetable_of};
@@ -18,6 +18,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
+use relais_workflow::cursors;
 use relais_workflow::definition::params;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -58,6 +59,10 @@ pub(crate) struct Backfill {
     /// The number of times whose run has succeeded or has not ended.
     left_out: usize,
     dry_run: bool,
+    /// Says which work the runs can't repeat. It is missing if there is none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -122,11 +127,14 @@ async fn try_start(api: &Api, request: &Request, body: &BackfillBody) -> Result<
     let given = Json::map(of_schedule.members().chain(body.params.iter().flat_map(|given| given.0.members())));
     let params = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
 
+    let repeat = if body.again == Some(true) { cursors::check_repeat(&workflow) } else { Ok(None) };
+    let warnings = Vec::from_iter(repeat.map_err(|why| Problem::of_field(ProblemKind::Conflict, "/again", why))?);
+
     let timetable = timetable_of(&schedule)?;
     let all = past_times(&timetable, &schedule.time_zone, body, api.backend.now())?;
     let (Some(first), Some(last)) = (all.first(), all.last()) else {
         audit::nothing_changed();
-        return Ok(Some(Backfill { runs: Vec::new(), left_out: 0, dry_run }));
+        return Ok(Some(Backfill { runs: Vec::new(), left_out: 0, dry_run, warnings }));
     };
 
     // Before the plan, so that a run which the plan misses is missing here, too.
@@ -157,7 +165,7 @@ async fn try_start(api: &Api, request: &Request, body: &BackfillBody) -> Result<
 
     let runs =
         ids.iter().zip(&times).map(|(id, time)| BackfillRun { id: (!dry_run).then_some(Id(*id)), time: Time(*time) });
-    Ok(Some(Backfill { runs: runs.collect(), left_out: all.len() - times.len(), dry_run }))
+    Ok(Some(Backfill { runs: runs.collect(), left_out: all.len() - times.len(), dry_run, warnings }))
 }
 
 /// Returns `false` if the whole plan was outdated.

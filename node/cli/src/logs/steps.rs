@@ -278,6 +278,10 @@ pub(crate) fn summary(run: &str, name: &str, step: &RunStep, now: Option<UnixMs>
     let question = step.approval.as_ref().filter(|_| step.state == "waiting");
     let question = question.map(|approval| format!("{} `relais approve {run} {name}`", approval.text));
     let reason = step.reason.as_ref().map(|reason| reason.trim_start_matches("skipped, because ").to_owned());
-    text.extend(reason.or(question).or(items).map(|more| format!(": {more}")));
+    let rows = step.rows.map(|count| if count == 1 { "1 row".to_owned() } else { format!("{count} rows") });
+    let details: Vec<String> = rows.into_iter().chain(reason.or(question).or(items)).collect();
+    if !details.is_empty() {
+        text += &format!(": {}", details.join("; "));
+    }
     text
 }

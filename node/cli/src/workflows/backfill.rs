@@ -40,7 +40,8 @@ impl Backfill {
         let body = serde_json::json!({"from": self.from, "to": self.to, "parallel": self.parallel, "again": self.again, "params": params});
         let path = format!("/v1/workflows/{}:backfill?dry_run={}", self.name, self.dry_run);
         let response = client.send(&Request::post(path, body.to_string())).await?;
-        let types::Backfill { runs, left_out, .. } = response.json()?;
+        let types::Backfill { runs, left_out, warnings, .. } = response.json()?;
+        warnings.iter().for_each(|warning| tell!("relais: warning: {warning}"));
         match printer.format {
             Format::Json => printer.json(&response)?,
             Format::Jsonl => printer.json_rows(&response, "runs")?,

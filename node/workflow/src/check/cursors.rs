@@ -88,7 +88,9 @@ pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
         let of_commit = match cursor.commit {
             CommitPoint::Unset => copy.unnamed_merge(),
             CommitPoint::Step => None,
-            CommitPoint::Run | CommitPoint::After(_) => copy.stuck_cursor().or_else(|| copy.early_commit()).or_else(|| copy.doubled_rows()),
+            CommitPoint::Run | CommitPoint::After(_) => {
+                copy.stuck_cursor().or_else(|| copy.early_commit()).or_else(|| copy.doubled_rows())
+            }
         };
         let details = of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files());
         warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail)));

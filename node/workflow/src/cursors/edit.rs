@@ -28,10 +28,6 @@ pub struct Status {
     pub pending: Option<(JobId, Option<String>)>,
 }
 
-fn value_of(position: &Position) -> Option<String> {
-    position.mark().or_else(|| position.newest_file.clone())
-}
-
 impl Status {
     /// Reads it.
     ///
@@ -39,13 +35,13 @@ impl Status {
     /// If a document of the cursor can't be read.
     pub fn of(ledger: &Ledger, cursor: &Cursor) -> Result<Self, String> {
         let pending: Option<Pending> = read(ledger, &pending_id(&cursor.key))?;
-        let pending = pending.and_then(|pending| Some((pending.run.parse().ok()?, value_of(&pending.position))));
+        let pending = pending.and_then(|pending| Some((pending.run.parse().ok()?, pending.position.value())));
 
         let position = position_of(ledger, cursor)?.unwrap_or_default();
         let has_moved = position.submitted_at.0 > 0 || position.set_by.is_some();
         let stored_at = ledger.document(&position_id(&cursor.key)).map(|(row, _)| row.updated_at);
         Ok(Self {
-            value: value_of(&position),
+            value: position.value(),
             moved_at: has_moved.then(|| stored_at.unwrap_or(position.submitted_at)),
             job: position.job.and_then(|id| id.parse().ok()),
             set_by: position.set_by,

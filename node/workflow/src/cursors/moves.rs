@@ -8,7 +8,7 @@ use crate::run::consumption::Consumption;
 use crate::run::locks;
 use crate::run::state::{Source, each_job_of, item_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::{Commit, CopyTask, Payload};
+use relais_copy_spec::{Commit, CopyTask, Payload, STAMP};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
@@ -31,9 +31,7 @@ pub fn after_attempt(task: &CopyTask, result: Option<&Value>, seen: Option<Strin
 
     if let (Commit::Run, Some(cursor), Some(run)) = (task.commit(), &task.cursor, &task.run) {
         let Some(position) = position else { return Vec::new() };
-        let is_zero = |count: &Value| *count == 0;
-        let is_empty =
-            result.is_some_and(|result| result.get("rows").map_or(is_zero(&result["files"]["copied"]), is_zero));
+        let is_empty = result.is_some_and(is_empty);
         let pending = Pending {
             run: run.id.to_string(),
             round: cursor.round,
@@ -51,6 +49,11 @@ pub fn after_attempt(task: &CopyTask, result: Option<&Value>, seen: Option<Strin
     of_files.into_iter().chain(position.map(|position| position.record(document, owner))).collect()
 }
 
+/// Returns whether the result of a copy says that it found nothing new.
+pub(super) fn is_empty(result: &Value) -> bool {
+    *result.get("rows").unwrap_or(&result["files"]["copied"]) == 0
+}
+
 fn position_after(task: &CopyTask, result: &Value) -> Position {
     // The retry of an old job follows the runs after it.
     let submitted_at = task.last_success.map_or(task.submitted_at, |last| task.submitted_at.max(last.plus(1)));
@@ -59,6 +62,10 @@ fn position_after(task: &CopyTask, result: &Value) -> Position {
     position.job = Some(task.job_id.clone());
     let Some(cursor) = &task.cursor else { return position };
 
+    // A load that found its receipt, or no file for its new table, has left the destination as it was.
+    if let Some(last) = task.last_result.as_ref().filter(|_| result[STAMP].is_null()) {
+        position.result[STAMP] = last[STAMP].clone();
+    }
     position.path.clone_from(&cursor.path);
     position.newest_file = position.newest_file.take().max(cursor.newest_file.clone());
     // A mark that the target database still has from `commit: step` must not count any more.

@@ -5,6 +5,7 @@ use super::schedules::position_of;
 use super::store::{Cursor, Position, cursor_id, new_key, position_id, put, seen_id};
 use super::unconsumed;
 use super::user::User;
+use crate::definition::copy_step::CopyStep;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_copy_spec::{Commit, CopySpec, CopyTask, CursorTask};
@@ -113,7 +114,8 @@ pub fn open(
     user.note_use(&mut opened.cursor);
     changes.extend(opened.cursor.change(&ledger));
     drop(ledger);
-    let stores_progress = !spec.dry_run && !is_bypassed && !(user.leaves_cursors() && spec.commit() == Commit::Step);
+    let is_left_alone = is_bypassed || user.leaves_cursors() && spec.commit() == Commit::Step;
+    let stores_progress = !spec.dry_run && !is_left_alone;
     if stores_progress {
         records.extend(changes);
     }
@@ -197,7 +199,38 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
              `relais cursors set {name} VALUE`, or copy everything after `relais cursors reset {name}`"
         ));
     }
+
+    if let Some((before, now)) = other_table(user, &opened.cursor).filter(|_| has_moved) {
+        let position = opened.position.as_ref().and_then(Position::value).unwrap_or_else(|| "VALUE".to_owned());
+        return Err(format!(
+            "the cursor `{name}` belongs to the table `{before}`, so this copy would skip data of `{now}`; choose another cursor \
+             name. If the table was only renamed, run `relais cursors set {name} '{position}'`, or load everything after \
+             `relais cursors reset {name}`"
+        ));
+    }
     Ok(())
+}
+
+/// Returns a table that a cursor has read or fed, and the different one that this copy names in its place.
+fn other_table(user: &User<'_>, cursor: &Cursor) -> Option<(String, String)> {
+    let unqualified = |table: &str| table.rsplit('.').next().unwrap_or_default().to_lowercase();
+    let differs = |(before, now): &(String, String)| unqualified(before) != unqualified(now);
+    // A table for each month has a new name by design.
+    let is_fixed =
+        |end: fn(&CopyStep) -> &str| user.paths_in(|copy| end(copy).into()).iter().all(|path| path[0] == "vars");
+
+    let source = cursor.table.as_ref().zip(user.table()).map(|(before, now)| (before.join("."), now.join(".")));
+    let source = source.filter(|_| is_fixed(|copy| &copy.source.table));
+
+    // A staging table keeps no rows, and a trial with another destination leaves the cursor alone.
+    let keeps_rows = user.spec.commit() == Commit::Step && cursor.commit == Commit::Step && !user.is_trial();
+    let destination = cursor
+        .target
+        .split_once(':')
+        .zip(user.spec.load())
+        .map(|((_, before), load)| (before.to_owned(), load.table.join(".")));
+    let destination = destination.filter(|_| keeps_rows && is_fixed(|copy| &copy.target.table));
+    source.into_iter().chain(destination).find(differs)
 }
 
 fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: bool) -> CursorTask {
@@ -207,7 +240,8 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: b
     // Otherwise the target database alone knows the position of a load, and a new database gets everything.
     let is_in_cluster = !cursor.has_first_key();
 
-    if spec.remembers_files() || loads_files && is_in_cluster {
+    let exports_rows = spec.since_column().is_some() && spec.load().is_none();
+    if spec.remembers_files() || exports_rows || spec.load().is_some() && is_in_cluster {
         task.seen = Some(seen.unwrap_or_default());
     }
     // Only a schedule can have had runs that knew files by their times.

@@ -3,12 +3,12 @@
 //! ```text
 //!   cursor_NAME   what it is for, and its KEY
 //!   KEY           its position
-//!   seen_KEY      the files that it has passed; only the engine reads this text
+//!   seen_KEY      the files or the newest rows that it has passed; only the engine reads this text
 //!   pending_KEY   both of these, as they will be once later steps have succeeded
 //!   batch_KEY     the rows that it has passed, but that later steps haven't processed yet
 //! ```
 
-use relais_copy_spec::{Commit, FILES_REMEMBERED, UNNAMED_PREFIX};
+use relais_copy_spec::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::Owner;
@@ -204,12 +204,17 @@ impl Cursor {
 impl Position {
     pub(super) fn of_result(submitted_at: UnixMs, result: &Value) -> Self {
         let newest_file = if result[MARK].is_null() { result["range"]["to"].as_str().map(str::to_owned) } else { None };
-        let result = json!({MARK: result[MARK], FILES_REMEMBERED: result[FILES_REMEMBERED]});
+        let result = json!({MARK: result[MARK], FILES_REMEMBERED: result[FILES_REMEMBERED], STAMP: result[STAMP]});
         Self { submitted_at, result, newest_file, ..Self::default() }
     }
 
     pub(super) fn mark(&self) -> Option<String> {
         self.result[MARK].as_str().map(str::to_owned)
+    }
+
+    /// Returns its mark, or the time of its newest file.
+    pub(super) fn value(&self) -> Option<String> {
+        self.mark().or_else(|| self.newest_file.clone())
     }
 
     pub(super) fn record(&self, key: &str, owner: Option<&String>) -> Record {

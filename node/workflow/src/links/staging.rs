@@ -1,7 +1,8 @@
-//! Warns if one workflow fills a staging table, and another one merges it. Cursors and locks only cover their own run.
+//! Warns about staging tables and cursors that two workflows share. Cursors and locks only cover their own run.
 
 use crate::definition::Workflow;
 use crate::definition::copy_step::Write;
+use crate::expression::template::OPEN;
 
 /// `filler` is called or followed by the first of `users`. The others are the workflows which that one calls. A caller holds
 /// the lock for the workflow that it calls.
@@ -26,5 +27,21 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
             "the next run of `{workflow}` can replace the rows in `{table}` before this workflow has used them; put the copy \
              and the merge into one workflow, or call `{workflow}` from a step here"
         ),
+    })
+}
+
+/// Warns if two workflows give the same name to the cursors of different copies. Returns the place in `own`, and the warning.
+pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String, String)> {
+    own.steps.iter().find_map(|step| {
+        let copy = step.copy.as_ref()?;
+        let name = copy.cursor_name().filter(|name| !name.contains(OPEN))?;
+        let mut theirs = other.steps.iter().filter_map(|step| step.copy.as_ref());
+        theirs.any(|twin| twin.cursor_name() == Some(name) && twin.ends != copy.ends).then(|| {
+            let detail = format!(
+                "the workflow `{}` also has a cursor named `{name}`, so each would skip what the other has read; choose another name",
+                other.name
+            );
+            (step.pointer("/payload/cursor/name"), detail)
+        })
     })
 }

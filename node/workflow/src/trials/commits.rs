@@ -80,7 +80,10 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
         if load.copy.cursor.is_none() {
             let real_append = appending.filter(|_| real_loads().next().is_some());
             plan.warnings.extend(real_append.map(|(merge, table)| {
-                format!("`{}` appends rows to `{table}`, and a real run for the same data will add them again", merge.name)
+                format!(
+                    "`{}` appends rows to `{table}`, and a real run for the same data will add them again",
+                    merge.name
+                )
             }));
         } else if let Some((merge, table)) = appending {
             let cause = format!("`{}` appends rows to `{table}`, but a trial doesn't move the cursor", merge.name);

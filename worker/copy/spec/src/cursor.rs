@@ -112,3 +112,17 @@ pub struct CursorTask {
     /// Added to the warnings in the attempt's result.
     pub warning: Option<String>,
 }
+
+/// The field of a load's result that holds its [`Stamp`].
+pub const STAMP: &str = "destination";
+
+/// Identifies the state of the database that a load has left behind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The key of the cursor.
+    pub cursor: String,
+    /// A hash of the database's address.
+    pub database: String,
+    /// How many loads have moved the cursor.
+    pub loads: u64,
+}

@@ -30,7 +30,7 @@ pub use connection::database::{Database, DatabaseServer, Tls};
 pub use connection::{Azure, Connection, Http, KeyId, S3, Secret, Service, ServicePrincipal, Sftp};
 pub use copy::table::{Direction, Export, Load, Relation, TableCopy};
 pub use copy::{CopySpec, Delete, DeleteMax, End, Existing, Layout, Limits, Mode, Skip, SkipReason, Verify};
-pub use cursor::{Commit, CursorSpec, CursorTask, Lookback, UNNAMED_PREFIX};
+pub use cursor::{Commit, CursorSpec, CursorTask, Lookback, STAMP, Stamp, UNNAMED_PREFIX};
 pub use files::{FileAction, FilesSpec};
 pub use filter::{Filter, Moment, pin_window};
 pub use format::{Compression, FileType, Format};

@@ -98,7 +98,7 @@ pub struct CopyTask {
     /// Identifies the schedule with its source and target. Unlike `success_key`, it stays when other fields change.
     pub increments_key: Option<String>,
     /// The text that an earlier run has written to the file [`SEEN_VARIABLE`], or an empty one. Without it, the
-    /// cluster can't store that yet, and the run goes by `last_success`.
+    /// cluster can't store that yet, and the run goes by `last_success`. It lists files, or the newest rows of a table.
     pub seen: Option<String>,
     /// The schedule that this success belongs to.
     pub schedule: Option<String>,
@@ -108,6 +108,9 @@ pub struct CopyTask {
     pub cursor: Option<Box<CursorTask>>,
     /// For a step: the files of its source that belong to its run.
     pub own_files: Option<Vec<OwnFiles>>,
+    /// For a load: whether the incremental copies before it in its run found no new data.
+    #[serde(default)]
+    pub expects_no_rows: bool,
 }
 
 impl CopyTask {

@@ -10,10 +10,11 @@ use relais_copy_tables::{self as tables, Between, Login, RowCursor, RowRange};
 
 pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, export: &Export) -> Result<RowRange> {
     let of_target = |error: tables::Error| Error::from(error).of_target();
-    let (spec, job, tally) = (attempt.table.clone(), attempt.load_job(false), attempt.tally.clone());
+    let (spec, job, tally) = (attempt.table.clone(), attempt.load_job(&target, false), attempt.tally.clone());
     let export = export::expanded(attempt, export, &source)?;
     let cursor = cursor_of(attempt.task);
-    let begun = host::blocking(move || Between::begin(target, spec, job, cursor, tally));
+    let destination = target.clone();
+    let begun = host::blocking(move || Between::begin(destination, spec, job, cursor, tally));
     let mut copy = attempt.timed(Stage::Write, begun).await.map_err(of_target)?;
     let now = (host::now().0 / 1_000) as i64;
     let exported = host::blocking(move || copy.export(&source, &export, now, &export::scratch_file).map(|()| copy));
@@ -26,7 +27,10 @@ pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, exp
 
     let (loader, range) = attempt.timed(Stage::Write, host::blocking(move || copy.load())).await.map_err(of_target)?;
     match loader {
-        Some(loader) => Transaction::of(loader).commit(attempt).await?,
+        Some(loader) => {
+            Transaction::of(loader).commit(attempt).await?;
+            attempt.note_stamp(&target);
+        }
         None => _ = attempt.report.borrow_mut().warnings.insert(ALREADY_LOADED),
     }
     Ok(range)
@@ -37,6 +41,7 @@ fn cursor_of(task: &CopyTask) -> Option<RowCursor> {
         key: task.target_key()?.to_owned(),
         key_of_range: format!("{} range", task.increments_key.as_ref()?),
         mark: task.cursor.as_ref().and_then(|cursor| cursor.mark.clone()),
+        boundary: task.seen.clone(),
         name: task.cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default(),
         batch: task.cursor.as_ref().and_then(|cursor| cursor.batch.clone()),
     })

@@ -1,7 +1,7 @@
 //! Uploads the files of an export, and removes those that they replace.
 //!
 //! A file is `part-PART-NUMBER.TYPE`. A run that begins after a mark writes `part-BATCH-PART-NUMBER.TYPE`, where
-//! `BATCH` is a hash of that mark. So it replaces the files of a failed run, and keeps those of the successful ones.
+//! `BATCH` is a hash of that position. So it replaces the files of a failed run, and keeps those of the successful ones.
 
 use super::{Attempt, INCOMPLETE};
 use crate::error::{Error, Kind, Result, if_present};
@@ -71,8 +71,10 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
     let export = expanded(attempt, export, &login)?.continued_at(last_mark.map(str::to_owned));
     let extension = attempt.table.format.extension();
-    let Earlier { folder, batch, own, is_incomplete, .. } =
+    let Earlier { folder, batch, own, is_incomplete, has_other_batches, .. } =
         attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
+    // A folder for each night must be readable even if the night has no rows.
+    let needs_file = !export.is_one_file && !has_other_batches;
     let (stale, report, writes) = (RefCell::new(own), &attempt.report, !attempt.spec.dry_run);
     let (marker, marked) = (format!("{folder}{INCOMPLETE}"), OnceCell::new_with(is_incomplete.then_some(())));
     let set_marker = async || {
@@ -97,7 +99,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     };
     let (sender, mut receiver) = mpsc::channel(1);
     let uploads = stream::poll_fn(|context| receiver.poll_recv(context)).map(&upload).buffer_unordered(UPLOADS_AT_ONCE);
-    let reading = attempt.timed(Stage::Read, read(attempt, login, export.clone(), sender));
+    let reading = attempt.timed(Stage::Read, read(attempt, login, export.clone(), needs_file, sender));
     let (range, ()) = tokio::try_join!(reading, uploads.try_collect::<()>())?;
     attempt.store_bad_rows().await?;
     attempt.tally.check_any_good()?;
@@ -138,10 +140,12 @@ async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
         }
         return Ok(Earlier { folder: split(path).0.to_owned(), ..Earlier::default() });
     }
+    let boundary = attempt.task.seen.as_deref().unwrap_or_default();
+    let position = export.after.as_deref().map(|mark| tables::position_name(mark, boundary)).transpose()?;
     let mut earlier = Earlier {
         folder: as_folder(path),
         kind: attempt.table.format.kind.name(),
-        batch: export.after.as_deref().map(|mark| short_hash(mark) + "-").unwrap_or_default(),
+        batch: position.map(|position| short_hash(&position) + "-").unwrap_or_default(),
         ..Earlier::default()
     };
     if_present(attempt.store().list(&as_folder(path), &mut earlier).await)?;
@@ -155,13 +159,22 @@ async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
     Ok(earlier)
 }
 
-async fn read(attempt: &Attempt<'_>, login: Login, export: Export, files: mpsc::Sender<PartFile>) -> Result<RowRange> {
+async fn read(
+    attempt: &Attempt<'_>,
+    login: Login,
+    export: Export,
+    needs_file: bool,
+    files: mpsc::Sender<PartFile>,
+) -> Result<RowRange> {
     let (spec, tally, memory) = (attempt.table.clone(), attempt.tally.clone(), attempt.spec.memory() / ROWS_SHARE);
+    let boundary = attempt.task.seen.clone();
     let exported = host::blocking(move || {
         let exporter = Exporter {
             login: &login,
             spec: &spec,
             export: &export,
+            boundary: boundary.as_deref(),
+            needs_file,
             now: (host::now().0 / 1_000) as i64,
             memory: memory as usize,
             tally: &tally,

@@ -56,7 +56,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
     let mut new_files = NewFiles::of(attempt, &window)?;
     let (target, wanted) = (login.clone(), load.clone());
     let (spec, tally) = (attempt.table.clone(), attempt.tally.clone());
-    let (report, job) = (&attempt.report, attempt.load_job(attempt.key_of_files().is_some()));
+    let (report, job) = (&attempt.report, attempt.load_job(&login, attempt.key_of_files().is_some()));
     // The receipt comes before the files, which may be gone since an earlier attempt has loaded them.
     let begun = host::blocking(move || Loader::begin(&target, spec, wanted, &job, tally));
     let Some(loader) = attempt.timed(Stage::Write, begun).await.map_err(|error| Error::from(error).of_target())? else {
@@ -75,6 +75,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
     let listing = attempt.timed(Stage::List, new_files.choose(&all, &transaction)).await?;
     drop(all);
 
+    let listing = if load.upsert.is_empty() { listing } else { listing.oldest_first()? };
     let mut files = listing.cursor()?;
     while let Some((_, entry)) = files.pop()? {
         report.borrow_mut().files.listed += 1;
@@ -99,6 +100,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
         report.borrow_mut().record(&key.name, &Action::Copied.of(entry.size));
     }
     transaction.commit(attempt).await?;
+    attempt.note_stamp(&login);
     attempt.files.source.close_files().await;
     new_files.save()
 }

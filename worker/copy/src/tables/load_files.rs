@@ -35,7 +35,11 @@ pub(super) async fn list(attempt: &Attempt<'_>) -> Result<Listing> {
             _ => {}
         }
     }
-    attempt.files.source.list(&as_folder(path), &mut found).await?;
+    match attempt.files.source.list(&as_folder(path), &mut found).await {
+        // A copy without new data doesn't create its folder.
+        Err(error) if error.kind == Kind::Missing && attempt.task.expects_no_rows => {}
+        listed => listed?,
+    }
     if !found.any && !may_be_empty(attempt) {
         return Err(Kind::Missing.because("there is no file to load; check the path and the patterns"));
     }
@@ -46,7 +50,9 @@ pub(super) async fn list(attempt: &Attempt<'_>) -> Result<Listing> {
 pub(super) fn may_be_empty(attempt: &Attempt<'_>) -> bool {
     let is_empty_folder =
         || std::fs::read_dir(format!("/{}", attempt.files.path)).is_ok_and(|mut all| all.next().is_none());
-    attempt.spec.filter.since.is_some() || attempt.spec.reads_kept_files() && is_empty_folder()
+    attempt.spec.filter.since.is_some()
+        || attempt.task.expects_no_rows
+        || attempt.spec.reads_kept_files() && is_empty_folder()
 }
 
 struct Found<'a> {

@@ -23,6 +23,8 @@ pub struct RowCursor {
     pub key_of_range: String,
     /// The mark that the cluster knows. It counts if the target has none.
     pub mark: Option<String>,
+    /// The boundary that the cluster has for that mark, if it can store one.
+    pub boundary: Option<String>,
     /// The cursor's name, for errors.
     pub name: String,
     /// Set if the rows are tracked until later steps have processed them.
@@ -35,11 +37,15 @@ struct Stored {
     /// The value of the mark before this run.
     before: Option<String>,
     last_range: Mark,
+    /// The boundary of the mark. If the cursor waits for later steps, this is the boundary of the last range instead.
+    boundary: Mark,
+    boundary_before: Option<String>,
 }
 
-/// The row that records the mark at which a batch began.
+/// The rows that record the mark at which a batch began, and its boundary.
 struct BatchStart {
     row: Mark,
+    boundary_row: Mark,
     batch_key: String,
 }
 
@@ -55,6 +61,8 @@ pub struct Between {
     new_batch: Option<BatchStart>,
     /// The mark at which this run begins.
     start: Option<String>,
+    /// The boundary of that mark. It is `None` if this run can't store one.
+    boundary: Option<String>,
     files: Vec<PartFile>,
     columns: Vec<Column>,
     range: RowRange,
@@ -68,7 +76,7 @@ impl Between {
     pub fn begin(
         target: Login,
         spec: TableCopy,
-        job: LoadJob,
+        mut job: LoadJob,
         cursor: Option<RowCursor>,
         tally: Arc<Tally>,
     ) -> Result<Self> {
@@ -93,13 +101,36 @@ impl Between {
                 }
             }
             let before = mark.read(&mut *session)?;
-            stored = Some(Stored { last_range: mark.with_key(&cursor.key_of_range), mark, before });
+            let owner = if job.commit == Commit::Step { &cursor.key } else { &cursor.key_of_range };
+            let boundary = mark.with_key(&boundary_key(owner));
+            let boundary_before = boundary.read(&mut *session)?;
+            stored = Some(Stored {
+                last_range: mark.with_key(&cursor.key_of_range),
+                mark,
+                before,
+                boundary,
+                boundary_before,
+            });
         }
 
-        let in_target = stored.as_ref().and_then(|stored| stored.before.clone());
-        let start = in_target.or_else(|| cursor.as_ref()?.mark.clone()).filter(|mark| mark != AT_START);
+        let (mut start, mut boundary) =
+            cursor.as_ref().map(|cursor| (cursor.mark.clone(), cursor.boundary.clone())).unwrap_or_default();
+        if let (Some(stored), Some(cursor)) = (&stored, &cursor) {
+            if job.commit == Commit::Step {
+                boundary.get_or_insert_default();
+            }
+            // The destination commits its position with its rows, so that position is right even after a restore.
+            if let Some(mark) = &stored.before {
+                start = Some(mark.clone()).filter(|mark| mark != AT_START);
+                let in_target = stored.mark.with_key(&boundary_key(&cursor.key)).read(&mut *session)?;
+                boundary = boundary.map(|_| in_target.unwrap_or_default());
+                job.stamp.iter_mut().for_each(|stamp| stamp.is_checked = false);
+            }
+        }
+
         let (files, columns, range) = (Vec::new(), Vec::new(), RowRange::default());
-        let mut copy = Self { target, spec, load, job, tally, stored, new_batch: None, start, files, columns, range };
+        let mut copy =
+            Self { target, spec, load, job, tally, stored, new_batch: None, start, boundary, files, columns, range };
         if let Some(cursor) = cursor {
             copy.join_batch(&mut *session, cursor, is_missing)?;
         }
@@ -110,11 +141,12 @@ impl Between {
     fn join_batch(&mut self, session: &mut dyn Session, cursor: RowCursor, is_table_missing: bool) -> Result<()> {
         let (Some(batch), Some(stored)) = (cursor.batch, &self.stored) else { return Ok(()) };
         let row = stored.mark.with_key(&format!("{} of batch", cursor.key_of_range));
+        let boundary_row = stored.mark.with_key(&boundary_key(&format!("{} of batch", cursor.key_of_range)));
         let parse = |text: String| serde_json::from_str(&text).map_err(|_| unreadable(&text));
         let recorded: Option<(String, Option<String>)> = row.read(session)?.map(parse).transpose()?;
 
         let Some((_, batch_start)) = recorded.filter(|(key, _)| *key == batch.key) else {
-            self.new_batch = Some(BatchStart { row, batch_key: batch.key });
+            self.new_batch = Some(BatchStart { row, boundary_row, batch_key: batch.key });
             return Ok(());
         };
         // Without a position, as after the table was dropped, the load reads everything anyway.
@@ -128,6 +160,7 @@ impl Between {
         } else {
             self.tally.warn(Leftover::RELOADED);
             self.start = batch_start;
+            self.boundary = Some(boundary_row.read(session)?.unwrap_or_default());
         }
         Ok(())
     }
@@ -150,7 +183,19 @@ impl Between {
             Ok(())
         };
         let (spec, tally) = (&self.spec, &*self.tally);
-        let exporter = Exporter { login: source, spec, export, now, memory: 0, tally, create, deliver };
+        let boundary = self.boundary.as_deref();
+        let exporter = Exporter {
+            login: source,
+            spec,
+            export,
+            boundary,
+            needs_file: false,
+            now,
+            memory: 0,
+            tally,
+            create,
+            deliver,
+        };
         (self.range, self.columns) = exporter.run_with_columns()?;
         self.files = files.into_inner();
         self.files.sort_by_key(|file| file.part);
@@ -186,15 +231,20 @@ impl Between {
         let begun = Loader::begin(&self.target, self.spec.clone(), self.load.clone(), &self.job, self.tally.clone())?;
         let Some(mut loader) = begun else { return Ok((None, self.committed_range()?)) };
 
-        if let Some(Stored { mark, before, last_range }) = &self.stored {
-            let RowRange { from, to } = &self.range;
+        if let Some(Stored { mark, before, last_range, boundary, boundary_before }) = &self.stored {
+            let RowRange { from, to, .. } = &self.range;
             loader.check_mark(mark, before.as_deref())?;
+            loader.check_mark(boundary, boundary_before.as_deref())?;
+            if self.range.boundary != *boundary_before {
+                loader.write_mark(boundary, self.range.boundary.as_deref().unwrap_or_default())?;
+            }
             loader.write_mark(last_range, &serde_json::json!([self.job.receipt, from, to]).to_string())?;
             if let (Commit::Step, Some(to)) = (self.job.commit, to) {
                 loader.write_mark(mark, to)?;
             }
         }
-        if let Some(BatchStart { row, batch_key }) = self.new_batch.as_ref().filter(|_| read > 0) {
+        if let Some(BatchStart { row, boundary_row, batch_key }) = self.new_batch.as_ref().filter(|_| read > 0) {
+            loader.write_mark(boundary_row, self.boundary.as_deref().unwrap_or_default())?;
             loader.write_mark(row, &serde_json::json!([batch_key, self.start]).to_string())?;
         }
 
@@ -209,13 +259,21 @@ impl Between {
 
     /// The attempt that has left the receipt may have read fewer rows than this one. If its range is gone, the cursor stays.
     fn committed_range(&self) -> Result<RowRange> {
-        let unmoved = RowRange { from: self.start.clone(), to: self.start.clone() };
+        let unmoved = RowRange { from: self.start.clone(), to: self.start.clone(), ..RowRange::default() };
         let Some(stored) = &self.stored else { return Ok(unmoved) };
-        let Some(text) = stored.last_range.read(&mut *self.target.connect()?)? else { return Ok(unmoved) };
+        let session = &mut *self.target.connect()?;
+        let Some(text) = stored.last_range.read(session)? else { return Ok(unmoved) };
 
         let (receipt, from, to): (String, _, _) = serde_json::from_str(&text).map_err(|_| unreadable(&text))?;
-        Ok(if receipt == self.job.receipt { RowRange { from, to } } else { unmoved })
+        if receipt != self.job.receipt {
+            return Ok(unmoved);
+        }
+        Ok(RowRange { from, to, boundary: stored.boundary.read(session)?, warnings: self.range.warnings.clone() })
     }
+}
+
+fn boundary_key(owner: &str) -> String {
+    format!("{owner} boundary")
 }
 
 fn unreadable(text: &str) -> Error {

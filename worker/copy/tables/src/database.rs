@@ -172,6 +172,8 @@ pub(crate) trait Session: Statements + Send {
     fn all_of(&mut self, _table: &[String]) -> Result<String> {
         Ok("*".to_owned())
     }
+    /// Returns the columns of a table's primary key. A view has none.
+    fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>>;
     /// Returns the columns of a table, and checks that it can be loaded. Those that it computes are left out.
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>>;
     /// Returns whether an index of the table drops a row with a known key without an error.

@@ -1,5 +1,6 @@
 //! Writes the rows of a table or a query to local files. Each part has a connection and a thread of its own.
 
+mod boundary;
 mod selection;
 
 use crate::database::{Login, Session};
@@ -8,9 +9,10 @@ use crate::format::{self, Writer};
 use crate::row::{Column, Row};
 use crate::tally::Tally;
 use crate::time::Moment;
+pub use boundary::position_name;
 use relais_copy_spec::{Database, Export, FileType, Relation, TableCopy};
 pub use selection::RowRange;
-use selection::{Selection, Since};
+use selection::{Overlap, Selection, Since, Slice};
 use std::fs::File;
 use std::sync::OnceLock;
 
@@ -27,6 +29,10 @@ pub struct Exporter<'a> {
     pub spec: &'a TableCopy,
     /// What to read. `after` is the high-water mark of the last run, if there was one.
     pub export: &'a Export,
+    /// The boundary that the last run returned, or an empty text. It is `None` if the caller can't store one.
+    pub boundary: Option<&'a str>,
+    /// Whether a run without rows delivers an empty file, so that readers find the columns.
+    pub needs_file: bool,
     /// The seconds since 1970.
     pub now: i64,
     /// The bytes of rows that all parts together may hold.
@@ -47,6 +53,15 @@ pub struct PartFile {
     pub number: u32,
     /// The content.
     pub file: File,
+}
+
+/// What the parts of an export have in common.
+struct Shared<'a> {
+    columns: &'a [Column],
+    overlap: &'a Overlap,
+    parts: usize,
+    /// The first error, which stops the other parts.
+    failure: &'a OnceLock<Error>,
 }
 
 impl Exporter<'_> {
@@ -70,18 +85,25 @@ impl Exporter<'_> {
         // This refuses types before the database does any work.
         let empty = self.begin_file(columns, 1)?;
         let is_sqlite = matches!(self.login.database, Database::Sqlite(_));
-        let range = match &self.export.since {
+        let (mut range, mut overlap) = match &self.export.since {
             Some(column) => {
+                let key = match &self.export.relation {
+                    Relation::Table(table) => first.primary_key(table)?,
+                    Relation::Query(_) => Vec::new(),
+                };
                 let since = Since {
                     column,
                     after: self.export.after.as_deref(),
                     lookback: self.export.lookback,
                     now: self.now,
                     takes_text: is_sqlite,
+                    boundary: self.boundary,
+                    key,
+                    upserts: self.spec.load().is_some_and(|load| !load.upsert.is_empty()),
                 };
                 selection.keep_new(&mut *first, &since, self.tally)?
             }
-            None => RowRange::default(),
+            None => Default::default(),
         };
         let queries = match &self.export.split {
             Some(_) if is_sqlite => {
@@ -101,21 +123,30 @@ impl Exporter<'_> {
             }
             others.push(session);
         }
-        let (failure, parts) = (&OnceLock::new(), queries.len());
+
+        let mut parts: Vec<Vec<Slice>> = queries.into_iter().map(|query| vec![Slice::whole(query)]).collect();
+        let count = parts.len();
+        parts[0].splice(..0, overlap.older.drain(..));
+        parts[count - 1].append(&mut overlap.newer);
+
+        let failure = OnceLock::new();
+        let shared = &Shared { columns, overlap: &overlap, parts: count, failure: &failure };
         std::thread::scope(|scope| {
-            for (part, (mut session, query)) in [first].into_iter().chain(others).zip(&queries).enumerate() {
+            for (part, (mut session, slices)) in [first].into_iter().chain(others).zip(parts).enumerate() {
                 scope.spawn(move || {
-                    if let Err(error) = self.write_part(&mut *session, query, columns, (part, parts), failure) {
-                        let _ = failure.set(error);
+                    if let Err(error) = self.write_part(&mut *session, slices, part, shared) {
+                        let _ = shared.failure.set(error);
                     }
                 });
             }
         });
         failure.get().cloned().map_or(Ok(()), Err)?;
         // If all rows are bad, the job fails. An empty file must not replace the last export then.
-        if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && self.export.after.is_none() {
+        if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && (self.export.after.is_none() || self.needs_file) {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
+        range.warnings = std::mem::take(&mut overlap.warnings);
+        range.boundary = overlap.into_boundary();
         Ok((range, selection.columns))
     }
 
@@ -145,19 +176,18 @@ impl Exporter<'_> {
     fn write_part(
         &self,
         session: &mut dyn Session,
-        query: &str,
-        columns: &[Column],
-        (part, parts): (usize, usize),
-        failure: &OnceLock<Error>,
+        slices: Vec<Slice>,
+        part: usize,
+        shared: &Shared<'_>,
     ) -> Result<()> {
+        let Shared { columns, overlap, parts, failure } = *shared;
         let rows_max = self.spec.format.rows_per_file.map_or(u64::MAX, u64::from);
         let (mut writer, mut number, mut rows) = (self.begin_file(columns, parts)?, 0, 0);
         let finish = |writer: Box<dyn Writer>, number, rows: u64| {
             self.tally.add(rows % TALLY_STEP, 0);
             (self.deliver)(PartFile { part, number, file: writer.finish()? })
         };
-        session.read(query, columns, &mut |row| {
-            failure.get().cloned().map_or(Ok(()), Err)?;
+        let mut write = |row: &Row| {
             match self.check_row(columns, row).and_then(|()| writer.write(row)) {
                 Err(Error::BadRow(why)) => return self.tally.reject(None, columns, row, &why),
                 written => written?,
@@ -171,7 +201,13 @@ impl Exporter<'_> {
                 (number, rows) = (number + 1, 0);
             }
             Ok(())
-        })?;
+        };
+        for mut slice in slices {
+            session.read(&slice.query.clone(), columns, &mut |row| {
+                failure.get().cloned().map_or(Ok(()), Err)?;
+                if overlap.admits(&mut slice, row) { write(row) } else { Ok(()) }
+            })?;
+        }
         if rows > 0 { finish(writer, number, rows) } else { Ok(()) }
     }
 }

@@ -9,6 +9,7 @@ mod new_table;
 mod own_table;
 mod receipt;
 mod replace;
+mod stamp;
 
 use crate::database::{Login, Savepoint, Session, Target};
 use crate::error::{Error, Result};
@@ -23,6 +24,7 @@ pub use new_table::NewTable;
 use receipt::Receipt;
 use relais_copy_spec::statement::Dialect;
 use relais_copy_spec::{Commit, FileType, Load, ReceiptCheck, TableCopy};
+pub use stamp::StampCheck;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
@@ -43,6 +45,10 @@ pub struct LoadJob {
     pub commit: Commit,
     /// Whether it reads rows that an earlier run has already staged.
     pub reads_again: bool,
+    /// Whether the earlier steps that provide its files found no new data.
+    pub expects_no_rows: bool,
+    /// Set if the cluster stores the position of its cursor.
+    pub stamp: Option<StampCheck>,
 }
 
 /// One attempt of a load. If it is dropped before [`Loader::commit`], the table stays as it was.
@@ -108,6 +114,9 @@ impl Loader {
                 tally.add(rows, bad_rows);
                 return Ok(None);
             }
+            if let Some(stamp) = &job.stamp {
+                stamp.check_and_write(&mut *session, receipt.table(), table, job.commit)?;
+            }
         }
         if load.replace {
             replace::check(&mut *session, table, &tally)?;
@@ -122,7 +131,7 @@ impl Loader {
                 "an earlier run staged some of the same rows and the table isn't empty, so it may now hold them twice",
             );
         }
-        let is_staging = job.commit == Commit::Run;
+        let is_staging = job.commit == Commit::Run || job.expects_no_rows;
         Ok(Some(Self {
             session,
             spec,

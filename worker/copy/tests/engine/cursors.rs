@@ -1,6 +1,8 @@
 //! Cursors on real nodes: a pipeline that empties a staging table, fills it with the new orders of a shop, and merges them.
 
+mod boundary;
 mod complete_files;
+mod destinations;
 mod hidden_sql;
 mod lake;
 mod nights;

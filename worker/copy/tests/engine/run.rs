@@ -167,6 +167,7 @@ impl Copy {
     pub(crate) fn new(from: &End, to: &End) -> Self {
         let files = Folder::new();
         let task = CopyTask {
+            expects_no_rows: false,
             far: None,
             success_key: None,
             increments_key: None,

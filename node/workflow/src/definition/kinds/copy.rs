@@ -29,7 +29,7 @@ impl Kind for Copy {
         let cursor = payload.get("cursor");
         match CommitPoint::read(&cursor.get("commit")) {
             CommitPoint::After(_) => payload.with("cursor", cursor.with("commit", "run".into())),
-            _ => payload,
+            CommitPoint::Unset | CommitPoint::Step | CommitPoint::Run => payload,
         }
     }
 

@@ -90,7 +90,9 @@ impl<'a, S: Source> Restart<'a, S> {
 
     /// Returns the cause if that step must run again.
     pub(super) fn cause_for(&self, at: usize) -> Option<String> {
-        let cause = || self.cause.clone().unwrap_or_else(|| "its cursor hasn't moved, and its table may have changed".to_owned());
+        let cause = || {
+            self.cause.clone().unwrap_or_else(|| "its cursor hasn't moved, and its table may have changed".to_owned())
+        };
         (self.voids(at) && !self.is_overruled).then(cause)
     }
 

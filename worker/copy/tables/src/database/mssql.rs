@@ -179,6 +179,11 @@ impl Session for Mssql {
         catalog::ignores_duplicates(&mut self.client, &table)
     }
 
+    fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>> {
+        let table = self.quote_table(table);
+        catalog::primary_key(&mut self.client, &table)
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         let table = self.quote_table(table);
         catalog::cascades(&mut self.client, &table)

@@ -176,6 +176,12 @@ impl Session for Mysql {
         Ok(columns)
     }
 
+    fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>> {
+        let query = "SELECT column_name FROM information_schema.statistics \
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND index_name = 'PRIMARY'";
+        self.about(table, query)
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         let query = "SELECT CONCAT(constraint_name, ' of ', table_name) FROM information_schema.referential_constraints \
             WHERE unique_constraint_schema = COALESCE(?, DATABASE()) AND referenced_table_name = ? \

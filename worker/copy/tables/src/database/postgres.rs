@@ -205,6 +205,14 @@ impl Session for Postgres {
         Ok(found.as_chunks().0.iter().map(target).collect())
     }
 
+    fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>> {
+        self.texts(&format!(
+            "SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey) \
+             WHERE indrelid = {} AND indisprimary",
+            self.class(table)
+        ))
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         self.texts(&format!(
             "WITH RECURSIVE parts(id) AS (SELECT {}::oid UNION SELECT inhrelid FROM pg_inherits, parts, pg_class \

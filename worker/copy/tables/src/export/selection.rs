@@ -1,5 +1,6 @@
 //! Builds the queries of an export: only the new rows, in ranges of a column.
 
+mod overlap;
 mod row_versions;
 
 use crate::database::Session;
@@ -8,6 +9,8 @@ use crate::number::Number;
 use crate::row::{self, Column, Type};
 use crate::tally::Tally;
 use crate::time::{Moment, in_utc};
+use overlap::Window;
+pub(super) use overlap::{Overlap, Slice};
 use relais_copy_spec::statement::{Dialect, split_with_clause};
 use relais_copy_spec::{Lookback, Relation};
 
@@ -22,6 +25,10 @@ pub struct RowRange {
     pub from: Option<String>,
     /// The high-water mark: the highest value that this run or an earlier one has read.
     pub to: Option<String>,
+    /// What the next run needs in order to recognize the newest of these rows.
+    pub boundary: Option<String>,
+    /// Says which rows were left out.
+    pub warnings: Vec<String>,
 }
 
 /// Which rows are new.
@@ -34,6 +41,12 @@ pub(super) struct Since<'a> {
     pub(super) now: i64,
     /// SQLite has its times as text.
     pub(super) takes_text: bool,
+    /// The boundary that the last run stored, or an empty text. It is `None` if this run can't store one.
+    pub(super) boundary: Option<&'a str>,
+    /// The columns of the source's primary key, if they are known.
+    pub(super) key: Vec<String>,
+    /// Whether the destination can take a row twice.
+    pub(super) upserts: bool,
 }
 
 impl Since<'_> {
@@ -130,13 +143,18 @@ impl Selection {
         Ok(session.values(&self.select(&format!("max({column})"), condition))?.pop().flatten())
     }
 
-    /// Keeps the rows above the last mark, and returns their range.
-    pub(super) fn keep_new(&mut self, session: &mut dyn Session, since: &Since, tally: &Tally) -> Result<RowRange> {
+    /// Keeps the rows above the last mark. Returns their range, and the queries for the rows around the boundary.
+    pub(super) fn keep_new(
+        &mut self,
+        session: &mut dyn Session,
+        since: &Since,
+        tally: &Tally,
+    ) -> Result<(RowRange, Overlap)> {
         let Since { column: name, after, takes_text, .. } = *since;
         let exact_name = &row::find(&self.columns, name)?.name;
         if let Some(first_open) = session.first_open_version(exact_name)? {
             let column = session.quote(exact_name);
-            return self.keep_new_versions(session, &column, since, first_open);
+            return Ok((self.keep_new_versions(session, &column, since, first_open)?, Overlap::default()));
         }
 
         let (column, kind) = self.ordered(session, name, takes_text)?;
@@ -161,7 +179,7 @@ impl Selection {
                 && self.highest(session, &column, None)?.is_some()
             {
                 tally.warn(
-                    "all rows are below the high-water mark, so none was exported; if the values have begun again, \
+                    "all rows are below the high-water mark, so new ones may be missed; if the values have begun again, \
                      reset the cursor with `relais cursors reset`",
                 );
             }
@@ -172,28 +190,40 @@ impl Selection {
             tally.warn(why);
             highest = self.highest(session, &column, Some(&format!("{column} < {}", literal(&limit)?)))?;
         }
-        if kind.is_instant() {
-            highest = highest.map(|text| in_utc(&text).unwrap_or(text));
-        }
+        self.conditions.clear();
+        let as_mark = |text: String| if kind.is_instant() { in_utc(&text).unwrap_or(text) } else { text };
 
-        let mut range = RowRange { from: after.map(str::to_owned), to: highest.or_else(|| after.map(str::to_owned)) };
         // The mark was found without the lookback, so it never moves back.
-        if let Some((after, lookback)) = after.zip(since.lookback) {
-            let from = look_back(after, lookback)?;
-            self.conditions.pop();
-            self.conditions.push(format!("{column} > {}", literal(&from)?));
-            range.from = Some(from);
-        } else if let Some((mark, lookback)) = range.to.as_ref().zip(since.lookback) {
+        let mark = highest.map(as_mark).or_else(|| after.map(str::to_owned));
+        let mut start = after.map(str::to_owned);
+        if let Some((value, lookback)) = after.or(mark.as_deref()).zip(since.lookback) {
             // A lookback that does not fit its column must not wait for the second night to fail.
-            look_back(mark, lookback)?;
+            let lower = look_back(value, lookback)?;
+            start = after.map(|_| lower);
         }
 
         // A part with a later snapshot must leave its newer rows to the next run.
-        self.conditions.push(match &range.to {
-            Some(highest) => format!("{column} <= {} OR {column} IS NULL", literal(highest)?),
-            None => format!("{column} IS NULL"),
-        });
-        Ok(range)
+        let mut overlap = Overlap::default();
+        match (mark.as_deref(), since.boundary) {
+            (Some(mark), Some(stored)) => {
+                let window = Window {
+                    since,
+                    column: &column,
+                    literal: &literal,
+                    as_mark: &as_mark,
+                    start: start.as_deref(),
+                    mark,
+                };
+                overlap = self.plan_overlap(session, &window, stored)?;
+            }
+            (Some(mark), None) => {
+                self.conditions
+                    .extend(start.as_deref().map(literal).transpose()?.map(|start| format!("{column} > {start}")));
+                self.conditions.push(format!("{column} <= {} OR {column} IS NULL", literal(mark)?));
+            }
+            (None, _) => self.conditions.push(format!("{column} IS NULL")),
+        }
+        Ok((RowRange { from: start, to: mark, ..RowRange::default() }, overlap))
     }
 
     /// Returns up to `parts` queries for ranges of equal width. The outer ranges are open, and the first has the NULLs.

@@ -42,6 +42,11 @@ impl Receipt {
         Ok(Self { table, key: key.to_owned(), check: check.clone(), lock, target: session.quote_table(target) })
     }
 
+    /// Returns the quoted name of the table with the receipts.
+    pub(super) fn table(&self) -> &str {
+        &self.table
+    }
+
     /// Waits for its turn, and inserts the row. If it exists, this ends the transaction and returns the numbers of good and bad rows.
     pub(super) fn claim(&self, session: &mut dyn Session) -> Result<Option<(u64, u64)>> {
         let Self { table, key, check, lock, .. } = self;

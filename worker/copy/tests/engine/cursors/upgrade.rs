@@ -134,3 +134,27 @@ fn a_load_that_0_8_0_left_half_finished_completes_after_the_upgrade() {
         assert!(pipeline.said("cursors show orders-north").contains("2020-01-01"), "the cursor has moved");
     }
 }
+
+#[test]
+#[ignore = "needs sqlite3 and the released programs"]
+fn a_cursor_of_0_8_0_continues_without_losing_or_repeating_a_row() {
+    for cursor in [Value::Null, json!({"name": "orders", "commit": "step"}), json!({"name": "orders", "commit": "run"})]
+    {
+        let mut pipeline = on_release("0.8.0", Way::Table);
+        pipeline.definition["steps"]["clear"]["sql"]["query"] = json!("SELECT * FROM faults");
+        pipeline.copy()["from"]["since"] = json!({"column": "changed"});
+        pipeline.copy()["cursor"] = cursor;
+        pipeline.apply();
+        (1..=2).for_each(|id| pipeline.add(id));
+        pipeline.night();
+
+        pipeline.nodes[0].upgrade();
+        assert_eq!(pipeline.night()["rows"], 0);
+        pipeline.add(3);
+        pipeline.night();
+        pipeline.change("north", 4, 1, 3 * 60);
+        pipeline.night();
+        pipeline.night();
+        assert_eq!(pipeline.ids("stage"), "1 2 3 4");
+    }
+}

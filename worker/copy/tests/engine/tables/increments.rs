@@ -18,9 +18,17 @@ impl Schedule {
     fn run(&mut self, mut copy: Copy, now: u64) -> Ended {
         (copy.task.submitted_at, copy.task.increments_key) = (UnixMs(now * 1_000), Some("schedule".to_owned()));
         (copy.task.last_success, copy.task.last_result) = self.last_success.clone().unzip();
+        let exports_to_files =
+            !copy.task.payload["from"]["since"].is_null() && copy.task.payload["to"]["table"].is_null();
+        let boundary = copy.task.last_result.as_ref().and_then(|result| result["boundary"].as_str());
+        copy.task.seen = exports_to_files.then(|| boundary.unwrap_or_default().to_owned());
+
         let ended = copy.run();
         if ended.code == Some(0) {
-            self.last_success = Some((copy.task.submitted_at, ended.result.clone()));
+            // The boundary is kept with the result, so that a test which loses one loses both.
+            let mut result = ended.result.clone();
+            result["boundary"] = json!(std::fs::read_to_string(copy.files.join("seen")).ok().or(copy.task.seen));
+            self.last_success = Some((copy.task.submitted_at, result));
         }
         ended
     }
@@ -95,7 +103,7 @@ fn an_export_says_when_its_column_could_hide_new_rows() {
                 &[1, 3],
                 "in the future",
             ),
-            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1], "begun again"),
+            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "begun again"),
         ] {
             let (folder, mut schedule) = (Folder::new(), Schedule::default());
             let export =

@@ -70,6 +70,7 @@ export function StepPanel(props: Props) {
           {moment(step.finished_at)}: <b>{step.marked_done.note}</b>
         </p>
       )}
+      {typeof step.rows === "number" && <p>Copied {plural(step.rows, "row")}.</p>}
       {step.reason && !step.marked_done && (
         <p class={step.state === "failed" ? "job-error" : "muted"}>
           <Prose text={step.reason} />

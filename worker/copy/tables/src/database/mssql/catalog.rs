@@ -134,3 +134,10 @@ pub(super) fn unique_keys(client: &mut Client, table: &str) -> Result<Vec<BTreeS
     }
     Ok(indexes.into_values().collect())
 }
+
+pub(super) fn primary_key(client: &mut Client, table: &str) -> Result<Vec<String>> {
+    let query = "SELECT COL_NAME(k.object_id, k.column_id) FROM sys.indexes i \
+        JOIN sys.index_columns k ON k.object_id = i.object_id AND k.index_id = i.index_id \
+        WHERE i.object_id = OBJECT_ID(@P1) AND i.is_primary_key = 1 AND k.key_ordinal > 0";
+    Ok(client.values(query, &[&table])?.into_iter().flatten().collect())
+}

@@ -41,7 +41,7 @@ impl Selection {
         let to = highest_of_all.map(|highest| highest.min(last_committed)).or(after);
         // A row of an outer join can lack a version.
         self.conditions.push(format!("{column} <= {} OR {column} IS NULL", literal(to.unwrap_or(0))));
-        Ok(RowRange { from: since.after.map(str::to_owned), to: to.map(|to| to.to_string()) })
+        Ok(RowRange { from: since.after.map(str::to_owned), to: to.map(|to| to.to_string()), ..RowRange::default() })
     }
 }
 
