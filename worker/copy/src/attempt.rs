@@ -60,7 +60,7 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
         target: &*ends.target,
         writing: &ends.writing,
         verify: spec.verify,
-        follows_changes: spec.mode != Mode::Move || !ends.shows_open_files,
+        follows_growing_files: spec.mode != Mode::Move,
         buffers: &Buffers::within(spec.memory()),
         report,
         checkpoint,

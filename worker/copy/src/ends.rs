@@ -28,8 +28,6 @@ pub(crate) struct Ends {
     pub(crate) source: Arc<dyn Source>,
     /// The source again, unless it is a web server or a merge.
     pub(crate) source_store: Option<Arc<dyn Store>>,
-    /// Whether the source shows a file while it is being written. An object appears only when it is whole.
-    pub(crate) shows_open_files: bool,
     pub(crate) source_path: String,
     /// The name that the source has in a target folder, if it is one file.
     pub(crate) file_name: String,
@@ -157,7 +155,6 @@ impl Ends {
         Ok(Self {
             source,
             source_store,
-            shows_open_files: matches!(from.service, Service::File(_) | Service::Sftp(_)),
             source_path: from.path,
             file_name,
             reading,
@@ -232,7 +229,6 @@ pub(crate) struct FileEnd {
     /// The source again, unless it is a web server.
     pub(crate) store: Option<Arc<dyn Store>>,
     pub(crate) path: String,
-    pub(crate) is_bucket: bool,
     pub(crate) throttle: Arc<Throttle>,
 }
 
@@ -248,8 +244,7 @@ pub(crate) async fn open_for_table(task: &CopyTask, spec: &CopySpec, direction: 
     let limit = files.connection.clone().map(|(name, connection)| (name, connection.bandwidth));
     let throttle = Arc::new(Throttle::new(limit, Some((spec.limits.bandwidth.clone(), 1))));
     let (source, store) = files.open(files.settings(task, spec.verify, None), &throttle).await.map_err(about)?;
-    let is_bucket = matches!(files.service, Service::S3(_) | Service::Azure(_));
-    Ok(FileEnd { source, store, path: files.path, is_bucket, throttle })
+    Ok(FileEnd { source, store, path: files.path, throttle })
 }
 
 /// Returns the login for an end that has a table.

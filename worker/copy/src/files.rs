@@ -7,7 +7,7 @@ use crate::seen::hash;
 use crate::store::{Entry, Source, Store};
 use crate::{ends, host};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{Connection, FileAction, FilesSpec, FilesTask, LastSeen, Payload, Service};
+use relais_copy_spec::{Connection, FileAction, FilesSpec, FilesTask, LastSeen, Payload};
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
@@ -44,8 +44,7 @@ async fn act(spec: &FilesSpec, task: FilesTask) -> Result<()> {
     };
     let mut files = find(&search, &*source).await?;
 
-    // An object appears only when it is whole.
-    if !matches!(connection.service, Service::S3(_) | Service::Azure(_)) {
+    if spec.is_quiet_explicit || files.iter().any(|file| !file.appears_whole) {
         drop_changing(&mut files, &search, &*source, spec.quiet_ms).await?;
     }
     files.sort_unstable_by(|one, other| one.name.cmp(&other.name));

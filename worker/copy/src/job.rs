@@ -278,7 +278,7 @@ impl<'a> Job<'a> {
     async fn is_being_written(&self, file: &Entry) -> Result<bool> {
         let listed_at = self.listed_at.get();
         let young_since = host::now().0.saturating_sub(YOUNG_MS + listed_at.elapsed().as_millis() as u64);
-        if !self.ends.shows_open_files || file.modified.is_some_and(|time| time.0 < young_since) {
+        if file.appears_whole || file.modified.is_some_and(|time| time.0 < young_since) {
             return Ok(false);
         }
         sleep_until(listed_at + QUIET).await;

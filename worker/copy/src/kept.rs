@@ -122,7 +122,7 @@ impl Folder {
             target: &*self.store,
             writing: &self.throttle,
             verify: Verify::Checksum,
-            follows_changes: false,
+            follows_growing_files: false,
             buffers,
             report: &RefCell::default(),
             checkpoint: &RefCell::new(Checkpoint::load()),

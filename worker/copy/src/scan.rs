@@ -5,7 +5,7 @@ use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::seen::{FILES_MAX, Seen, hash};
 use crate::store::{Entry, Source, Type, Visitor, as_folder, is_marker};
-use relais_copy_spec::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask, Service};
+use relais_copy_spec::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,8 @@ struct Scan<'a> {
     /// The paths of the oldest new files, by time and hash.
     new: BTreeMap<(Option<UnixMs>, u64), String>,
     has_more: bool,
+    /// Whether a new file may still be growing.
+    needs_second_look: bool,
 }
 
 impl Visitor for Scan<'_> {
@@ -47,6 +49,7 @@ impl Visitor for Scan<'_> {
         }
         self.seen.keep_if_taken(&entry);
         if !self.seen.was_taken(&entry) {
+            self.needs_second_look |= self.spec.is_quiet_explicit || !entry.appears_whole;
             self.new.insert((entry.modified, hash(&entry)), entry.name);
             self.has_more |= self.new.len() > NEW_FILES_MAX && self.new.pop_last().is_some();
         }
@@ -57,7 +60,15 @@ impl Visitor for Scan<'_> {
 impl<'a> Scan<'a> {
     async fn of(source: &dyn Source, spec: &'a ScanSpec, seen: &str) -> Result<Self> {
         let (folder, seen) = (as_folder(&spec.path), Seen::read(seen, UnixMs(0), host::now())?);
-        let mut scan = Self { spec, folder: folder.clone(), seen, count: 0, new: BTreeMap::new(), has_more: false };
+        let mut scan = Self {
+            spec,
+            folder: folder.clone(),
+            seen,
+            count: 0,
+            new: BTreeMap::new(),
+            has_more: false,
+            needs_second_look: false,
+        };
         let about = |error: Error| error.about(&format!("{}:{folder}", spec.connection));
         source.list(&folder, &mut scan).await.map_err(about)?;
         Ok(scan)
@@ -70,8 +81,7 @@ pub(crate) async fn run(task: ScanTask) -> Result<()> {
     ScanSpec::check_connection(&connection)?;
     let source = ends::open_to_list(&connection, task.store.secrets).await?;
     let mut scan = Scan::of(&*source, &spec, &task.seen).await?;
-    // An object appears only when it is whole.
-    if !scan.new.is_empty() && !matches!(connection.service, Service::S3(_) | Service::Azure(_)) {
+    if scan.needs_second_look {
         tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;
         let later = Scan::of(&*source, &spec, &task.seen).await?;
         scan.new.retain(|version, _| later.new.contains_key(version));

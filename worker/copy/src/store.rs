@@ -50,6 +50,9 @@ pub(crate) struct Entry {
     /// With the size, this tells versions apart: an ETag, or the exact time.
     pub(crate) tag: String,
     pub(crate) mode: Option<u32>,
+    /// Whether the store shows this file only after it is fully written, as S3 does. Other files may still be growing.
+    #[serde(default)]
+    pub(crate) appears_whole: bool,
 }
 
 impl Entry {

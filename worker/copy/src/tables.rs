@@ -202,7 +202,7 @@ impl Attempt<'_> {
             target: self.store(),
             writing: &self.files.throttle,
             verify: self.spec.verify,
-            follows_changes: false,
+            follows_growing_files: false,
             buffers: &self.buffers,
             report: &self.report,
             checkpoint: &self.checkpoint,

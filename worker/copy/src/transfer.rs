@@ -44,8 +44,8 @@ pub(crate) struct Transfer<'a> {
     pub(crate) target: &'a dyn Store,
     pub(crate) writing: &'a Arc<Throttle>,
     pub(crate) verify: Verify,
-    /// Whether a file that changes starts again. A move would then delete a file that is still being written.
-    pub(crate) follows_changes: bool,
+    /// Whether to start again when a file that may be growing changes. A move would then delete it while it is being written.
+    pub(crate) follows_growing_files: bool,
     pub(crate) buffers: &'a Buffers,
     pub(crate) report: &'a RefCell<Report>,
     pub(crate) checkpoint: &'a RefCell<Checkpoint>,
@@ -56,7 +56,7 @@ impl Transfer<'_> {
     pub(crate) async fn copy(&self, file: &mut Entry, name: &str) -> Result<Proof> {
         for _ in 1..STARTS_MAX {
             match self.copy_once(file, name).await {
-                Err(error) if error.kind == Kind::Changed && self.follows_changes => {
+                Err(error) if error.kind == Kind::Changed && (file.appears_whole || self.follows_growing_files) => {
                     let now = self.source.stat(&file.name).await.map_err(Error::of_source)?;
                     if now.kind != file.kind {
                         return Err(error);

@@ -6,7 +6,7 @@ use crate::host;
 use crate::matches::{RESULT_PATHS_BYTES_MAX, Search};
 use crate::seen::hash;
 use crate::store::Entry;
-use relais_copy_spec::{Connection, Payload, QUIET_MS, Secrets, Service, WaitSpec, WaitTask};
+use relais_copy_spec::{Connection, Payload, QUIET_MS, Secrets, WaitSpec, WaitTask};
 use relais_protocol::time::{UnixMs, duration_text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -74,9 +74,8 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
     let earlier: Option<Sighting> = host::read(host::CHECKPOINT);
     let sighting = earlier.filter(|earlier| earlier.versions == versions).unwrap_or(Sighting { versions, since: now });
     let is_old = |file: &Entry| file.modified.is_some_and(|time| now.since(time) > spec.quiet_ms + CLOCK_MARGIN_MS);
-    // An object appears only when it is whole.
-    let is_bucket = matches!(connection.service, Service::S3(_) | Service::Azure(_));
-    let mut is_complete = is_bucket || now.since(sighting.since) >= spec.quiet_ms || files.iter().all(is_old);
+    let are_whole = !spec.is_quiet_explicit && files.iter().all(|file| file.appears_whole);
+    let mut is_complete = are_whole || now.since(sighting.since) >= spec.quiet_ms || files.iter().all(is_old);
     // A look waits for the usual quiet time by itself, since the next one may be an hour away.
     if !is_complete && spec.quiet_ms <= QUIET_MS {
         tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;

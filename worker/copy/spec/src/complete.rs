@@ -1,5 +1,5 @@
 //! The rule by which waits, triggers and loads tell that a file is complete: it has stayed unchanged for some time. An object in a
-//! bucket is complete at once, since it appears only when it is whole.
+//! bucket is complete at once, since it appears only when it is whole. A file in a data lake is not such an object.
 
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};

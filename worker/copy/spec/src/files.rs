@@ -43,6 +43,8 @@ pub struct FilesSpec {
     pub pattern: Option<PathPattern>,
     /// For how long a file must stay unchanged, in ms.
     pub quiet_ms: u64,
+    /// Whether the user set `quiet`. It then applies even to objects that appear whole, which a sender may rewrite.
+    pub is_quiet_explicit: bool,
     since: Option<Moment>,
     until: Option<Moment>,
 }
@@ -64,7 +66,7 @@ impl FilesSpec {
         }
 
         let quiet_ms = field.optional("quiet", |f| f.parsed(parse_duration_ms))?.unwrap_or(QUIET_MS);
-        Ok(Self { action, connection, path, pattern, quiet_ms, since, until })
+        Ok(Self { action, connection, path, pattern, quiet_ms, is_quiet_explicit: field.has("quiet"), since, until })
     }
 
     /// Returns whether its path names this file.

@@ -24,6 +24,8 @@ pub struct ScanSpec {
     pub since: UnixMs,
     /// For how long a file must stay unchanged, in ms.
     pub quiet_ms: u64,
+    /// Whether the user set `quiet`. It then applies even to objects that appear whole, which a sender may rewrite.
+    pub is_quiet_explicit: bool,
 }
 
 impl ScanSpec {
@@ -55,6 +57,7 @@ impl ScanSpec {
             connection: field.required("connection", connection::name)?,
             path: field.optional("path", |f| f.parsed(folder))?.unwrap_or_default(),
             quiet_ms: field.optional("quiet", |f| f.parsed(quiet))?.unwrap_or(QUIET_MS),
+            is_quiet_explicit: field.has("quiet"),
             filter,
             since,
         })

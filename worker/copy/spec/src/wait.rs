@@ -24,6 +24,8 @@ pub struct WaitSpec {
     pub timeout_ms: u64,
     /// For how long the files must stay unchanged, in ms.
     pub quiet_ms: u64,
+    /// Whether the user set `quiet`. It then applies even to objects that appear whole, which a sender may rewrite.
+    pub is_quiet_explicit: bool,
 }
 
 /// A path that can match several files.
@@ -52,6 +54,7 @@ impl WaitSpec {
             pattern,
             timeout_ms: field.required("timeout", |f| f.parsed(pause))?,
             quiet_ms: quiet_ms.unwrap_or(every_ms.unwrap_or(QUIET_MS).min(QUIET_MS)),
+            is_quiet_explicit: quiet_ms.is_some(),
         })
     }
 

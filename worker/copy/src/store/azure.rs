@@ -18,6 +18,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// The metadata that names the version of the source.
 const STAMP: &str = "x-ms-meta-relaissource";
@@ -70,6 +71,14 @@ struct Properties {
     etag: String,
     #[serde(default)]
     resource_type: String,
+    #[serde(default)]
+    blob_type: String,
+}
+
+/// Only a data lake reports a resource type. Its files exist from their creation and grow with each flush, as append blobs
+/// and page blobs do in any account.
+fn appears_whole(resource_type: &str, blob_type: &str) -> bool {
+    resource_type.is_empty() && !matches!(blob_type, "AppendBlob" | "PageBlob")
 }
 
 #[derive(Default, Deserialize)]
@@ -148,24 +157,32 @@ impl Source for Container {
 
     async fn stat(&self, name: &str) -> Result<Entry> {
         let headers = self.web.send(self.blob(Method::HEAD, name)).await?;
-        let is_folder = header(&headers, "x-ms-resource-type") == "directory"
-            || header(&headers, "x-ms-meta-hdi_isfolder") == "true";
+        let resource_type = header(&headers, "x-ms-resource-type");
+        let is_folder = resource_type == "directory" || header(&headers, "x-ms-meta-hdi_isfolder") == "true";
         let kind = if is_folder { Type::Folder } else { Type::File };
-        Ok(Entry { kind, ..web::object(name, &headers)? })
+        let appears_whole = appears_whole(resource_type, header(&headers, "x-ms-blob-type"));
+        Ok(Entry { kind, appears_whole, ..web::object(name, &headers)? })
     }
 
     async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
         let mut marker = String::new();
         loop {
             let page = self.page(folder, &marker, "1000").await?;
-            for Blob { name, properties: Properties { size, modified, etag, resource_type }, metadata } in
-                page.blobs.all
-            {
+            for Blob { name, properties, metadata } in page.blobs.all {
+                let Properties { size, modified, etag, resource_type, blob_type } = properties;
                 let is_folder =
                     resource_type == "directory" || (size == 0 && (name.ends_with('/') || marks_folder(&metadata)));
                 if !is_folder && let Some(name) = name.strip_prefix(&self.root) {
                     let (modified, tag) = (http_time(&modified), unquoted(&etag));
-                    visitor.visit(Entry { name: name.to_owned(), size, modified, tag, ..Entry::default() })?;
+                    let appears_whole = appears_whole(&resource_type, &blob_type);
+                    visitor.visit(Entry {
+                        name: name.to_owned(),
+                        size,
+                        modified,
+                        tag,
+                        appears_whole,
+                        ..Entry::default()
+                    })?;
                 }
             }
             if page.next_marker.is_empty() {
@@ -214,10 +231,11 @@ impl Store for Container {
         let request = self.blob(Method::GET, name).query("comp", "blocklist").query("blocklisttype", "uncommitted");
         let list: BlockList = match self.web.xml(request).await {
             Err(error) if matches!(error.kind, Kind::Missing | Kind::Forbidden) => BlockList::default(),
+            Err(error) if rejects_blocks(&error) => BlockList::default(),
             list => list?,
         };
         let stored = list.uncommitted_blocks.all.into_iter().map(|block| block.name).collect();
-        Ok(Box::new(BlockUpload { container: self, name, source, stored }))
+        Ok(Box::new(BlockUpload { container: self, name, source, stored, emptied: OnceCell::new() }))
     }
 
     async fn delete(&self, name: &str) -> Result<()> {
@@ -230,9 +248,27 @@ struct BlockUpload<'a> {
     name: &'a str,
     source: &'a Entry,
     stored: BTreeSet<String>,
+    /// Emptying the file a second time would discard the blocks that other parts have stored since.
+    emptied: OnceCell<()>,
+}
+
+/// A data lake accepts no blocks for a file that was written through its `dfs` API.
+fn rejects_blocks(error: &Error) -> bool {
+    error.kind == Kind::Conflict && error.message.contains(web::BLOB_OPERATION_NOT_SUPPORTED)
 }
 
 impl BlockUpload<'_> {
+    /// Replaces the file with an empty blob, which accepts blocks. It has no stamp, so it never passes for a finished copy.
+    async fn empty_file(&self) -> Result<()> {
+        let request = self.container.blob(Method::PUT, self.name).header("x-ms-blob-type", "BlockBlob");
+        self.container.web.send(request.body(Bytes::new())).await.map(drop)
+    }
+
+    async fn put_block(&self, part: u64, data: Bytes, throttle: &Arc<Throttle>) -> Result<()> {
+        let request = self.container.blob(Method::PUT, self.name).query("comp", "block");
+        self.container.web.upload(request.query("blockid", &self.block_id(part)), data, throttle).await.map(drop)
+    }
+
     fn block_id(&self, part: u64) -> String {
         BASE64_STANDARD.encode(format!("{}{}{part:04x}", self.container.owner, self.source.stamp()))
     }
@@ -245,8 +281,13 @@ impl Upload for BlockUpload<'_> {
     }
 
     async fn write(&self, part: u64, data: Bytes, throttle: &Arc<Throttle>) -> Result<()> {
-        let request = self.container.blob(Method::PUT, self.name).query("comp", "block");
-        self.container.web.upload(request.query("blockid", &self.block_id(part)), data, throttle).await.map(drop)
+        match self.put_block(part, data.clone(), throttle).await {
+            Err(error) if rejects_blocks(&error) => {
+                self.emptied.get_or_try_init(|| self.empty_file()).await?;
+                self.put_block(part, data, throttle).await
+            }
+            written => written,
+        }
     }
 
     async fn finish(&self) -> Result<Proof> {

@@ -71,7 +71,15 @@ fn describe(name: String, file: &File) -> Result<Entry> {
     };
     let (modified, tag) =
         (metadata.modified().ok().map(host::unix), format!("{}.{}", metadata.mtime(), metadata.mtime_nsec()));
-    Ok(Entry { name, kind, size: metadata.len(), modified, tag, mode: Some(metadata.mode() & 0o777) })
+    Ok(Entry {
+        name,
+        kind,
+        size: metadata.len(),
+        modified,
+        tag,
+        mode: Some(metadata.mode() & 0o777),
+        appears_whole: false,
+    })
 }
 
 impl Root {

@@ -214,7 +214,7 @@ impl Source for Bucket {
 
     async fn stat(&self, name: &str) -> Result<Entry> {
         let headers = self.web.send(self.object(Method::HEAD, name)).await?;
-        let entry = web::object(name, &headers)?;
+        let entry = Entry { appears_whole: true, ..web::object(name, &headers)? };
         // Stores on top of a file system answer for folders, too.
         let is_folder = entry.size == 0 && header(&headers, "content-type").contains("directory");
         Ok(if is_folder { Entry { kind: super::Type::Folder, ..entry } } else { entry })
@@ -236,6 +236,7 @@ impl Source for Bucket {
                     let modified =
                         UnixMs::parse_rfc3339(&last_modified).ok().map(|time| UnixMs(time.0 / 1_000 * 1_000));
                     visitor.visit(Entry {
+                        appears_whole: true,
                         name: name.to_owned(),
                         size,
                         modified,

@@ -97,6 +97,7 @@ fn describe(name: String, attributes: &FileAttributes) -> Entry {
         modified: attributes.mtime.map(|seconds| UnixMs(u64::from(seconds) * 1_000)),
         tag: attributes.mtime.unwrap_or(0).to_string(),
         mode: attributes.permissions.map(|mode| mode & 0o777),
+        appears_whole: false,
     }
 }
 

@@ -39,6 +39,7 @@ const REDIRECTS_MAX: usize = 10;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// Stores refuse signatures from a clock that is off by 15 minutes.
 const SKEW_MAX_MS: u64 = 14 * 60_000;
+pub(super) const BLOB_OPERATION_NOT_SUPPORTED: &str = "BlobOperationNotSupported";
 
 pub(super) enum Auth {
     /// The key and the region.
@@ -336,6 +337,9 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
         }
         (_, "InvalidBlobOrBlock") => {
             (Kind::Conflict, "another program has left blocks of this blob; upload an empty file to its name")
+        }
+        (_, BLOB_OPERATION_NOT_SUPPORTED) => {
+            (Kind::Conflict, "another program writes this file through the Data Lake API; stop it, or delete the file")
         }
         (_, "LeaseIdMissing" | "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold") => {
             (Kind::Conflict, "the blob is leased or immutable; release it")

@@ -23,6 +23,8 @@ pub(super) struct Window<'a> {
     since: UnixMs,
     /// These are too young, unless they are known to be complete.
     later: Range<UnixMs>,
+    /// The same for files that appear whole, which need no quiet time.
+    later_if_whole: Range<UnixMs>,
     /// The versions of young files that the attempt has seen a quiet time ago.
     watched: BTreeSet<u64>,
 }
@@ -41,15 +43,16 @@ impl<'a> Window<'a> {
             Moment::LastSuccess => task.last_success.map(|time| UnixMs(time.0.saturating_sub(margin))),
         };
 
-        let leaves_young_files = *since == Some(Moment::LastSuccess) && !(remembers && attempt.files.is_bucket);
-        let next_run = leaves_young_files.then_some(Moment::Ago(margin));
+        let next_run = (*since == Some(Moment::LastSuccess)).then_some(Moment::Ago(margin));
         let start = until.iter().copied().chain(next_run).filter_map(time).min().unwrap_or(NEVER);
+        // A load that knows only times must leave the margin to the next run, or both would load those files.
+        let start_if_whole = if remembers { until.and_then(time).unwrap_or(NEVER) } else { start };
         // A file whose time is far in the future is not young: its time is wrong.
         let takes_future = remembers && !matches!(until, Some(Moment::At(_)));
         let end = if takes_future { host::now().plus(AHEAD_MS_MAX) } else { NEVER };
 
         let since = since.and_then(time).unwrap_or(UnixMs(0));
-        Self { task, filter, since, later: start..end, watched: BTreeSet::new() }
+        Self { task, filter, since, later: start..end, later_if_whole: start_if_whole..end, watched: BTreeSet::new() }
     }
 
     /// Returns whether a later run takes the files that are too young for this one.
@@ -90,7 +93,8 @@ impl<'a> Window<'a> {
     }
 
     pub(super) fn is_too_young(&self, file: &Entry) -> bool {
-        let Some(time) = file.modified.filter(|time| self.later.contains(time)) else { return false };
+        let later = if file.appears_whole { &self.later_if_whole } else { &self.later };
+        let Some(time) = file.modified.filter(|time| later.contains(time)) else { return false };
         if !self.is_incremental() || self.is_after_end(file) {
             return true;
         }

@@ -7,6 +7,7 @@
 mod bad_input;
 mod cloud_services;
 mod cursors;
+mod data_lake;
 mod faults;
 mod increments;
 mod lost_files;
