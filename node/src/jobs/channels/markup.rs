@@ -8,7 +8,8 @@ pub(crate) const SUMMARY_BYTES: usize = 1_024;
 pub(crate) const SLACK_HEADER_CHARS: usize = 150;
 pub(crate) const SLACK_TEXT_CHARS: usize = 3_000;
 /// Teams posts no message above "approximately 28 KB", but its webhook accepts one. The rest is room for the card's frame.
-pub(crate) const TEAMS_BODY_BYTES: usize = 24_000;
+/// Sizes are measured with [`teams_bytes`].
+pub(crate) const TEAMS_BODY_BYTES: usize = 23_000;
 pub(crate) const LINK_TEXT: &str = "Open in Relais";
 
 /// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
@@ -36,10 +37,15 @@ pub(crate) fn teams_line(text: &str, mut style: Value) -> Value {
     json!({"type": "RichTextBlock", "inlines": [style]})
 }
 
+/// Teams reports a larger size than that of the request. Its figure matches the card's JSON escaped once more as a string.
+pub(crate) fn teams_bytes(line: &Value) -> usize {
+    Value::from(line.to_string()).to_string().len()
+}
+
 /// Returns how many of the first `lines` fit into `room` bytes of a card.
 pub(crate) fn teams_lines_that_fit(lines: &[Value], room: usize) -> usize {
     let sizes = lines.iter().scan(0, |size, line| {
-        *size += line.to_string().len() + ",".len();
+        *size += teams_bytes(line);
         Some(*size)
     });
     sizes.take_while(|size| *size <= room).count()

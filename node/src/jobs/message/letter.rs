@@ -3,7 +3,7 @@
 use super::task::Sender;
 use crate::jobs::channels::markup::{
     LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, SUMMARY_BYTES, TEAMS_BODY_BYTES, printable, slack_block,
-    slack_pieces, teams_card, teams_line, teams_lines_that_fit,
+    slack_pieces, teams_bytes, teams_card, teams_line, teams_lines_that_fit,
 };
 use lettre::Message;
 use lettre::message::header::{ContentTransferEncoding, ContentType};
@@ -91,7 +91,8 @@ impl Letter<'_> {
             lines.extend(chars.chunks(TEAMS_LINE_CHARS).map(|piece| teams_line(&String::from_iter(piece), json!({}))));
         }
 
-        let room = TEAMS_BODY_BYTES.saturating_sub(self.subject().map_or(0, |subject| subject.len()));
+        let title_bytes = self.subject().map_or(0, |subject| teams_bytes(&teams_line(&subject, json!({}))));
+        let room = TEAMS_BODY_BYTES.saturating_sub(title_bytes);
         let (mut rest, mut bodies) = (&lines[..], Vec::new());
         while !rest.is_empty() || bodies.is_empty() {
             let (body, after) = rest.split_at(teams_lines_that_fit(rest, room).max(1).min(rest.len()));
@@ -192,7 +193,7 @@ mod tests {
         let sender = Sender { cluster: "c".into(), workflow: None, run: None, step: None, url: String::new() };
         let letter = Letter { id: "m".into(), at: UnixMs(0), message: &message, sender: &sender, files: &[] };
 
-        assert!(letter.teams().iter().all(|card| card.to_string().len() < 28_000));
+        assert!(letter.teams().iter().all(|card| teams_bytes(card) < 24_000));
         assert!(letter.slack().iter().all(|part| part["blocks"].to_string().chars().count() < 13_000));
         for parts in [letter.teams(), letter.slack().iter().map(|part| part["blocks"].clone()).collect()] {
             let all = json!(parts).to_string();
