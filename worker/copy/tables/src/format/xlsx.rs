@@ -2,12 +2,14 @@
 
 mod cell;
 mod formulas;
+mod number_format;
 mod sheet;
+mod totals;
 
 use super::{Reader, guess};
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Row, Type};
-use cell::Cell;
+use cell::{Cell, Padding};
 use formulas::Formula;
 use relais_copy_spec::Format;
 use sheet::{Line, Sheet};
@@ -15,8 +17,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 const MERGED_CELLS: &str = "the sheet has merged cells, of which only the first has the value; unmerge and fill them";
-const TOTALS_LEFT_OUT: &str = "the totals row at the end of the sheet was left out";
+const TOTALS_LEFT_OUT: &str = "the totals row of an Excel table was left out";
 const TOTALS_LOADED: &str = "a row that adds up a column was loaded like the others; remove it if it is a total";
+const TABLES_UNREADABLE: &str =
+    "the definitions of the workbook's tables can't be read, so a totals row may have been loaded as data";
+const PADDING_UNKNOWN: &str = "numbers with a conditional format were loaded without the leading zeros that Excel may show; \
+    use a plain format like 00000, or store them as text";
 const ONLY_ZEROS: &str = "each formula has the saved result 0, so the workbook may never have been calculated; open it in \
     Excel, and save it";
 
@@ -49,8 +55,12 @@ pub(super) fn columns(format: &Format, file: File) -> Result<Vec<Column>> {
     let mut reader = XlsxReader::open(format, &[], file, &mut || Ok(()))?;
     while let Some(line) = reader.next_line()? {
         for (column, position) in reader.columns.iter_mut().zip(&reader.positions) {
-            let Some(Cell { text, kind: Ok(kind), .. }) = line.cells.get(position) else { continue };
-            let kind = if *kind == Type::Text { guess::time(text, format) } else { kind.clone() };
+            let Some(Cell { text, kind: Ok(kind), padding, .. }) = line.cells.get(position) else { continue };
+            let kind = match kind {
+                Type::Text => guess::time(text, format),
+                _ if padding.is_some() => Type::Text,
+                _ => kind.clone(),
+            };
             column.kind = wider(&column.kind, kind);
         }
     }
@@ -93,8 +103,11 @@ impl XlsxReader {
             reader.columns = table.to_vec();
             reader.positions = (0..).take(table.len()).collect();
         }
-        if reader.sheet.last_merged_line > Some(reader.last_line) {
+        if reader.sheet.layout.last_merged_line > Some(reader.last_line) {
             reader.warnings.insert(MERGED_CELLS);
+        }
+        if reader.sheet.layout.has_unreadable_tables {
+            reader.warnings.insert(TABLES_UNREADABLE);
         }
         Ok(reader)
     }
@@ -119,6 +132,15 @@ impl XlsxReader {
     }
 
     fn next_line(&mut self) -> Result<Option<Line>> {
+        while let Some(line) = self.next_line_or_total()? {
+            if self.is_data(&line) {
+                return Ok(Some(line));
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_line_or_total(&mut self) -> Result<Option<Line>> {
         if self.ahead.is_none() {
             self.ahead = self.sheet.read()?;
         }
@@ -132,12 +154,21 @@ impl XlsxReader {
         self.has_left_out_rows |= follows_gap;
         self.last_line = ahead.number;
 
-        let line = std::mem::replace(&mut self.ahead, self.sheet.read()?);
-        Ok(line.filter(|line| self.check_formulas(line)))
+        Ok(std::mem::replace(&mut self.ahead, self.sheet.read()?))
     }
 
-    /// Returns whether the row is data.
-    fn check_formulas(&mut self, line: &Line) -> bool {
+    /// Returns `false` for a totals row, and warns of rows that only look like one.
+    fn is_data(&mut self, line: &Line) -> bool {
+        let declared = || self.sheet.layout.totals_rows.iter().filter(|totals| totals.number == line.number);
+        let is_declared = declared().next().is_some();
+        // Values beside the table would be lost with its totals row.
+        if is_declared
+            && line.filled().all(|(position, _)| declared().any(|totals| totals.positions.contains(&position)))
+        {
+            self.warnings.insert(TOTALS_LEFT_OUT);
+            return false;
+        }
+
         let has = |formula| line.cells.values().any(|cell| cell.formula == Some(formula));
         // If the rows above have such a formula, too, it is a calculated column.
         if has(Formula::TotalOfTable) && self.ahead.is_none() && !self.warnings.contains(TOTALS_LOADED) {
@@ -145,7 +176,7 @@ impl XlsxReader {
             return false;
         }
 
-        if has(Formula::TotalOfTable) || has(Formula::SumOfColumn) {
+        if is_declared || has(Formula::TotalOfTable) || has(Formula::SumOfColumn) {
             self.warnings.insert(TOTALS_LOADED);
         }
         for cell in line.cells.values().filter(|cell| cell.formula.is_some()) {
@@ -169,7 +200,16 @@ impl Reader for XlsxReader {
                 row.push_null();
                 continue;
             };
-            row.push(&cell.text);
+            // A column of numbers needs the value. In SQLite, a column without a type stores text.
+            let is_text = column.kind == Type::Text || column.kind == Type::Other(String::new());
+            match cell.padding.as_ref().filter(|_| is_text) {
+                Some(Padding::Shown(text)) => row.push(text),
+                Some(Padding::Unknown) => {
+                    self.warnings.insert(PADDING_UNKNOWN);
+                    row.push(&cell.text);
+                }
+                None => row.push(&cell.text),
+            }
             if let Err(problem) = cell.kind
                 && column.kind != Type::LeftOut
             {

@@ -6,6 +6,12 @@ use crate::servers::databases::{output, postgres, sqlite};
 use crate::servers::program;
 use std::process::Command;
 
+/// openpyxl saves no results, so this writes `b.xlsx` with a 0 for each formula, as other libraries do.
+const WITH_ZEROS: &str = "import re, zipfile
+book.save('b.zip')
+with zipfile.ZipFile('b.zip') as old, zipfile.ZipFile('b.xlsx', 'w') as new:
+    for name in old.namelist(): new.writestr(name, re.sub(b'<v ?/>|<v></v>', b'<v>0</v>', old.read(name)))";
+
 /// Returns a folder with `a.xlsx`, which has these rows. The script can then change `book` and `sheet`.
 fn workbook(rows: &str, script: &str) -> Folder {
     let folder = Folder::new();
@@ -95,19 +101,57 @@ fn other_files_and_exports_are_refused() {
 #[test]
 #[ignore = "needs sqlite3 and openpyxl"]
 fn totals_and_formulas_that_were_never_calculated_are_named() {
-    // openpyxl saves no results, so this gives each formula a 0, as other libraries do.
-    let with_zeros = "import re, zipfile
-book.save('b.zip')
-with zipfile.ZipFile('b.zip') as old, zipfile.ZipFile('b.xlsx', 'w') as new:
-    for name in old.namelist(): new.writestr(name, re.sub(b'<v ?/>|<v></v>', b'<v>0</v>', old.read(name)))";
-
-    for (formula, rows, words) in
-        [("SUBTOTAL(109,[n])", 2, "left out"), ("SUM(A2:A3)", 3, "adds up"), ("1+2", 3, "result 0")]
-    {
-        let folder = workbook(&format!("['n'], [10], [20], ['={formula}']"), with_zeros);
+    for (formula, rows, words) in [
+        ("SUBTOTAL(109,[n])", 2, "left out"),
+        ("SUM(A2:A3)", 3, "adds up"),
+        ("ROUND(A2+A3,2)", 3, "adds up"),
+        ("1+2", 3, "result 0"),
+    ] {
+        let folder = workbook(&format!("['n'], [10], [20], ['={formula}']"), WITH_ZEROS);
         let database = sqlite();
         let ended = database.load(&folder.end().at("b.xlsx"), "t").set("to.create", true).run().ok();
         assert_eq!(ended.result["rows"], rows);
         assert!(ended.warning().contains(words), "{}", ended.result);
     }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and openpyxl"]
+fn the_declared_totals_row_of_a_table_is_left_out_whatever_it_contains() {
+    let rows = "['item', 'n'], ['a', 1], ['b', 2], ['All', 3], ['late', 4]";
+    for (range, loaded, words) in [("A1:B4", "1\n2\n4", "left out"), ("A1:A4", "1\n2\n3\n4", "adds up")] {
+        let script = format!(
+            "book.create_sheet('Empty', 0)
+sheet.add_table(openpyxl.worksheet.table.Table(displayName='Stock', ref='{range}', totalsRowCount=1))"
+        );
+        let (database, folder) = (sqlite(), workbook(rows, &script));
+        let ended = database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true).run().ok();
+        assert!(ended.warning().contains(words), "{}", ended.result);
+        assert_eq!(database.sql("SELECT n FROM t"), loaded);
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and openpyxl"]
+fn a_padded_code_keeps_its_zeros_in_a_text_column() {
+    let script = "for row in 2, 3, 5: sheet.cell(row, 1).number_format = '0000'
+sheet['B2'].number_format = '0.0 kg'";
+    let (database, folder) = (sqlite(), workbook("['code', 'weight'], [42, 112.5], [1234], [7], [8]", script));
+    let load = |table| database.load(&folder.end().at("a.xlsx"), table).set("to.create", true).run().ok();
+
+    assert_eq!(load("new").warning(), "");
+    assert_eq!(database.sql("SELECT * FROM new"), "0042|112.5\n1234|NULL\n7|NULL\n0008|NULL");
+
+    database.sql("CREATE TABLE numbers (code int, weight real)");
+    load("numbers");
+    assert_eq!(database.sql("SELECT code FROM numbers"), "42\n1234\n7\n8");
+}
+
+#[test]
+#[ignore = "needs sqlite3 and openpyxl"]
+fn a_hidden_sheet_does_not_compete_with_the_visible_one() {
+    let script = "lists = book.create_sheet('Lists')\nlists['A1'] = 'red'\nlists.sheet_state = 'hidden'";
+    let (database, folder) = (sqlite(), workbook("['id'], [1]", script));
+    database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true).run().ok();
+    assert_eq!(database.sql("SELECT id FROM t"), "1");
 }

@@ -1,9 +1,11 @@
 //! Turns the cells of a workbook into the texts of a row.
 
 use super::formulas::Formula;
+use super::number_format::{self, NumberFormat};
 use crate::row::Type;
 use crate::time::{DAY, Moment};
 use calamine::{DataRef, ExcelDateTime, XlsxCellFormulaMetadataRecord};
+use jiff::SignedDuration;
 
 /// Excel keeps times to the millisecond. Further digits are the noise of a float.
 const DAY_MS: i64 = DAY * 1_000;
@@ -22,11 +24,24 @@ pub(super) struct Cell {
     /// The error is the rest of a sentence that says why the cell can't be loaded.
     pub(super) kind: Result<Type, &'static str>,
     pub(super) formula: Option<Formula>,
+    pub(super) padding: Option<Padding>,
+}
+
+/// A whole number whose format adds leading zeros, as for a postal code.
+pub(super) enum Padding {
+    /// The text that Excel shows.
+    Shown(String),
+    /// The format has conditions, which are not evaluated.
+    Unknown,
 }
 
 impl Cell {
     /// Returns `None` for an empty cell.
-    pub(super) fn of(record: XlsxCellFormulaMetadataRecord<'_>, is_1904: bool) -> Option<Self> {
+    pub(super) fn of(
+        record: XlsxCellFormulaMetadataRecord<'_>,
+        is_1904: bool,
+        format: Option<&NumberFormat>,
+    ) -> Option<Self> {
         let cell = match record.value {
             DataRef::Empty if record.formula.is_some() => {
                 Self::bad("=", "has a formula without a result (open the workbook in Excel, and save it)")
@@ -36,13 +51,23 @@ impl Cell {
             DataRef::Bool(truth) => Self::good(truth, Type::Bool),
             DataRef::Int(value) => Self::good(value, Type::Int64),
             DataRef::Float(value) => number(value),
+            DataRef::DateTime(value) if format == Some(&NumberFormat::WithUnit) => number(value.as_f64()),
             DataRef::DateTime(value) => date_or_time(&value, is_1904),
-            DataRef::DateTimeIso(text) => Self::good(text.replacen('T', " ", 1), Type::Text),
+            DataRef::DateTimeIso(text) => Self::good(iso_time(&text), Type::Text),
             DataRef::SharedString(text) => Self::good(text, Type::Text),
             DataRef::String(text) | DataRef::DurationIso(text) => Self::good(text, Type::Text),
         };
-        let formula = record.formula.as_ref().map(Formula::of);
-        if cell.text.is_empty() && cell.kind.is_ok() { None } else { Some(Self { formula, ..cell }) }
+        let formula = record.formula.as_ref().map(|stored| match cell.kind {
+            // A comparison of two cells is not a total.
+            Ok(Type::Bool) => Formula::Other,
+            _ => Formula::of(stored, record.pos),
+        });
+        let padding = match format.filter(|_| cell.kind == Ok(Type::Int64) && !cell.text.starts_with('-')) {
+            Some(NumberFormat::Padded(pieces)) => Some(Padding::Shown(number_format::pad(&cell.text, pieces))),
+            Some(NumberFormat::ConditionallyPadded) => Some(Padding::Unknown),
+            Some(NumberFormat::WithUnit) | None => None,
+        };
+        if cell.text.is_empty() && cell.kind.is_ok() { None } else { Some(Self { formula, padding, ..cell }) }
     }
 
     pub(super) fn is_blank(&self) -> bool {
@@ -50,11 +75,11 @@ impl Cell {
     }
 
     fn good(value: impl ToString, kind: Type) -> Self {
-        Self { text: value.to_string(), kind: Ok(kind), formula: None }
+        Self { text: value.to_string(), kind: Ok(kind), formula: None, padding: None }
     }
 
     fn bad(value: impl ToString, problem: &'static str) -> Self {
-        Self { text: value.to_string(), kind: Err(problem), formula: None }
+        Self { text: value.to_string(), kind: Err(problem), formula: None, padding: None }
     }
 }
 
@@ -104,6 +129,15 @@ fn date_or_time(value: &ExcelDateTime, is_1904: bool) -> Cell {
     }
 }
 
+/// Strict Open XML stores dates and durations in ISO 8601.
+fn iso_time(text: &str) -> String {
+    if !text.trim_start_matches('-').starts_with('P') {
+        return text.replacen('T', " ", 1);
+    }
+    let millis = text.parse::<SignedDuration>().ok().and_then(|duration| duration.as_millis().try_into().ok());
+    millis.map_or_else(|| text.to_owned(), clock)
+}
+
 fn clock(millis: i64) -> String {
     let sign = if millis < 0 { "-" } else { "" };
     let seconds = millis.abs() / 1_000;
@@ -125,6 +159,12 @@ mod tests {
         assert_eq!(number(1_234_567_890_123_456.0).text, "1234567890123456");
         assert_eq!(number(1.0 / 30_000.0).kind, Ok(Type::Float64));
         assert!(number(EXACT_END + 2.0).kind.is_err());
+    }
+
+    #[test]
+    fn a_strict_workbook_has_the_same_times_as_any_other() {
+        assert_eq!(iso_time("PT36H5M0.250S"), "36:05:00.250");
+        assert_eq!(iso_time("2026-03-04T10:00:00"), "2026-03-04 10:00:00");
     }
 
     #[test]

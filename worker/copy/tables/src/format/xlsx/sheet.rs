@@ -1,14 +1,16 @@
 //! Chooses a sheet and streams its rows. The cell reader of `calamine` borrows its workbook, so a thread holds both.
 
 use super::cell::Cell;
+use super::number_format::FormattedCells;
+use super::totals::{self, TotalsRow};
 use crate::error::{Error, Result};
 use crate::format::lines::ROW_MAX;
-use calamine::{Reader, SheetType, Xlsx, XlsxError};
+use calamine::{Reader, SheetType, SheetVisible, Xlsx, XlsxError};
 use relais_copy_spec::Format;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{BufReader, Read, Seek};
+use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -54,7 +56,15 @@ impl Line {
 pub(super) struct Sheet {
     lines: Receiver<Line>,
     thread: Option<JoinHandle<Result<()>>>,
+    pub(super) layout: Layout,
+}
+
+/// What a sheet declares about its rows.
+#[derive(Default)]
+pub(super) struct Layout {
     pub(super) last_merged_line: Option<u64>,
+    pub(super) totals_rows: Vec<TotalsRow>,
+    pub(super) has_unreadable_tables: bool,
 }
 
 impl Sheet {
@@ -63,26 +73,39 @@ impl Sheet {
         let (opened_sender, opened) = sync_channel(1);
         let format = format.clone();
         let work = move || -> Result<()> {
+            let archive = file.try_clone()?;
             let mut workbook = open_workbook(file)?;
             let Some(name) = choose(&mut workbook, format.sheet.as_deref())? else { return Ok(()) };
             let merged = workbook.merge_cells_by_sheet_name(&name).map_err(damaged)?;
             let last_merged_line = merged.iter().map(|range| u64::from(range.end.0) + 1).max();
-            send(&opened_sender, last_merged_line)?;
-            stream(&mut workbook, &name, format.skip_lines, &line_sender)
+            let formats =
+                FormattedCells::read(&mut workbook.worksheet_cells_reader(&name).map_err(damaged)?).map_err(damaged)?;
+
+            // Both handles share one position, on which the workbook's buffer relies.
+            let position = (&archive).stream_position()?;
+            let totals_rows = totals::of_sheet(&archive, &name);
+            (&archive).seek(SeekFrom::Start(position))?;
+
+            let has_unreadable_tables = totals_rows.is_err();
+            send(
+                &opened_sender,
+                Layout { last_merged_line, totals_rows: totals_rows.unwrap_or_default(), has_unreadable_tables },
+            )?;
+            stream(&mut workbook, &name, &formats, format.skip_lines, &line_sender)
         };
         let thread = thread::Builder::new()
             .spawn(work)
             .map_err(|error| Error::Failed(format!("no thread could be started: {error}; check the job's limits")))?;
 
-        let last_merged_line = loop {
+        let layout = loop {
             match opened.recv_timeout(KEEP_ALIVE_INTERVAL) {
-                Ok(line) => break line,
+                Ok(layout) => break layout,
                 Err(RecvTimeoutError::Timeout) => keep_alive()?,
                 // The first read reports why the thread has ended.
-                Err(RecvTimeoutError::Disconnected) => break None,
+                Err(RecvTimeoutError::Disconnected) => break Layout::default(),
             }
         };
-        Ok(Self { lines, thread: Some(thread), last_merged_line })
+        Ok(Self { lines, thread: Some(thread), layout })
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Line>> {
@@ -146,6 +169,13 @@ fn choose(workbook: &mut Workbook, wanted: Option<&str>) -> Result<Option<String
             filled.push(name);
         }
     }
+    // Hidden sheets usually hold lookup lists for the visible one.
+    let is_visible = |name: &String| {
+        workbook.sheets_metadata().iter().any(|sheet| sheet.name == *name && sheet.visible == SheetVisible::Visible)
+    };
+    if filled.iter().filter(|name| is_visible(name)).count() == 1 {
+        filled.retain(is_visible);
+    }
     if filled.len() > 1 {
         return Err(ask_for_sheet("several sheets with values", &filled));
     }
@@ -161,14 +191,20 @@ fn has_value(workbook: &mut Workbook, name: &str) -> Result<bool> {
     let is_1904 = workbook.has_1904_epoch();
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(record) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
-        if Cell::of(record, is_1904).is_some_and(|cell| !cell.is_blank()) {
+        if Cell::of(record, is_1904, None).is_some_and(|cell| !cell.is_blank()) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn stream(workbook: &mut Workbook, name: &str, skip_lines: u32, sender: &SyncSender<Line>) -> Result<()> {
+fn stream(
+    workbook: &mut Workbook,
+    name: &str,
+    formats: &FormattedCells,
+    skip_lines: u32,
+    sender: &SyncSender<Line>,
+) -> Result<()> {
     let is_1904 = workbook.has_1904_epoch();
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     let finish = |line: Line| {
@@ -181,7 +217,7 @@ fn stream(workbook: &mut Workbook, name: &str, skip_lines: u32, sender: &SyncSen
     while let Some(record) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
         let (index, position) = record.pos;
         let number = u64::from(index) + 1;
-        let Some(cell) = Cell::of(record, is_1904) else { continue };
+        let Some(cell) = Cell::of(record, is_1904, formats.at((index, position))) else { continue };
         if number > line.number {
             finish(line)?;
             line = Line::empty(number);
