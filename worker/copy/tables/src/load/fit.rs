@@ -7,6 +7,7 @@ use crate::time::{DAY, Moment, to_iso};
 use relais_copy_spec::TableCopy;
 use serde_json::value::RawValue;
 use std::fmt::LowerExp;
+use std::ops::Range;
 use std::str::FromStr;
 
 /// Whether the column keeps the value exactly. The error is the rest of a sentence about the value.
@@ -14,6 +15,13 @@ type Fit = std::result::Result<bool, &'static str>;
 
 const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
 const NO_DATE: &str = "is not a date like 2026-12-31 (for another form, set `format.date`)";
+const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a date; \
+    for a date like 20261231, set `format.date`; `allow_inexact` stores the number)";
+
+/// The years 1 to 9999.
+const JULIAN_DAYS: Range<f64> = 1_721_425.5..5_373_484.5;
+/// March 1973, the first Unix time with more digits than `20261231`.
+const UNIX_SECONDS_MIN: f64 = 1e8;
 
 pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Row) -> Result<()> {
     read.check()?;
@@ -31,6 +39,13 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
         if keeps_zeros && kind.is_number() && Number::parse(text.trim()).is_some_and(|it| it.has_leading_zero()) {
             return Err(Error::bad_value(name, text, "would lose its leading zeros (make it a column of text)"));
         }
+        if *kind == Type::Guarded(Guard::DateText)
+            && !spec.allow_inexact
+            && spec.format.date.is_none()
+            && is_stray_number(text)
+        {
+            return Err(Error::bad_value(name, text, STRAY_NUMBER));
+        }
         let fit = match spec.format.decimal_comma && kind.is_number() {
             true if text.contains('.') => Err("has a point, but `format.decimal` is a comma"),
             true => value(&text.replace(',', "."), kind, out),
@@ -44,6 +59,13 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
         }
     }
     Ok(())
+}
+
+/// SQLite's date functions read a number as a Julian day or as Unix time. They would misread Excel's day count `46085`,
+/// or `20260304`, as a date in antiquity or in 1970.
+fn is_stray_number(text: &str) -> bool {
+    let is_stray = |number: f64| number > 0.0 && number < UNIX_SECONDS_MIN && !JULIAN_DAYS.contains(&number);
+    text.trim().parse().is_ok_and(is_stray)
 }
 
 fn is_date(kind: &Type) -> bool {

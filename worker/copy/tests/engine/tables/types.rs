@@ -205,6 +205,11 @@ fn a_value_is_stored_as_it_was_meant_or_its_row_is_bad() {
     for (database, kind, json, stored) in [
         (&lite, "date", r#""31.12.2026""#, None),
         (&lite, "datetime", r#""3/4/2026 9:00""#, None),
+        (&lite, "date", "46085", None),
+        (&lite, "date", "20260304", None),
+        (&lite, "datetime", "46085.25", None),
+        (&lite, "datetime", "1772618400", Some("1772618400")),
+        (&lite, "datetime", "2461103.5", Some("2461103.5")),
         (&lite, "string", r#""00123""#, None),
         (&lite, "uuid", r#""12345678901234567890123456789012""#, None),
         (&lite, "string", r#""123""#, Some("123")),
