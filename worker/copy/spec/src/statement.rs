@@ -6,7 +6,7 @@ mod batches;
 mod effects;
 mod tokens;
 
-pub use batches::split_with_clause;
+pub use batches::{cast_text_literals, split_with_clause};
 pub use effects::Effects;
 
 use crate::connection::database::Database;
@@ -313,6 +313,9 @@ pub fn parse(sql: &str, dialect: Dialect, params: &Map<String, Value>) -> Result
     let tokens = tokens::all(sql.trim_start_matches('\u{feff}'), dialect)?;
     check_params(&tokens, params, dialect)?;
     check_lists(&tokens, params)?;
+    for token in tokens.iter().filter(|token| token.kind == Kind::Name) {
+        names::check_length(token.text, dialect)?;
+    }
 
     let mut statements = Vec::new();
     let mut rest = &tokens[..];
@@ -323,6 +326,16 @@ pub fn parse(sql: &str, dialect: Dialect, params: &Map<String, Value>) -> Result
         rest = after.get(1..).unwrap_or_default();
     }
     Ok(statements)
+}
+
+/// Cuts off a query's final semicolon and the comments after it, so that the query can be used as a subquery.
+#[must_use]
+pub fn without_terminator(query: &str, dialect: Dialect) -> &str {
+    // If the text can't be tokenized, the database reports what is wrong with it.
+    let Ok(tokens) = tokens::all(query, dialect) else { return query };
+    let tail = tokens.iter().rev().take_while(|token| token.kind == Kind::Space || token.is(";"));
+    let tail_bytes: usize = tail.clone().map(|token| token.text.len()).sum();
+    if tail.clone().any(|token| token.is(";")) { &query[..query.len() - tail_bytes] } else { query }
 }
 
 #[cfg(test)]
@@ -364,6 +377,20 @@ mod tests {
             assert_eq!(texts(&format!("delete from {name}"), dialect).unwrap(), [format!("delete from {quoted}")]);
             assert!(texts(&format!("select '{name}'"), dialect).unwrap_err().contains("inside quotes"));
         }
+    }
+
+    #[test]
+    fn a_marked_name_that_postgres_would_truncate_is_rejected() {
+        let sql = |length| format!("delete from {}sales.{}{}", names::OPEN, "n".repeat(length), names::CLOSE);
+        assert!(texts(&sql(63), Dialect::Postgres).is_ok());
+        assert!(texts(&sql(64), Dialect::Postgres).unwrap_err().contains("63 bytes"));
+        assert!(texts(&sql(64), Dialect::Mssql).is_ok());
+    }
+
+    #[test]
+    fn a_query_loses_its_semicolon_even_before_a_comment() {
+        assert_eq!(without_terminator("select ';' ; -- all; of it\n/* . */", Dialect::Postgres), "select ';'");
+        assert_eq!(without_terminator("select 1 -- one;", Dialect::Sqlite), "select 1 -- one;");
     }
 
     #[test]

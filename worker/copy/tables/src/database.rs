@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::row::{Column, Row, Type};
 use crate::tally::Tally;
 use relais_copy_spec::statement::{Dialect, Statement};
-use relais_copy_spec::{Database, Relation};
+use relais_copy_spec::{Database, Export, Relation};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -156,11 +156,15 @@ pub(crate) trait Session: Statements + Send {
     fn describe(&mut self, query: &str) -> Result<Vec<Column>>;
     /// Begins a transaction that can only read, and sees one state of the database.
     fn begin_reading(&mut self, relation: &Relation) -> Result<()>;
+    /// Returns the rows to export, with the values of `params` written so that this session can't misread them.
+    fn relation_of(&mut self, export: &Export) -> Result<Relation> {
+        Ok(export.relation.clone())
+    }
     /// Returns the statement with which another reading transaction sees the same state, if there is one.
     fn share_snapshot(&mut self) -> Result<Option<String>> {
         Ok(None)
     }
-    /// Tells why the rows that were selected may not be all, or not be of one moment.
+    /// Reports why the rows that were read may be incomplete, altered or inconsistent. Call it after reading them.
     fn hand_over_warnings(&self, _tally: &Tally) {}
     /// If a column of the described query is a `rowversion`, returns the lowest value that the reading can't rely on.
     fn first_open_version(&mut self, _column: &str) -> Result<Option<u64>> {
@@ -174,6 +178,10 @@ pub(crate) trait Session: Statements + Send {
     }
     /// Returns the columns of a table's primary key. A view has none.
     fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>>;
+    /// Rejects a table name that the database would silently truncate.
+    fn check_table_name(&mut self, _table: &[String]) -> Result<()> {
+        Ok(())
+    }
     /// Returns the columns of a table, and checks that it can be loaded. Those that it computes are left out.
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>>;
     /// Returns whether an index of the table drops a row with a known key without an error.

@@ -90,23 +90,26 @@ impl Export {
         let is_mssql = dialect == Dialect::Mssql;
         let query = match &self.relation {
             Relation::Query(query) if is_mssql || self.params.is_some() => query,
-            _ => return Ok(self.relation.clone()),
+            Relation::Query(query) => return Ok(subquery(query, dialect)),
+            Relation::Table(_) => return Ok(self.relation.clone()),
         };
         let params = &self.params.clone().unwrap_or_default();
 
         let wrong = |why: String| Invalid::new("/from/query", why);
         match &statement::parse(query, dialect, params).map_err(wrong)?[..] {
             [only] if is_mssql && !only.is_query_batch() => Err(wrong(
-                "the query may only read, so give one SELECT statement; let an `sql` step put the rows of a procedure into a table".to_owned(),
+                "SQL Server has no read-only transactions, so the query must be one SELECT statement without EXEC, DECLARE or \
+                 SET; use `params` for variables, and replace a procedure with a view or a table-valued function".to_owned(),
             )),
-            [only] => {
-                let text = only.text(|value| dialect.literal(value));
-                // A batch can have a semicolon before its GO, and a subquery can't.
-                Ok(Relation::Query(text.trim_end().trim_end_matches(';').to_owned()))
-            }
+            [only] => Ok(subquery(&only.text(|value| dialect.literal(value)), dialect)),
             _ => Err(wrong("give exactly one SELECT statement".to_owned())),
         }
     }
+}
+
+/// `since` and `split` nest the query, and a subquery can't end with a semicolon.
+fn subquery(query: &str, dialect: Dialect) -> Relation {
+    Relation::Query(statement::without_terminator(query, dialect).trim_end().to_owned())
 }
 
 /// The field `table` or `query` of a source.

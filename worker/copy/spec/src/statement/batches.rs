@@ -83,6 +83,47 @@ pub fn split_with_clause(query: &str) -> Option<(&str, &str)> {
     None
 }
 
+/// Wraps the string literals of a query in a `CAST` to the type that `type_for` returns for their text.
+///
+/// It skips literals that are already read as a modern date type: those cast to one, and those of `FOR SYSTEM_TIME`,
+/// where an expression would be a syntax error.
+pub fn cast_text_literals(query: &str, mut type_for: impl FnMut(&str) -> Option<String>) -> String {
+    let Ok(tokens) = tokens::all(query, Dialect::Mssql) else { return query.to_owned() };
+    let mut rewritten = String::new();
+    let mut period_bounds = 0_u8;
+    for (at, token) in tokens.iter().enumerate() {
+        let mut following = tokens[at + 1..].iter().filter(|next| next.kind != Kind::Space);
+        if token.is("system_time") {
+            period_bounds = match following.next() {
+                Some(next) if next.is("all") => 0,
+                Some(next) if next.is("as") => 1,
+                _ => 2,
+            };
+        }
+        let Some(text) = token.text.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) else {
+            rewritten += token.text;
+            continue;
+        };
+
+        let is_cast = following.next().is_some_and(|next| next.is("as"))
+            && following
+                .next()
+                .is_some_and(|name| name.is("date") || name.is("datetime2") || name.is("datetimeoffset"));
+        let type_name = if is_cast || period_bounds > 0 { None } else { type_for(text) };
+        period_bounds = period_bounds.saturating_sub(1);
+        match type_name {
+            Some(type_name) => {
+                if at > 0 && tokens[at - 1].is("n") {
+                    rewritten.pop();
+                }
+                rewritten += &format!(" CAST(N{} AS {type_name})", token.text);
+            }
+            None => rewritten += token.text,
+        }
+    }
+    rewritten
+}
+
 /// The server also reads `1commit` and `1.e5commit` as a number and a keyword.
 fn is_keyword(word: &str, keyword: &str) -> bool {
     let Some(before) = word.strip_suffix(keyword) else { return false };
@@ -171,6 +212,16 @@ mod tests {
     fn a_text_stays_inside_its_quotes() {
         assert_eq!(text_literal("it's \\"), " N'it''s \\' ");
         assert_eq!(text_literal("a\\\nb"), "(CAST(N'' AS nvarchar(max)) + N'a\\' + N'\nb')");
+    }
+
+    #[test]
+    fn a_literal_is_cast_only_where_that_is_needed_and_allowed() {
+        let cast = |query| cast_text_literals(query, |text| (text == "d").then(|| "date".to_owned()));
+        assert_eq!(cast("x in (N'd', 'e') -- 'd'"), "x in ( CAST(N'd' AS date), 'e') -- 'd'");
+        assert_eq!(cast("system_time as of 'd' where x ='d'"), "system_time as of 'd' where x = CAST(N'd' AS date)");
+        for query in ["cast(N'd' as DATE)", "t for system_time between 'd' and 'd'"] {
+            assert_eq!(cast(query), query);
+        }
     }
 
     #[test]

@@ -31,6 +31,26 @@ pub(super) fn length_of_first(text: &str) -> Option<usize> {
     Some(OPEN.len() + name.len() + CLOSE.len_utf8())
 }
 
+/// PostgreSQL truncates longer names without an error, so two of them can refer to the same table.
+pub const POSTGRES_BYTES_MAX: usize = 63;
+
+/// Explains why a name that PostgreSQL would truncate is rejected.
+#[must_use]
+pub fn too_long_for_postgres(name: &str) -> String {
+    format!(
+        "PostgreSQL would truncate the name \"{name:.255}\" to {POSTGRES_BYTES_MAX} bytes, so it could refer to another \
+         table; use a shorter name"
+    )
+}
+
+/// Rejects a marked name that the database would truncate. Only PostgreSQL does that; the others report an error.
+pub(super) fn check_length(marked: &str, dialect: Dialect) -> Result<(), String> {
+    match marked_in(marked).flat_map(|name| name.split('.')).find(|part| part.len() > POSTGRES_BYTES_MAX) {
+        Some(part) if dialect == Dialect::Postgres => Err(too_long_for_postgres(part)),
+        _ => Ok(()),
+    }
+}
+
 /// Replaces the mark of a name by quotes around each of its parts.
 pub(super) fn quoted(marked: &str, dialect: Dialect) -> String {
     let quote = |part: &str| match dialect {

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use jiff::tz::TimeZone;
 use relais_copy_spec::statement::Dialect;
+use relais_copy_spec::statement::names::{POSTGRES_BYTES_MAX, too_long_for_postgres};
 use relais_copy_spec::{DatabaseServer, Relation, Tls};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -169,7 +170,18 @@ impl Session for Postgres {
         })
     }
 
+    fn check_table_name(&mut self, table: &[String]) -> Result<()> {
+        // The server has the last word, because the limit applies in its own encoding, and some builds raise it.
+        for name in table.iter().filter(|name| name.len() > POSTGRES_BYTES_MAX) {
+            if self.texts(&format!("SELECT {}::name::text", literal(name)))? != [name.as_str()] {
+                return Err(Error::Fatal(too_long_for_postgres(name)));
+            }
+        }
+        Ok(())
+    }
+
     fn all_of(&mut self, table: &[String]) -> Result<String> {
+        self.check_table_name(table)?;
         if self.texts(&format!("SELECT row_security_active({})::text", self.class(table)))? == ["true"] {
             return Err(Error::Fatal(
                 "row-level security can hide rows of this table; use a user with BYPASSRLS, or export the visible \
@@ -181,6 +193,7 @@ impl Session for Postgres {
     }
 
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
+        self.check_table_name(table)?;
         // A domain stands for its base type. Versions before 12 have no `attgenerated`.
         let found = self.texts(&format!(
             "WITH RECURSIVE columns(place, name, id, modifier, is_generated) AS ( \

@@ -25,7 +25,10 @@ impl NewTable {
         if !load.create {
             return Ok(None);
         }
-        match login.connect()?.describe_target(&load.table) {
+        let mut session = login.connect()?;
+        // Below, this error would pass for a missing table.
+        session.check_table_name(&load.table)?;
+        match session.describe_target(&load.table) {
             Err(Error::Fatal(_)) => Ok(Some(Self { login: login.clone(), load: load.clone(), writes })),
             described => described.map(|_| None),
         }

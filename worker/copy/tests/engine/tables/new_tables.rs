@@ -99,3 +99,20 @@ fn keys_that_are_written_differently_stay_apart() {
         assert!(load("chosen", "a.csv", "k\n2.50\n").run().ok().warning().contains("are one key"));
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_table_name_that_postgres_would_truncate_is_rejected() {
+    let (database, folder) = (postgres(), Folder::new());
+    folder.write("a.csv", "id\n1\n", THEN);
+    let file = folder.end().at("a.csv");
+    let (longest, too_long) = ("n".repeat(63), "n".repeat(64));
+
+    database.load(&file, &too_long).set("to.create", true).run().fails(2, "would truncate");
+    assert_eq!(database.sql("SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"), "0");
+
+    database.load(&file, &longest).set("to.create", true).run().ok();
+    database.load(&file, &too_long).set("to.replace", true).run().fails(2, "would truncate");
+    database.copy(&longest, &database, &too_long).set("to.create", true).run().fails(2, "would truncate");
+    database.export(&too_long, &folder.end().at("b.csv")).run().fails(2, "would truncate");
+}
