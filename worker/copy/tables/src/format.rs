@@ -24,6 +24,10 @@ pub(crate) trait Writer {
     fn write(&mut self, row: &Row) -> Result<()>;
     /// Returns whether the next row should go into a new file.
     fn is_full(&self) -> bool;
+    /// Describes what the file lost of the rows written so far.
+    fn warning(&self) -> Option<&'static str> {
+        None
+    }
     fn finish(self: Box<Self>) -> Result<File>;
 }
 

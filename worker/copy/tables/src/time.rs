@@ -77,11 +77,6 @@ impl Moment {
         self.seconds * 1_000_000 + i64::from(self.nanos / 1_000)
     }
 
-    /// Nanoseconds reach only from 1677 to 2262.
-    pub(crate) fn total_nanos(self) -> Option<i64> {
-        self.seconds.checked_mul(1_000_000_000)?.checked_add(self.nanos.into())
-    }
-
     /// Prints the local time and its offset, if both it and the time in UTC are in range.
     pub(crate) fn with_offset(self) -> Option<String> {
         let local = self.civil().and(Self { seconds: self.seconds + self.offset, ..self }.civil())?;

@@ -85,19 +85,21 @@ fn numbers_are_kept() {
 #[test]
 #[ignore = "needs SQL Server"]
 fn times_are_kept() {
-    let time = format!("'{}'", last_moment());
-    let moment = format!("'2261-12-31 {}'", last_moment());
     let columns = [
         ("date", "'0001-01-01'", "'9999-12-31'"),
         ("time(0)", "'00:00:00'", "'23:59:59'"),
-        ("time(7)", "'00:00:00'", time.as_str()),
         ("smalldatetime", "'1900-01-01'", "'2079-06-06 23:59:00'"),
         ("datetime", "'1753-01-01 00:00:00.003'", "'9999-12-31 23:59:59.997'"),
         ("datetime2(6)", "'0001-01-01'", "'9999-12-31 23:59:59.999999'"),
-        ("datetime2(7)", "'1678-01-01'", moment.as_str()),
+        ("datetime2(7)", "'0001-01-01'", "'9999-12-31 23:59:59.999999'"),
         ("datetimeoffset(6)", "'0001-01-01 00:00:00 +00:00'", "'9999-12-31 23:59:59.999999 +00:00'"),
     ];
     round_trip(&["parquet", "csv"], &columns);
+
+    // Parquet has no seventh digit.
+    let time = format!("'{}'", last_moment());
+    let moment = format!("'9999-12-31 {}'", last_moment());
+    round_trip(&["csv"], &[("time(7)", "'00:00:00'", &time), ("datetime2(7)", "'0001-01-01'", &moment)]);
 }
 
 #[test]
@@ -160,22 +162,13 @@ fn what_cannot_be_exact_is_refused() {
     let file = folder.end().at("a.parquet");
     database.tsql(
         "CREATE TABLE t (debt money, fee money, anything sql_variant);
-         INSERT INTO t VALUES (922337203685477.5807, 0.0001, CAST(1 AS int));
-         CREATE TABLE terms (ends datetime2(7)); INSERT INTO terms VALUES ('9999-12-31')",
+         INSERT INTO t VALUES (922337203685477.5807, 0.0001, CAST(1 AS int))",
     );
 
     database.export("t", &file).run().fails(2, "sql_variant");
     database.query("SELECT anything FROM t", &file).run().fails(2, "sql_variant");
     database.query("SELECT debt FROM t", &file).run().fails(2, "cast it to decimal");
-    // Babelfish has no seventh digit, so it may describe the column as one that needs no nanoseconds.
-    if !is_babelfish() {
-        database.export("terms", &file).run().fails(2, "ends");
-    }
     assert!(folder.names().is_empty());
-
-    database.export("terms", &file).set("to.allow_inexact", true).run().ok();
-    database.load(&file, "terms").set("to.replace", true).run().ok();
-    assert_eq!(database.tsql("SELECT ends FROM terms"), "9999-12-31 00:00:00");
 
     let exact = "SELECT CAST(debt AS decimal(19, 4)) AS debt, fee FROM t";
     database.query(exact, &folder.end().at("a.csv")).run().ok();

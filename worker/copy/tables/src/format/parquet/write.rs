@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::format::{FILE_BYTES, Writer};
 use crate::number::Number;
 use crate::row::{self, Column, Row, Type};
-use crate::time::{DAY, MICROSECOND_DIGITS, Moment};
+use crate::time::{DAY, Moment};
 use bytes::Bytes;
 use parquet::basic::{self, LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
@@ -24,14 +24,15 @@ const LONG_DIGITS: i32 = 38;
 const DICTIONARY_BYTES: usize = 64 << 10;
 /// About the memory that the footer needs for a column of a row group.
 const FOOTER_BYTES: usize = 1 << 10;
-const BEYOND_NANOS: &str = "does not fit its type in Parquet, where seven digits of a second reach only the years 1678 to \
-    2261 (`allow_inexact` writes six digits)";
+const DIGIT_DROPPED: &str = "times were truncated to microseconds, because Spark can't read nanoseconds in Parquet; cast the \
+    column to text to keep the seventh digit, or set `allow_inexact` to accept the loss";
 
 struct ParquetWriter {
     file: SerializedFileWriter<File>,
     buffers: Vec<Buffer>,
     used: usize,
     memory: usize,
+    allow_inexact: bool,
 }
 
 /// The values of a column in the next row group.
@@ -42,6 +43,7 @@ struct Buffer {
     /// For each value: the number, the bits of the float, or the length in `bytes`.
     words: Vec<i64>,
     bytes: Vec<u8>,
+    has_dropped_digit: bool,
 }
 
 fn failed(error: ParquetError) -> Error {
@@ -50,7 +52,13 @@ fn failed(error: ParquetError) -> Error {
 
 pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: usize) -> Result<Box<dyn Writer>> {
     let buffer = |column| {
-        Ok(Buffer { column: storable(column, spec.allow_inexact)?, levels: vec![], words: vec![], bytes: vec![] })
+        Ok(Buffer {
+            column: storable(column, spec.allow_inexact)?,
+            levels: vec![],
+            words: vec![],
+            bytes: vec![],
+            has_dropped_digit: false,
+        })
     };
     let buffers: Vec<Buffer> = columns.iter().map(buffer).collect::<Result<_>>()?;
     let fields: ParquetResult<_> = buffers.iter().map(|buffer| field(&buffer.column).map(Arc::new)).collect();
@@ -66,18 +74,11 @@ pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: u
             Compression::None => basic::Compression::UNCOMPRESSED,
         });
     let file = SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties.build())).map_err(failed)?;
-    Ok(Box::new(ParquetWriter { file, buffers, used: 0, memory }))
+    Ok(Box::new(ParquetWriter { file, buffers, used: 0, memory, allow_inexact: spec.allow_inexact }))
 }
 
 /// Refuses a column whose type Parquet does not have, or turns it into text.
 fn storable(column: &Column, allow_inexact: bool) -> Result<Column> {
-    // Microseconds reach each year, and more programs read them.
-    let mut coarse = column.clone();
-    if allow_inexact && let Type::Time { digits } | Type::Timestamp { digits, .. } = &mut coarse.kind {
-        *digits = MICROSECOND_DIGITS;
-        return Ok(coarse);
-    }
-
     let kind = match &column.kind {
         Type::Decimal { precision, scale } if *precision > LONG_DIGITS || !(0..=*precision).contains(scale) => {
             format!("decimal({precision}, {scale})")
@@ -95,14 +96,11 @@ fn storable(column: &Column, allow_inexact: bool) -> Result<Column> {
     })
 }
 
-fn needs_nanos(kind: &Type) -> bool {
-    matches!(*kind, Type::Time { digits } | Type::Timestamp { digits, .. } if digits > MICROSECOND_DIGITS)
-}
-
 fn field(column: &Column) -> ParquetResult<Schema> {
     let plain = |physical| Schema::primitive_type_builder(&column.name, physical).with_repetition(Repetition::OPTIONAL);
     let typed = |physical, logical| plain(physical).with_logical_type(Some(logical));
-    let unit = if needs_nanos(&column.kind) { TimeUnit::NANOS } else { TimeUnit::MICROS };
+    // Spark rejects nanoseconds, and they reach only the years 1678 to 2261.
+    let unit = TimeUnit::MICROS;
     let field = match column.kind {
         Type::Bool => plain(Physical::BOOLEAN),
         Type::Int32 => plain(Physical::INT32),
@@ -147,8 +145,6 @@ impl Buffer {
 
     fn encode(&mut self, text: &str) -> Option<i64> {
         let before = self.bytes.len();
-        let ticks =
-            |time: Moment| if needs_nanos(&self.column.kind) { time.total_nanos() } else { Some(time.micros()) };
         match self.column.kind {
             Type::Bool => return Some((text == "true").into()),
             Type::Int32 => return text.parse::<i32>().ok().map(i64::from),
@@ -157,8 +153,8 @@ impl Buffer {
             Type::Float32 => return Some(text.parse::<f32>().ok()?.to_bits().into()),
             Type::Float64 => return Some(text.parse::<f64>().ok()?.to_bits().cast_signed()),
             Type::Date => return Some(Moment::parse(text)?.seconds / DAY),
-            Type::Time { .. } => return Moment::parse_time(text).and_then(ticks),
-            Type::Timestamp { .. } => return Moment::parse(text).and_then(ticks),
+            Type::Time { .. } => return Moment::parse_time(text).map(|time| self.micros(time)),
+            Type::Timestamp { .. } => return Moment::parse(text).map(|time| self.micros(time)),
             Type::Decimal { precision: ..=SHORT_DIGITS, scale } => {
                 return Number::parse(text)?.scaled(scale)?.try_into().ok();
             }
@@ -173,6 +169,11 @@ impl Buffer {
             | Type::Unknown => self.bytes.extend_from_slice(text.as_bytes()),
         }
         Some((self.bytes.len() - before) as i64)
+    }
+
+    fn micros(&mut self, time: Moment) -> i64 {
+        self.has_dropped_digit |= !time.nanos.is_multiple_of(1_000);
+        time.micros()
     }
 
     fn pop(&mut self) {
@@ -234,9 +235,8 @@ impl Writer for ParquetWriter {
         for (index, value) in row.values().enumerate() {
             let Some(memory) = self.buffers[index].push(value) else {
                 self.buffers[..index].iter_mut().for_each(Buffer::pop);
-                let Column { name, kind } = &self.buffers[index].column;
-                let problem = if needs_nanos(kind) { BEYOND_NANOS } else { "does not fit its type in Parquet" };
-                return Err(Error::bad_value(name, value.unwrap_or_default(), problem));
+                let name = &self.buffers[index].column.name;
+                return Err(Error::bad_value(name, value.unwrap_or_default(), "does not fit its type in Parquet"));
             };
             used += memory;
         }
@@ -247,6 +247,10 @@ impl Writer for ParquetWriter {
     fn is_full(&self) -> bool {
         let footer = self.file.flushed_row_groups().len() * self.buffers.len() * FOOTER_BYTES;
         self.file.bytes_written() as u64 >= FILE_BYTES || footer >= self.memory / 2
+    }
+
+    fn warning(&self) -> Option<&'static str> {
+        (!self.allow_inexact && self.buffers.iter().any(|buffer| buffer.has_dropped_digit)).then_some(DIGIT_DROPPED)
     }
 
     fn finish(mut self: Box<Self>) -> Result<File> {
