@@ -79,9 +79,9 @@ impl Exporter<'_> {
             self.tally.warn("the query ran in UTC, but the server has another zone; set the connection's `time_zone`");
         }
         first.begin_reading(&self.export.relation)?;
-        let mut selection = Selection::of(&mut *first, &self.export.relation)?;
+        let relation = first.relation_of(self.export)?;
+        let mut selection = Selection::of(&mut *first, &relation)?;
         let columns = &selection.columns.clone();
-        first.hand_over_warnings(self.tally);
         // This refuses types before the database does any work.
         let empty = self.begin_file(columns, 1)?;
         let is_sqlite = matches!(self.login.database, Database::Sqlite(_));
@@ -185,6 +185,7 @@ impl Exporter<'_> {
         let (mut writer, mut number, mut rows) = (self.begin_file(columns, parts)?, 0, 0);
         let finish = |writer: Box<dyn Writer>, number, rows: u64| {
             self.tally.add(rows % TALLY_STEP, 0);
+            writer.warning().into_iter().for_each(|warning| self.tally.warn(warning));
             (self.deliver)(PartFile { part, number, file: writer.finish()? })
         };
         let mut write = |row: &Row| {
@@ -208,6 +209,7 @@ impl Exporter<'_> {
                 if overlap.admits(&mut slice, row) { write(row) } else { Ok(()) }
             })?;
         }
+        session.hand_over_warnings(self.tally);
         if rows > 0 { finish(writer, number, rows) } else { Ok(()) }
     }
 }
