@@ -33,7 +33,11 @@ fn after_loss(task: &SqlTask) -> SqlTask {
 }
 
 pub(crate) fn run(database: &Database, payload: Value) -> Ended {
-    attempt(&task(&database.end, payload))
+    run_on(&database.end, payload)
+}
+
+pub(crate) fn run_on(end: &End, payload: Value) -> Ended {
+    attempt(&task(end, payload))
 }
 
 #[test]

@@ -3,9 +3,11 @@
 mod catalog;
 mod client;
 mod counts;
+mod dates;
 mod decode;
 mod encode;
 mod errors;
+mod isolation;
 mod load;
 mod messages;
 mod read_ahead;
@@ -19,15 +21,18 @@ use crate::error::{Error, Result};
 use crate::row::{Column, Row, Type};
 use crate::tally::Tally;
 use client::Client;
+use isolation::Isolation;
 use read_ahead::Outbox;
 use relais_copy_spec::statement::Dialect;
-use relais_copy_spec::{DatabaseServer, Relation};
+use relais_copy_spec::{DatabaseServer, Export, Relation};
 use std::collections::{BTreeMap, BTreeSet};
 use tiberius::QueryItem;
 use types::{Definition, SqlType};
 
 const NO_SNAPSHOTS: &str = "the database has no snapshots, so a row that changed during the export may be missing or \
     doubled; let an administrator run ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION ON";
+const SNAPSHOT_REJECTED: &str = "the source includes another database without snapshots, a linked server or a \
+    memory-optimized table, so it was read without a snapshot; a row that changed during the export may be missing or doubled";
 
 pub(super) struct Mssql {
     client: Client,
@@ -38,6 +43,8 @@ pub(super) struct Mssql {
     stages: load::Stages,
     /// The lowest row version that was not committed when the reading began. Only a cursor on such a column needs it.
     first_open_version: Option<Result<u64>>,
+    /// Set while the session reads for an export.
+    isolation: Option<Isolation>,
     warnings: BTreeSet<&'static str>,
     is_in_script_transaction: bool,
 }
@@ -50,9 +57,30 @@ impl Mssql {
             selected: Vec::new(),
             stages: load::Stages::default(),
             first_open_version: None,
+            isolation: None,
             warnings: BTreeSet::new(),
             is_in_script_transaction: false,
         })
+    }
+
+    /// If the isolation level made the last query fail, switches to a weaker one. Returns whether to run the query again.
+    fn relax_isolation(&mut self) -> Result<bool> {
+        let (Some(current), Some(error)) = (self.isolation, self.client.last_error) else { return Ok(false) };
+        let Some(weaker) = current.after(error) else { return Ok(false) };
+        self.isolation = Some(weaker);
+        self.warnings.insert(SNAPSHOT_REJECTED);
+        self.execute(&format!("IF @@TRANCOUNT > 0 ROLLBACK; {}", weaker.begin()))?;
+        Ok(true)
+    }
+
+    /// Runs a request that can be repeated, at the strongest isolation level that its sources accept.
+    fn ask<T>(&mut self, request: impl Fn(&mut Client) -> Result<T>) -> Result<T> {
+        loop {
+            let answer = request(&mut self.client);
+            if answer.is_ok() || !self.relax_isolation()? {
+                return answer;
+            }
+        }
     }
 }
 
@@ -61,7 +89,20 @@ fn quote(name: &str) -> String {
     format!("[{}]", name.replace(']', "]]"))
 }
 
-fn read_result(client: &mut Client, query: &str, columns: &[Column], outbox: &mut Outbox) -> Result<()> {
+/// What a query has returned so far.
+#[derive(Default)]
+struct Received {
+    has_rows: bool,
+    may_be_altered: bool,
+}
+
+fn read_result(
+    client: &mut Client,
+    query: &str,
+    columns: &[Column],
+    outbox: &mut Outbox,
+    received: &mut Received,
+) -> Result<()> {
     let mut row = Row::default();
     client.query_aloud(query, &[], |item| match item {
         QueryItem::Metadata(result) if result.result_index() > 0 => {
@@ -72,6 +113,8 @@ fn read_result(client: &mut Client, query: &str, columns: &[Column], outbox: &mu
         }
         QueryItem::Metadata(_) => Ok(()),
         QueryItem::Row(sent) => {
+            received.has_rows = true;
+            received.may_be_altered |= decode::may_be_altered(&sent);
             decode::row(&sent, &mut row);
             outbox.push(&row)
         }
@@ -92,7 +135,7 @@ impl Session for Mssql {
     }
 
     fn values(&mut self, query: &str) -> Result<Vec<Option<String>>> {
-        self.client.values(query, &[])
+        self.ask(|client| client.values(query, &[]))
     }
 
     fn has_rows(&mut self, source: &str) -> Result<bool> {
@@ -109,7 +152,7 @@ impl Session for Mssql {
     }
 
     fn describe(&mut self, query: &str) -> Result<Vec<Column>> {
-        self.selected = catalog::of_query(&mut self.client, query)?;
+        self.selected = self.ask(|client| catalog::of_query(client, query))?;
         self.selected.iter().map(Definition::as_source).collect()
     }
 
@@ -118,14 +161,29 @@ impl Session for Mssql {
         self.first_open_version = Some(self.client.number("SELECT CAST(MIN_ACTIVE_ROWVERSION() AS bigint)"));
 
         let has = |setting| format!("sys.databases WHERE name = DB_NAME() AND {setting} = 1");
-        if self.has_rows(&has("snapshot_isolation_state"))? {
-            self.execute("SET TRANSACTION ISOLATION LEVEL SNAPSHOT")?;
-        } else if !self.has_rows(&has("is_read_committed_snapshot_on"))? {
+        // An export is one statement, so both options give it a consistent view. More sources accept this one.
+        let isolation = if self.has_rows(&has("is_read_committed_snapshot_on"))? {
+            Isolation::ReadCommitted
+        } else if self.has_rows(&has("snapshot_isolation_state"))? {
+            Isolation::Snapshot
+        } else {
             // A stricter level would stop the application's writes for the whole export.
             self.warnings.insert(NO_SNAPSHOTS);
+            Isolation::ReadCommitted
+        };
+        self.isolation = Some(isolation);
+        self.execute(isolation.begin())
+    }
+
+    fn relation_of(&mut self, export: &Export) -> Result<Relation> {
+        let Relation::Query(query) = &export.relation else { return Ok(export.relation.clone()) };
+        let typed = dates::typed_query(query, export.params.as_ref());
+        let has_dates = typed.text != *query || typed.has_ambiguous_literal;
+        if !has_dates || !dates::may_swap(&mut self.client)? {
+            return Ok(export.relation.clone());
         }
-        // No transaction is read-only here. The words of a query were checked, and this one is never committed.
-        self.execute("BEGIN TRANSACTION")
+        self.warnings.extend(typed.has_ambiguous_literal.then_some(dates::AMBIGUOUS_LITERAL));
+        Ok(Relation::Query(typed.text))
     }
 
     fn hand_over_warnings(&self, tally: &Tally) {
@@ -148,17 +206,28 @@ impl Session for Mssql {
             ));
         }
 
+        // A row that changes during the export gets a higher version, so the next run reads it.
+        self.warnings.remove(NO_SNAPSHOTS);
         self.first_open_version.clone().transpose()
     }
 
     fn read(&mut self, query: &str, columns: &[Column], each: &mut dyn FnMut(&Row) -> Result<()>) -> Result<()> {
-        let interrupt = self.client.interrupter();
-        read_ahead::rows(|outbox| read_result(&mut self.client, query, columns, outbox), interrupt, each)
+        loop {
+            let mut received = Received::default();
+            let interrupt = self.client.interrupter();
+            let read = |outbox: &mut Outbox| read_result(&mut self.client, query, columns, outbox, &mut received);
+            let ended = read_ahead::rows(read, interrupt, each);
+            self.warnings.extend(received.may_be_altered.then_some(decode::ALTERED_TEXT));
+            // Running the query again after its first row would deliver rows twice.
+            if ended.is_ok() || received.has_rows || !self.relax_isolation()? {
+                return ended;
+            }
+        }
     }
 
     fn all_of(&mut self, table: &[String]) -> Result<String> {
         let table = self.quote_table(table);
-        let columns = catalog::of_table(&mut self.client, &table)?;
+        let columns = self.ask(|client| catalog::of_table(client, &table))?;
         self.warnings.extend(catalog::hidden_data(&mut self.client, &table, &columns)?);
         Ok(columns.iter().map(Definition::exact_selection).collect::<Vec<_>>().join(", "))
     }

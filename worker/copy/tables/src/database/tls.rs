@@ -108,6 +108,24 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        let mut schemes = self.algorithms.supported_schemes();
+        // SQL Server up to 2016 signs its own certificate with SHA-1, and Windows hangs up unless the client offers that.
+        schemes.extend((self.proof == Proof::Waived).then_some(SignatureScheme::RSA_PKCS1_SHA1));
+        schemes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sha_1_is_offered_only_where_no_signature_is_checked() {
+        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let offers_sha_1 = |proof| {
+            AnyCertificate { algorithms, proof }.supported_verify_schemes().contains(&SignatureScheme::RSA_PKCS1_SHA1)
+        };
+        assert!(offers_sha_1(Proof::Waived));
+        assert!(!offers_sha_1(Proof::Required));
     }
 }

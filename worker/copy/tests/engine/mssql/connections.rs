@@ -1,20 +1,13 @@
 //! The test of a connection, named instances, and the redirects of Azure SQL.
 
-use crate::proxy::listen;
+use super::mock;
 use crate::run::{Copy, End, Folder};
 use crate::servers::databases::{Database, is_babelfish, mssql};
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::UdpSocket;
 
-const HEADER_BYTES: usize = 8;
-const ANSWER: u8 = 4;
-const LAST_PACKET: u8 = 1;
 const ENVCHANGE: u8 = 0xe3;
 const ROUTING: u8 = 20;
 const TCP: u8 = 0;
-const DONE: [u8; 13] = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-/// A table of two options, and their values: version 16, and no support for encryption.
-const PRELOGIN: [u8; 18] = [0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, 2];
 const BROWSER_ANSWER: u8 = 5;
 
 fn with_length(kind: u8, body: &[u8]) -> Vec<u8> {
@@ -22,18 +15,6 @@ fn with_length(kind: u8, body: &[u8]) -> Vec<u8> {
     bytes.extend((body.len() as u16).to_le_bytes());
     bytes.extend(body);
     bytes
-}
-
-/// Reads a request of one packet, and answers it.
-fn answer(mut client: &TcpStream, body: &[u8]) -> io::Result<()> {
-    let mut header = [0; HEADER_BYTES];
-    client.read_exact(&mut header)?;
-    let mut request = vec![0; usize::from(u16::from_be_bytes([header[2], header[3]])) - HEADER_BYTES];
-    client.read_exact(&mut request)?;
-
-    let [high, low] = ((HEADER_BYTES + body.len()) as u16).to_be_bytes();
-    client.write_all(&[ANSWER, LAST_PACKET, high, low, 0, 0, 1, 0])?;
-    client.write_all(body)
 }
 
 /// Starts a gateway that sends each login on to another port of this machine.
@@ -46,11 +27,8 @@ fn gateway(port: u16) -> u16 {
 
     let no_old_value = vec![0, 0];
     let change = [with_length(ROUTING, &route), no_old_value].concat();
-    let redirect = [with_length(ENVCHANGE, &change), DONE.to_vec()].concat();
-    listen(move |client| {
-        answer(&client, &PRELOGIN)?;
-        answer(&client, &redirect)
-    })
+    let gateway = mock::start("int", move |_| with_length(ENVCHANGE, &change));
+    gateway.connection["port"].as_u64().unwrap().try_into().unwrap()
 }
 
 fn on_loopback(database: &Database) -> End {

@@ -2,7 +2,7 @@
 
 mod sql_server;
 
-pub(crate) use sql_server::{is_babelfish, mssql, mssql_if_named};
+pub(crate) use sql_server::{is_babelfish, mssql, mssql_if_named, mssql_with_defaults};
 
 use super::{KEY, Server, free_port, program};
 use crate::run::{Copy, End, Folder, THEN};

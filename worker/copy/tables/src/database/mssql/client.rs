@@ -30,29 +30,45 @@ pub(super) struct Client {
     pub(super) changed_rows: ChangedRows,
     /// The line of a script in which the running batch begins.
     pub(super) first_line: Option<usize>,
+    /// The number of the server error that ended the last query.
+    pub(super) last_error: Option<u32>,
 }
 
 impl Client {
     pub(super) fn connect(server: &DatabaseServer, login: &Login) -> Result<Self> {
         let mut server = server.clone();
         let mut name_in_login = server.host.clone();
+        let mut is_read_only = false;
 
         for _ in 0..=REDIRECTS_MAX {
             let socket = stream::connect(&server, login.timeout)?;
             let changed_rows = ChangedRows::default();
             let stream = Stream::open(socket.try_clone().map_err(stream::failed)?, &server, changed_rows.clone())?;
 
-            match block_on(tiberius::Client::connect(config(&server, &name_in_login, login), AllowStdIo::new(stream))) {
+            let mut config = config(&server, &name_in_login, login);
+            config.readonly(is_read_only);
+            match block_on(tiberius::Client::connect(config, AllowStdIo::new(stream))) {
                 Ok(driver) => {
                     let listener = messages::listener();
-                    return Self { driver, socket: Arc::new(socket), listener, changed_rows, first_line: None }
-                        .prepare();
+                    return Self {
+                        driver,
+                        socket: Arc::new(socket),
+                        listener,
+                        changed_rows,
+                        first_line: None,
+                        last_error: None,
+                    }
+                    .prepare();
                 }
                 // The gateway of Azure SQL names the machine that has the database, perhaps as `host\instance`.
                 Err(DriverError::Routing { host, port }) => {
                     let machine = host.split_once('\\').map_or(host.as_str(), |(machine, _)| machine);
                     server = DatabaseServer { host: machine.to_owned(), port, instance: None, ..server };
                     name_in_login = host;
+                }
+                // Declaring the intent up front would let a listener route loads and scripts to a replica.
+                Err(error) if error.code() == Some(errors::NEEDS_READ_ONLY_INTENT) && !is_read_only => {
+                    is_read_only = true
                 }
                 Err(error) => return Err(errors::of_login(error)),
             }
@@ -85,7 +101,11 @@ impl Client {
         mut each: impl FnMut(QueryItem) -> Result<()>,
     ) -> Result<()> {
         let first_line = self.first_line;
-        let failed = |error| errors::of_request(error, first_line);
+        self.last_error = None;
+        let mut failed = |error: DriverError| {
+            self.last_error = error.code();
+            errors::of_request(error, first_line)
+        };
         block_on(async {
             // A batch with parameters runs like a procedure, so its settings and temporary tables end with it.
             let answer = match params {
@@ -93,8 +113,8 @@ impl Client {
                 _ => self.driver.query(sql, params).await,
             };
 
-            let mut answer = answer.map_err(failed)?;
-            while let Some(item) = answer.try_next().await.map_err(failed)? {
+            let mut answer = answer.map_err(&mut failed)?;
+            while let Some(item) = answer.try_next().await.map_err(&mut failed)? {
                 each(item)?;
             }
             Ok(())
@@ -163,6 +183,8 @@ fn config(server: &DatabaseServer, name_in_login: &str, login: &Login) -> Config
     config.authentication(AuthMethod::sql_server(&server.user, login.password.as_deref().unwrap_or_default()));
     config.application_name("relais");
     config.packet_size(PACKET_BYTES);
+    // Otherwise one value that was cut in the middle of an emoji would end the whole result.
+    config.lossy_utf16_decoding(true);
     // The stream has the encryption, the socket limits the login, and the job's timeout limits the rest.
     config.encryption(EncryptionLevel::NotSupported);
     config.handshake_timeout(None);

@@ -6,10 +6,13 @@ use crate::time::{DAY, Moment};
 use tiberius::time::{Date, DateTime2, Time};
 use tiberius::{ColumnData, ColumnType};
 
-const DAYS_FROM_YEAR_1: i64 = 719_162;
+pub(super) const DAYS_FROM_YEAR_1: i64 = 719_162;
 const DAYS_FROM_1900: i64 = 25_567;
 /// The driver turns `money` into a float. Below this amount, that float is nearer to the value than to its neighbours.
 const MONEY_EXACT_MAX: f64 = 2e11;
+
+pub(super) const ALTERED_TEXT: &str = "some text contains U+FFFD, which may replace half of a character that was cut off in \
+    the database, such as an emoji; cast the column to varbinary to get its exact bytes";
 
 /// Names a column that has no name by its position, from 1.
 pub(super) fn column_name(sent: &str, position: usize) -> Result<String> {
@@ -25,6 +28,12 @@ pub(super) fn row(sent: &tiberius::Row, row: &mut Row) {
     for (column, data) in sent.cells() {
         value(data, column.column_type(), row);
     }
+}
+
+/// The driver replaces half of a surrogate pair with U+FFFD, which can't be told from one that was stored.
+pub(super) fn may_be_altered(sent: &tiberius::Row) -> bool {
+    sent.cells()
+        .any(|(_, data)| matches!(data, ColumnData::String(Some(text)) if text.contains(char::REPLACEMENT_CHARACTER)))
 }
 
 pub(super) fn value(data: &ColumnData<'_>, sent_as: ColumnType, row: &mut Row) {

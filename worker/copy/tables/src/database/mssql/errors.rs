@@ -15,9 +15,15 @@ const RAISED_BY_USERS: Range<u32> = 50_000..1_000_000;
 /// A deadlock, a timeout for a lock, and conflicts of snapshots.
 const CONFLICTS: [u32; 5] = [601, 1_205, 1_222, 3_960, 3_961];
 /// The database starts, stops, is restored, or changes its role.
-const OUTAGES: [u32; 8] = [922, 927, 976, 983, 3_906, 4_221, 6_005, 18_401];
+const OUTAGES: [u32; 10] = [615, 922, 926, 927, 976, 983, 3_906, 4_221, 6_005, 18_401];
 /// Azure SQL is busy, or moves the database.
 const OUTAGES_IN_AZURE: [u32; 8] = [10_928, 10_929, 40_197, 40_501, 40_613, 49_918, 49_919, 49_920];
+/// The login is untrusted, wrong, disabled or locked, or its password has expired or must be changed.
+const REJECTED_ACCOUNTS: [u32; 6] = [18_452, 18_456, 18_470, 18_486, 18_487, 18_488];
+/// The database is missing, closed to this user, or not online yet.
+const CANNOT_OPEN_DATABASE: u32 = 4_060;
+/// A secondary replica accepts only logins that declare read-only intent.
+pub(super) const NEEDS_READ_ONLY_INTENT: u32 = 978;
 /// From this severity on, the cause is the server and not the request.
 const SEVERITY_OF_SERVER: u8 = 17;
 
@@ -48,6 +54,7 @@ fn described(error: &TokenError, first_line: Option<usize>) -> String {
 fn advice_for_export(number: u32) -> &'static str {
     match number {
         1_033 => "; `since` and `split` make the query a subquery, so remove its ORDER BY",
+        3_952 => "; turn on ALLOW_SNAPSHOT_ISOLATION in every database that the query reads",
         8_155 => "; `since` and `split` make the query a subquery, so name each column with AS",
         _ => "",
     }
@@ -55,7 +62,9 @@ fn advice_for_export(number: u32) -> &'static str {
 
 pub(super) fn of_request(error: DriverError, first_line: Option<usize>) -> Error {
     let unreadable = |cause: &str| {
-        Error::Fatal(format!("a value can't be read ({cause}); cast its column to nvarchar or varbinary in a query"))
+        Error::Fatal(format!(
+            "a value can't be read ({cause}); cast its column in a query: varchar to nvarchar, any other type to varbinary"
+        ))
     };
     match error {
         DriverError::Server(error) => {
@@ -68,19 +77,20 @@ pub(super) fn of_request(error: DriverError, first_line: Option<usize>) -> Error
     }
 }
 
+/// A server that is starting or failing over rejects logins with many different errors, so only a rejected account is final.
 pub(super) fn of_login(error: DriverError) -> Error {
-    match error {
-        DriverError::Server(error) if !is_outage(error.code()) => Error::Fatal(format!(
-            "the database says: {}; check the connection's user, password and database, and that the server takes SQL \
-             logins, because those of Windows and Microsoft Entra are not supported",
-            described(&error, None)
+    let DriverError::Server(error) = error else { return of_request(error, None) };
+    let says = format!("the database says: {}", described(&error, None));
+    match error.code() {
+        number if REJECTED_ACCOUNTS.contains(&number) => Error::Fatal(format!(
+            "{says}; check the connection's user, password and database, and that the server accepts SQL logins, because \
+             Windows and Microsoft Entra logins are not supported"
         )),
-        _ => of_request(error, None),
+        CANNOT_OPEN_DATABASE => Error::Failed(format!(
+            "{says}; retry if the database is starting, or else check the connection's `database` and the user's access to it"
+        )),
+        _ => Error::Failed(format!("{says}; check the server and retry the job")),
     }
-}
-
-fn is_outage(number: u32) -> bool {
-    OUTAGES.contains(&number) || OUTAGES_IN_AZURE.contains(&number)
 }
 
 #[cfg(test)]

@@ -207,7 +207,11 @@ fn encrypt(mut socket: TcpStream, server: &DatabaseServer) -> Result<StreamOwned
         }
 
         let packet = next_packet(&mut socket).map_err(|error| {
-            Error::of_network(&format!("the handshake broke off ({error}), and needs TLS 1.2 with ECDHE and AES-GCM"))
+            Error::Failed(format!(
+                "the server broke off the TLS handshake ({error}); it must support TLS 1.2 with ECDHE and AES-GCM, which \
+                 Windows Server 2012 R2 offers only with an ECDSA certificate. The self-signed certificate of SQL Server \
+                 2016 or older needs `tls=unverified`"
+            ))
         })?;
         let mut records = &packet[HEADER_BYTES..];
         while !records.is_empty() && tls.read_tls(&mut records).map_err(failed)? > 0 {

@@ -43,6 +43,16 @@ pub(crate) fn mssql_if_named() -> Option<Database> {
 }
 
 pub(crate) fn mssql() -> Database {
+    let database = mssql_with_defaults();
+    // Babelfish always has snapshots, and lacks this option.
+    if !is_babelfish() {
+        output(&mut client("master", &format!("ALTER DATABASE {} SET ALLOW_SNAPSHOT_ISOLATION ON", database.name())));
+    }
+    database
+}
+
+/// Creates a database without any snapshot option.
+pub(crate) fn mssql_with_defaults() -> Database {
     let text =
         std::env::var(VARIABLE).expect("RELAIS_TEST_MSSQL must name a server; see docs/internals/contributing.md");
     let server: Value = serde_json::from_str(&text).expect("RELAIS_TEST_MSSQL must be JSON");
@@ -52,10 +62,6 @@ pub(crate) fn mssql() -> Database {
     let name = format!("relais_{:x}", xxh3_64(home.to_str().unwrap().as_bytes()));
     let _turn = TURN.lock();
     output(&mut client("master", &format!("CREATE DATABASE {name}")));
-    // Babelfish always has snapshots, and lacks this option.
-    if !is_babelfish() {
-        output(&mut client("master", &format!("ALTER DATABASE {name} SET ALLOW_SNAPSHOT_ISOLATION ON")));
-    }
 
     // The other end of a copy may have a secret with the name `password`.
     let mut end = End::new(json!({
@@ -88,6 +94,16 @@ impl Database {
     #[track_caller]
     pub(crate) fn tsql(&self, script: &str) -> String {
         output(&mut client(self.name(), script))
+    }
+
+    /// Creates a login with this language that is only a `db_datareader`. It has the database's name, and is dropped with it.
+    pub(crate) fn reader(&self, language: &str) -> End {
+        let (name, password) = (self.name(), "Only-reads-1");
+        self.tsql(&format!(
+            "CREATE LOGIN {name} WITH PASSWORD = '{password}', CHECK_POLICY = OFF, DEFAULT_LANGUAGE = {language};
+             CREATE USER {name} FOR LOGIN {name}; ALTER ROLE db_datareader ADD MEMBER {name}"
+        ));
+        self.end.with("user", name).secret("password", password)
     }
 
     /// Waits until no open transaction is older than a rowversion in the column `stamp`. On Babelfish, the
@@ -123,6 +139,7 @@ impl Drop for Database {
         // This ends the sessions of killed jobs. Babelfish lacks the option.
         if !is_babelfish() {
             script = format!("ALTER DATABASE {name} SET SINGLE_USER WITH ROLLBACK IMMEDIATE; {script}");
+            script += &format!("; IF SUSER_ID('{name}') IS NOT NULL DROP LOGIN {name}");
         }
         let _turn = TURN.lock();
         // A panic here would hide the failure of the test.
