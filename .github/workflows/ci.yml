@@ -58,7 +58,10 @@ jobs:
           sudo env "PATH=$PATH" worker/copy/tests/install-servers /opt/servers
           echo /opt/servers/bin >>"$GITHUB_PATH"
       - run: "cargo test --locked --workspace --no-run"
-      - run: "cargo test --locked --workspace --test engine -- --ignored mssql:: tables:: sql:: cursors::lake"
+      - name: Test a default database with a read-only login
+        run: "cargo test --locked --workspace --test engine -- --ignored mssql::default_database"
+      - name: Test a database with snapshots as its owner
+        run: "cargo test --locked --workspace --test engine -- --ignored --skip mssql::default_database mssql:: tables:: sql:: cursors::lake"
 
   release-files:
     if: github.ref_type == 'tag'
