@@ -85,7 +85,8 @@ fn proxy_advice() -> &'static str {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"].into_iter().any(is_set) {
         "check the URL, NO_PROXY, and that the proxy allows this host and port. HTTPS_PROXY must look like \
-         http://USER:PASSWORD@HOST:3128, with special characters of the password escaped, such as %40 for @"
+         http://USER:PASSWORD@HOST:3128, with special characters of the password escaped, such as %40 for @. Only Basic \
+         authentication is supported, not NTLM or Kerberos"
     } else {
         "check the URL. If this machine needs a proxy, set HTTPS_PROXY"
     }
