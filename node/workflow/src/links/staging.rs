@@ -38,7 +38,7 @@ pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String,
         let mut theirs = other.steps.iter().filter_map(|step| step.copy.as_ref());
         theirs.any(|twin| twin.cursor_name() == Some(name) && twin.ends != copy.ends).then(|| {
             let detail = format!(
-                "the workflow `{}` also has a cursor named `{name}`, so each would skip what the other has read; choose another name",
+                "the workflow `{}` also has a cursor named `{name}`, so each would miss rows; choose another name",
                 other.name
             );
             (step.pointer("/payload/cursor/name"), detail)

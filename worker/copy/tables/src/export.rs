@@ -10,7 +10,7 @@ use crate::row::{Column, Row};
 use crate::tally::Tally;
 use crate::time::Moment;
 pub use boundary::position_name;
-use relais_copy_spec::{Database, Export, FileType, Relation, TableCopy};
+use relais_copy_spec::{Database, Direction, Export, FileType, Relation, TableCopy};
 pub use selection::RowRange;
 use selection::{Overlap, Selection, Since, Slice};
 use std::fs::File;
@@ -98,6 +98,7 @@ impl Exporter<'_> {
                     now: self.now,
                     takes_text: is_sqlite,
                     boundary: self.boundary,
+                    written_query: self.written_query(),
                     key,
                     upserts: self.spec.load().is_some_and(|load| !load.upsert.is_empty()),
                 };
@@ -145,9 +146,17 @@ impl Exporter<'_> {
         if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && (self.export.after.is_none() || self.needs_file) {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
-        range.warnings = std::mem::take(&mut overlap.warnings);
+        range.warnings.append(&mut overlap.warnings);
         range.boundary = overlap.into_boundary();
         Ok((range, selection.columns))
+    }
+
+    fn written_query(&self) -> &str {
+        match &self.spec.direction {
+            Direction::Export(Export { relation: Relation::Query(query), .. })
+            | Direction::Between(Export { relation: Relation::Query(query), .. }, _) => query,
+            _ => "",
+        }
     }
 
     /// Refuses a row that can't be written as it is. Only SQL Server stores an offset, and Parquet has no place for it.

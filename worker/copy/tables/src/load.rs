@@ -115,7 +115,7 @@ impl Loader {
                 return Ok(None);
             }
             if let Some(stamp) = &job.stamp {
-                stamp.check_and_write(&mut *session, receipt.table(), table, job.commit)?;
+                stamp.check_and_write(&mut *session, receipt.table(), table, job)?;
             }
         }
         if load.replace {

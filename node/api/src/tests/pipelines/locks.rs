@@ -173,7 +173,9 @@ async fn only_a_load_with_consumers_keeps_other_runs_out() {
     {
         let server = with_database().await;
         let mut pull = load_into(table);
-        pull["allowed_names"] = json!(["stage*"]);
+        if table != "stage" {
+            pull["allowed_names"] = json!(["stage*"]);
+        }
         put(&server, "main", json!({"steps": {"pull": pull, "next": after("pull", next)}})).await;
         let first = start(&server, "main", "03-01T22:00").await;
         let second = start(&server, "main", "03-02T22:00").await;

@@ -9,8 +9,8 @@ use crate::number::Number;
 use crate::row::{self, Column, Type};
 use crate::tally::Tally;
 use crate::time::{Moment, in_utc};
-use overlap::Window;
 pub(super) use overlap::{Overlap, Slice};
+use overlap::{Window, rows_in_words};
 use relais_copy_spec::statement::{Dialect, split_with_clause};
 use relais_copy_spec::{Lookback, Relation};
 
@@ -43,6 +43,8 @@ pub(super) struct Since<'a> {
     pub(super) takes_text: bool,
     /// The boundary that the last run stored, or an empty text. It is `None` if this run can't store one.
     pub(super) boundary: Option<&'a str>,
+    /// The query before its parameters and placeholders were filled in. It is empty for a table.
+    pub(super) written_query: &'a str,
     /// The columns of the source's primary key, if they are known.
     pub(super) key: Vec<String>,
     /// Whether the destination can take a row twice.
@@ -186,8 +188,10 @@ impl Selection {
             self.conditions.push(format!("{column} > {mark}"));
         }
         let mut highest = self.highest(session, &column, None)?;
+        let mut warnings = Vec::new();
         if let Some((limit, why)) = highest.as_deref().and_then(|highest| since.limit_for(highest)) {
-            tally.warn(why);
+            let waiting = self.count(session, &format!("{column} >= {}", literal(&limit)?))?;
+            warnings.push(format!("held back {}: {why}", rows_in_words(waiting)));
             highest = self.highest(session, &column, Some(&format!("{column} < {}", literal(&limit)?)))?;
         }
         self.conditions.clear();
@@ -223,7 +227,7 @@ impl Selection {
             }
             (None, _) => self.conditions.push(format!("{column} IS NULL")),
         }
-        Ok((RowRange { from: start, to: mark, ..RowRange::default() }, overlap))
+        Ok((RowRange { from: start, to: mark, boundary: None, warnings }, overlap))
     }
 
     /// Returns up to `parts` queries for ranges of equal width. The outer ranges are open, and the first has the NULLs.

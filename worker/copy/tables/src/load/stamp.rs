@@ -3,6 +3,7 @@
 //! Each load counts up a row in `relais_loads`, and the cursor stores that count with its position. Another database lacks the
 //! row, and a restored one has a lower count. A renamed connection, new credentials or a failover change neither.
 
+use super::LoadJob;
 use super::own_table::literal;
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
@@ -44,7 +45,7 @@ impl StampCheck {
         session: &mut dyn Session,
         receipts: &str,
         table: &[String],
-        commit: Commit,
+        job: &LoadJob,
     ) -> Result<()> {
         let row = literal(&format!("cursor {}", self.next.cursor));
         let found = session.values(&format!("SELECT good_rows FROM {receipts} WHERE job = {row}"))?.pop().flatten();
@@ -58,12 +59,12 @@ impl StampCheck {
                 }
                 None if expected.database != self.next.database => Some("it has fed another database so far"),
                 // At the same address, somebody has only pruned the receipts or recreated a staging database.
-                None if commit == Commit::Step && !session.has_rows(&quoted_table)? => {
+                None if job.commit == Commit::Step && !session.has_rows(&quoted_table)? => {
                     Some("this database lacks all its earlier loads")
                 }
                 _ => None,
             };
-            cause.map_or(Ok(()), |cause| Err(self.mismatch(cause)))?;
+            cause.map_or(Ok(()), |cause| Err(self.mismatch(cause, job)))?;
         }
 
         // A cluster that was restored itself counts from a lower number.
@@ -72,11 +73,16 @@ impl StampCheck {
         session.execute(&format!("INSERT INTO {receipts} (job, good_rows, bad_rows) VALUES ({row}, {loads}, 0)"))
     }
 
-    fn mismatch(&self, cause: &str) -> Error {
+    fn mismatch(&self, cause: &str, job: &LoadJob) -> Error {
+        let value = if job.is_incremental {
+            "TIME` with the modification time of the oldest file that it lacks"
+        } else {
+            "VALUE` with the highest value that it has"
+        };
         let name = &self.cursor_name;
         Error::Fatal(format!(
             "the cursor `{name}` would skip data that this destination doesn't have, because {cause}. To load everything, run \
-             `relais cursors reset {name}`. To continue after the newest data that it has, run `relais cursors set {name} VALUE`. \
+             `relais cursors reset {name}`. To load only what is missing, run `relais cursors set {name} {value}. \
              To feed both databases, give each its own cursor"
         ))
     }

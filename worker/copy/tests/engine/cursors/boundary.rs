@@ -192,8 +192,52 @@ fn too_many_rows_with_null_are_counted_in_each_run() {
     load.insert(1, NOON);
     load.insert_many("NULL");
     load.assert_copies(6_001);
-    assert!(load.run().1.starts_with("left out 6000 rows with NULL in `changed`"));
+    assert!(load.run().1.starts_with("skipped 6000 rows with NULL in `changed`"));
     load.assert_equal();
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn rows_that_vanish_for_one_run_are_not_copied_again() {
+    for (condition, is_large) in [("1 = 1", false), ("id % 3 = 0", false), ("1 = 1", true), ("id % 3 = 0", true)] {
+        let load = Load::new(sqlite(), Route::Staged);
+        (1..=6).for_each(|id| load.insert(id, if id > 4 { "NULL" } else { NOON }));
+        if is_large {
+            load.insert_many(&format!("datetime({NOON}, id || ' minutes')"));
+        }
+        load.run();
+
+        load.database.sql(&format!(
+            "CREATE TABLE away AS SELECT * FROM source WHERE {condition}; DELETE FROM source WHERE {condition}"
+        ));
+        load.insert(7, "'2021-01-01 12:00:00'");
+        assert_eq!(load.run().0, 1);
+        load.database.sql("INSERT INTO source SELECT * FROM away");
+        load.assert_copies(0);
+        load.assert_equal();
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn values_that_are_all_spelt_differently_are_not_taken_for_late_rows() {
+    let load = Load::new(sqlite(), Route::Append);
+    (1..=3).for_each(|id| load.insert(id, NOON));
+    load.assert_copies(3);
+
+    load.database.sql("UPDATE source SET changed = '2020-01-01 11:00:00'");
+    let (rows, warning) = load.run();
+    assert!(rows == 0 && warning.contains("left out 3 rows"), "{warning}");
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn late_rows_of_a_large_day_are_counted() {
+    let load = Load::new(sqlite(), Route::Append);
+    load.insert_many("'2020-01-01'");
+    load.assert_copies(6_000);
+    load.insert(1, "'2020-01-01'");
+    assert!(load.run().1.starts_with("left out 1 row "));
 }
 
 /// Writes in transactions of up to two seconds. Each row gets the second in which it is written, long before it commits.

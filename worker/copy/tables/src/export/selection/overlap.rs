@@ -1,17 +1,19 @@
 //! Plans the queries of a run that reads its cursor's [boundary](crate::export::boundary) again.
 //!
 //! ```text
-//!   ──────── old edge ───────── start ──────── new edge ───────── new mark
-//!    counted │ compared with the  │    copied     │  copied and remembered
-//!            │ remembered rows    │               │
+//!   ──────── edge ───────────── old mark ─────────────────────────────── new mark
+//!    counted │ compared with the  │ copied in bulk, if there │ copied and
+//!            │ remembered rows    │ are too many to remember │ remembered
 //! ```
 //!
-//! The new edge can also lie below the start. Each range has its own query, so only the database ever compares values.
+//! Each range has its own query, so only the database ever compares values.
 
 use super::{Selection, Since, earlier};
 use crate::database::Session;
 use crate::error::{Error, Result};
-use crate::export::boundary::{self, Boundary, Comparison, Fingerprint, NULL_ROWS_MAX, ROWS_MAX, Rows};
+use crate::export::boundary::{
+    self, Boundary, Comparison, Fingerprint, Fingerprints, GENERATION_ROWS_MAX, NULL_ROWS_MAX, ROWS_MAX, Rows,
+};
 use crate::row::{self, Row};
 use crate::time::Moment;
 use parking_lot::Mutex;
@@ -26,12 +28,19 @@ pub(crate) struct Slice {
     pub(crate) query: String,
     /// The rows to copy, unless all are.
     wanted: Option<Rows>,
-    is_remembered: bool,
+    /// Where to remember the rows that are copied.
+    list: Option<List>,
+}
+
+#[derive(Clone, Copy)]
+enum List {
+    Values,
+    Nulls,
 }
 
 impl Slice {
     pub(crate) fn whole(query: String) -> Self {
-        Self { query, wanted: None, is_remembered: false }
+        Self { query, wanted: None, list: None }
     }
 }
 
@@ -45,26 +54,33 @@ pub(crate) struct Overlap {
     /// The positions of the cursor column and the primary key.
     identity: Vec<usize>,
     next: Option<Boundary>,
-    remembered: Mutex<Vec<Fingerprint>>,
+    /// The rows that this run adds to each [`List`].
+    added: Mutex<[Vec<Fingerprint>; 2]>,
 }
 
 impl Overlap {
     /// Returns whether to copy a row of a slice.
     pub(crate) fn admits(&self, slice: &mut Slice, row: &Row) -> bool {
-        if slice.wanted.is_none() && !slice.is_remembered {
+        if slice.wanted.is_none() && slice.list.is_none() {
             return true;
         }
         let fingerprint = Fingerprint::of(row, &self.identity);
         let is_wanted = slice.wanted.as_mut().is_none_or(|wanted| boundary::take(wanted, fingerprint));
-        if is_wanted && slice.is_remembered {
-            self.remembered.lock().push(fingerprint);
+        if let Some(list) = slice.list.filter(|_| is_wanted) {
+            self.added.lock()[list as usize].push(fingerprint);
         }
         is_wanted
     }
 
     /// Returns the text for the next run. Call it after all slices were read.
     pub(crate) fn into_boundary(self) -> Option<String> {
-        Some(self.next?.write(self.remembered.into_inner()))
+        let (mut next, [values, nulls]) = (self.next?, self.added.into_inner());
+        next.add(values);
+        if let Some(Fingerprints(earlier)) = &mut next.nulls {
+            earlier.truncate((NULL_ROWS_MAX as usize).saturating_sub(nulls.len()));
+            earlier.extend(nulls);
+        }
+        Some(next.write())
     }
 }
 
@@ -90,14 +106,21 @@ impl Window<'_> {
 
     /// Returns the condition for the rows up to an edge that were recent at a mark.
     fn recent(&self, mark: &str, edge: Option<&str>) -> Result<Option<String>> {
-        // A lookback copies recent rows anyway, and the rows of a date wait until their day has ended.
-        let is_date = mark.len() == "2026-12-31".len() && Moment::parse(mark).is_some();
-        let Some(edge) = edge.filter(|_| self.since.lookback.is_none() && !is_date) else { return Ok(None) };
+        // A lookback copies recent rows anyway.
+        let Some(edge) = edge.filter(|_| self.since.lookback.is_none()) else { return Ok(None) };
 
         let lower_number = || Some(mark.parse::<i128>().ok()?.saturating_sub(RECENT_VALUES).to_string());
-        let start = earlier(mark, RECENT_SECONDS).or_else(lower_number).unwrap_or_else(|| mark.to_owned());
+        let start = earlier(mark, RECENT_SECONDS)
+            .filter(|_| has_time_of_day(mark))
+            .or_else(lower_number)
+            .unwrap_or_else(|| mark.to_owned());
         Ok(Some(format!("{} >= {} AND {}", self.column, (self.literal)(&start)?, self.between(&[], &[edge])?)))
     }
+}
+
+/// The rows of a plain date wait until their day has ended, so nothing about them is in flux.
+fn has_time_of_day(mark: &str) -> bool {
+    mark.len() > "2026-12-31".len() && Moment::parse(mark).is_some()
 }
 
 struct Planner<'a> {
@@ -105,8 +128,8 @@ struct Planner<'a> {
     session: &'a mut dyn Session,
     window: &'a Window<'a>,
     overlap: Overlap,
-    /// The rows that the last run remembered.
-    known: Rows,
+    /// Begins as the last run left it.
+    boundary: Boundary,
     /// How many rows this run should have copied, but can't without risking duplicates.
     left_out: u64,
 }
@@ -121,110 +144,59 @@ impl Selection {
     ) -> Result<Overlap> {
         let Window { since, start, mark, .. } = *window;
         let (identity, layout) = self.identity(since)?;
-        let stored = Boundary::read(stored, since.after)?;
-        let runs_at_mark = stored.as_ref().map_or(0, |stored| stored.runs_at_mark);
-        // Without a boundary, nothing is known about the rows up to the mark, so they count as copied.
-        let last = stored.filter(|stored| stored.layout == layout);
-        let old_edge = last.as_ref().map_or(since.after, |last| last.edge.as_deref());
+        let boundary = Boundary::read(stored, since.after)?.unwrap_or_default();
+        let is_comparable = boundary.layout == layout && since.after == Some(&boundary.mark);
 
-        let known = last.as_ref().map(Boundary::remembered).transpose()?.unwrap_or_default();
         let overlap = Overlap { identity, ..Overlap::default() };
-        let mut planner = Planner { selection: self, session, window, overlap, known, left_out: 0 };
-        let raised_edge = planner.raised_edge(old_edge)?;
-        let edge = raised_edge.as_deref().or(old_edge);
+        let mut planner = Planner { selection: self, session, window, overlap, boundary, left_out: 0 };
+        let late_count = if is_comparable {
+            planner.check_recent_rows()?;
+            planner.add_late_rows()?
+        } else {
+            // Nothing is known about the rows up to the mark, so they count as copied.
+            planner.boundary.restart_at(since.after);
+            planner.boundary.nulls = None;
+            0
+        };
+        planner.add_nulls()?;
+        let bulk_end = planner.add_newest_rows(late_count)?;
 
-        if let Some(last) = &last {
-            planner.check_recent_rows(last)?;
-            let start = start.unwrap_or(mark);
-            if let Some(raised) = &raised_edge {
-                planner.compare(window.between(&[old_edge], &[raised, start])?, false)?;
-            }
-            planner.compare(window.between(&[edge], &[start])?, true)?;
-        }
-        let covers_nulls = planner.add_nulls(last.as_ref().is_some_and(|last| last.covers_nulls))?;
-        if start != Some(mark) {
-            let query = planner.selection.query(Some(&window.between(&[start, edge], &[mark])?));
-            planner.overlap.newer.push(Slice { query, wanted: None, is_remembered: true });
-        }
+        let recent = window.recent(mark, planner.boundary.edge.as_deref())?;
+        planner.boundary.recent_below_edge = recent.map_or(Ok(0), |recent| planner.count(&recent))?;
+        planner.boundary.layout = layout;
+        let overlap = planner.finish();
 
-        let recent_below_edge = window.recent(mark, edge)?.map_or(Ok(0), |recent| planner.count(&recent))?;
-        let has_moved = since.after != Some(mark);
-        let runs_at_mark = if has_moved { 0 } else { runs_at_mark + u32::from(!planner.overlap.older.is_empty()) };
-        let mut overlap = planner.finish();
-        overlap.next = Some(Boundary {
-            mark: mark.to_owned(),
-            runs_at_mark,
-            layout,
-            edge: edge.map(str::to_owned),
-            recent_below_edge,
-            covers_nulls,
-            rows: String::new(),
-        });
-
-        self.conditions.push(edge.map_or(Ok("1 = 0".to_owned()), |edge| window.between(&[start], &[edge]))?);
+        self.conditions.push(bulk_end.map_or(Ok("1 = 0".to_owned()), |end| window.between(&[start], &[&end]))?);
         Ok(overlap)
     }
 
-    /// Returns the positions of the cursor column and the primary key, and a hash that changes with them or the other columns.
+    /// Returns the positions of the cursor column and the primary key, and a hash of all that gives the fingerprints their meaning.
     fn identity(&self, since: &Since<'_>) -> Result<(Vec<usize>, u32)> {
-        let cursor_column = &row::find(&self.columns, since.column)?.name;
+        let cursor_column = row::find(&self.columns, since.column)?;
         let is_identifying =
-            |at: &usize| self.columns[*at].name == *cursor_column || since.key.contains(&self.columns[*at].name);
+            |at: &usize| self.columns[*at].name == cursor_column.name || since.key.contains(&self.columns[*at].name);
         let identity: Vec<usize> = (0..self.columns.len()).filter(is_identifying).collect();
 
-        let names = self.columns.iter().chain(identity.iter().map(|at| &self.columns[*at]));
-        let layout = boundary::hash(names.map(|column| Some(column.name.as_str())));
+        let names =
+            self.columns.iter().chain(identity.iter().map(|at| &self.columns[*at])).map(|column| column.name.as_str());
+        let kind = format!("{:?}", cursor_column.kind);
+        let layout = boundary::hash(names.chain([since.written_query, &kind]).map(Some));
         Ok((identity, layout))
+    }
+
+    pub(super) fn count(&self, session: &mut dyn Session, condition: &str) -> Result<u64> {
+        // The `count` of SQL Server overflows at two billion rows.
+        let count =
+            if session.dialect() == Dialect::Mssql { "coalesce(sum(CAST(1 AS bigint)), 0)" } else { "count(*)" };
+        let text = session.values(&self.select(count, Some(condition)))?.pop().flatten();
+        let count = text.and_then(|text| text.parse().ok());
+        count.ok_or_else(|| Error::Failed("the database didn't return a row count; retry the job".to_owned()))
     }
 }
 
 impl Planner<'_> {
     fn count(&mut self, condition: &str) -> Result<u64> {
-        // The `count` of SQL Server overflows at two billion rows.
-        let count =
-            if self.session.dialect() == Dialect::Mssql { "coalesce(sum(CAST(1 AS bigint)), 0)" } else { "count(*)" };
-        let text = self.session.values(&self.selection.select(count, Some(condition)))?.pop().flatten();
-        let count = text.and_then(|text| text.parse().ok());
-        count.ok_or_else(|| Error::Failed("the database didn't return a row count; retry the job".to_owned()))
-    }
-
-    /// Returns a new edge if too many rows lie above the old one. The rows that share its value are all forgotten together.
-    fn raised_edge(&mut self, old_edge: Option<&str>) -> Result<Option<String>> {
-        let Window { column, mark, as_mark, .. } = *self.window;
-        let above = self.window.between(&[old_edge], &[mark])?;
-        if self.count(&above)? <= ROWS_MAX {
-            return Ok(None);
-        }
-        let sorted = format!("{} ORDER BY {column} DESC", self.selection.select(column, Some(&above)));
-        let query = match self.session.dialect() {
-            Dialect::Mssql => format!("{sorted} OFFSET {ROWS_MAX} ROWS FETCH NEXT 1 ROWS ONLY"),
-            _ => format!("{sorted} LIMIT 1 OFFSET {ROWS_MAX}"),
-        };
-        Ok(self.session.values(&query)?.pop().flatten().map(as_mark))
-    }
-
-    /// Notices if rows were added among the recent ones that were too many to remember.
-    fn check_recent_rows(&mut self, last: &Boundary) -> Result<()> {
-        let Some(recent) = self.window.recent(&last.mark, last.edge.as_deref())? else { return Ok(()) };
-        let count = self.count(&recent)?;
-        // An update moves a row to a later time, and so can hide a late one from the count. It doesn't change an id.
-        let may_hide_rows = count < last.recent_below_edge && Moment::parse(&last.mark).is_some();
-
-        if count <= last.recent_below_edge && !may_hide_rows {
-            return Ok(());
-        }
-        if self.window.since.upserts {
-            self.overlap.older.push(Slice::whole(self.selection.query(Some(&recent))));
-        } else if may_hide_rows {
-            self.overlap.warnings.push(
-                "the source changed too many rows around the cursor to check them all, so rows that committed late may have \
-                 been left out; to be sure, use `upsert` or `since.lookback`"
-                    .to_owned(),
-            );
-        } else {
-            self.left_out += count - last.recent_below_edge;
-        }
-        Ok(())
+        self.selection.count(self.session, condition)
     }
 
     fn fingerprints(&mut self, query: &str) -> Result<Vec<Fingerprint>> {
@@ -236,77 +208,176 @@ impl Planner<'_> {
         Ok(found)
     }
 
-    /// Reads a range that the last run remembered, and adds a slice for its unknown rows.
-    fn compare(&mut self, condition: String, is_remembered: bool) -> Result<()> {
-        let query = self.selection.query(Some(&condition));
-        let Comparison { known, mut new, mut changed, surplus } =
-            Comparison::of(self.known.clone(), self.fingerprints(&query)?);
+    /// Notices if rows were added among the recent ones that were too many to remember.
+    fn check_recent_rows(&mut self) -> Result<()> {
+        let Some(recent) = self.window.recent(&self.boundary.mark, self.boundary.edge.as_deref())? else {
+            return Ok(());
+        };
+        let (count, before) = (self.count(&recent)?, self.boundary.recent_below_edge);
+        // An update moves a row to a later time, and so can hide a late one from the count. It doesn't change an id.
+        let may_hide_rows = count < before && has_time_of_day(&self.boundary.mark);
 
-        let changed_count: u64 = changed.values().sum();
-        // A cursor on the primary key isn't meant to follow updates.
-        let follows_updates = self.overlap.identity.len() > 1 || self.window.since.key.is_empty();
-        if follows_updates && self.window.since.upserts {
-            new.append(&mut changed);
-        } else if follows_updates {
-            // If all rows differ, the query has a column like `now()`, and only their number means anything.
-            self.left_out += if known.is_empty() && changed_count > 1 { surplus } else { changed_count };
+        if count <= before && !may_hide_rows {
+            return Ok(());
         }
-
-        if is_remembered {
-            let passed = known.into_iter().chain(changed);
-            self.overlap
-                .remembered
-                .get_mut()
-                .extend(passed.flat_map(|(row, count)| std::iter::repeat_n(row, count as usize)));
-        }
-        if !new.is_empty() {
-            self.overlap.older.push(Slice { query, wanted: Some(new), is_remembered });
+        if self.window.since.upserts {
+            self.overlap.older.push(Slice::whole(self.selection.query(Some(&recent))));
+        } else if may_hide_rows {
+            self.overlap.warnings.push(
+                "the source changed too many rows around the cursor to check them all, so rows that committed late may have \
+                 been left out; a destination with `upsert` gets them all"
+                    .to_owned(),
+            );
+        } else {
+            self.left_out += count - before;
         }
         Ok(())
     }
 
-    /// Handles the rows without a value. Returns whether they will be remembered.
-    fn add_nulls(&mut self, were_remembered: bool) -> Result<bool> {
+    /// Reads the remembered range again, and adds a slice for its new rows. Returns how many rows it adds to the boundary.
+    fn add_late_rows(&mut self) -> Result<u64> {
+        let (edge, old_mark) = (self.boundary.edge.clone(), self.boundary.mark.clone());
+        let start = self.window.start.unwrap_or(&old_mark);
+        let query = self.selection.query(Some(&self.window.between(&[edge.as_deref()], &[start])?));
+        let current = self.fingerprints(&query)?;
+        let mut found = Comparison::of(self.boundary.rows(), current);
+
+        let is_unrecognizable = found.known.is_empty() && !found.gone.is_empty() && found.new.len() > 1;
+        if is_unrecognizable && !self.window.since.upserts {
+            // A changed view or another source explains this better than late rows do.
+            found.surplus += found.new.len() as u64;
+            found.changed.append(&mut found.new);
+        }
+        let mut count = (found.new.len() + found.changed.len()) as u64;
+        let mut gone = std::mem::take(&mut found.gone);
+        self.add_unknown_rows(query, found, Some(List::Values));
+
+        // The bulk copies the rows of a lookback. They must still be known once the lookback has moved past them.
+        if start != old_mark {
+            let query =
+                self.selection.query(Some(&self.window.between(&[edge.as_deref(), Some(start)], &[&old_mark])?));
+            let found = Comparison::of(gone, self.fingerprints(&query)?);
+            count += (found.new.len() + found.changed.len()) as u64;
+            self.overlap.added.get_mut()[List::Values as usize].extend(found.new.into_iter().chain(found.changed));
+            gone = found.gone;
+        }
+        // An upsert must also follow a row that changes back.
+        if self.window.since.upserts {
+            self.boundary.forget(boundary::counted(gone));
+        }
+        Ok(count)
+    }
+
+    /// Copies the new rows of a comparison. The changed ones are copied too if that is harmless, and otherwise counted.
+    fn add_unknown_rows(&mut self, query: String, found: Comparison, list: Option<List>) {
+        let Comparison { known, mut new, mut changed, surplus, .. } = found;
+        // A cursor on the primary key isn't meant to follow updates.
+        let follows_updates = self.overlap.identity.len() > 1 || self.window.since.key.is_empty();
+        if follows_updates && self.window.since.upserts {
+            new.append(&mut changed);
+        } else if follows_updates && !(known.is_empty() && changed.len() > 1) {
+            self.left_out += changed.len() as u64;
+        } else {
+            // If all rows differ, the query has a column like `now()`, and only their number means anything.
+            self.left_out += surplus;
+        }
+
+        if let Some(list) = list {
+            self.overlap.added.get_mut()[list as usize].append(&mut changed);
+        }
+        if !new.is_empty() {
+            self.overlap.older.push(Slice { query, wanted: Some(boundary::counted(new)), list });
+        }
+    }
+
+    /// Handles the rows without a value.
+    fn add_nulls(&mut self) -> Result<()> {
         let since = self.window.since;
         let condition = format!("{} IS NULL", self.window.column);
         let count = self.count(&condition)?;
-        let is_remembered = count <= NULL_ROWS_MAX;
-        let query = self.selection.query(Some(&condition));
-
         if count == 0 {
-            return Ok(true);
-        } else if were_remembered {
-            self.compare(condition, is_remembered)?;
-        } else if since.after.is_none() || since.upserts && is_remembered {
-            self.overlap.older.push(Slice { query, wanted: None, is_remembered });
+            self.boundary.nulls.get_or_insert_default();
+            return Ok(());
+        }
+
+        let query = self.selection.query(Some(&condition));
+        let list = (count <= NULL_ROWS_MAX).then_some(List::Nulls);
+        let mut kept = Vec::new();
+        if let Some(Fingerprints(remembered)) = self.boundary.nulls.take() {
+            let found = Comparison::of(remembered, self.fingerprints(&query)?);
+            kept.clone_from(&found.known);
+            // Without a key, all these rows share one identity, so a row that is gone would make every later one suspect.
+            if !since.key.is_empty() && !since.upserts {
+                kept.extend(&found.gone);
+            }
+            self.add_unknown_rows(query, found, list);
+        } else if since.after.is_none() || since.upserts && list.is_some() {
+            self.overlap.older.push(Slice { query, wanted: None, list });
         } else {
             self.overlap.warnings.push(format!(
-                "left out {} with NULL in `{column}`, because it isn't known whether earlier runs copied them; use a query \
-                 that always gives the column a value, as with `coalesce({column}, created_at)`",
+                "skipped {} with NULL in `{column}`, because it isn't known which of them earlier runs have copied; if new rows \
+                 can have NULL, use a query that gives them a value, as with `coalesce({column}, created_at)`",
                 rows_in_words(count),
                 column = since.column,
             ));
-            if is_remembered {
-                let passed = self.fingerprints(&query)?;
-                self.overlap.remembered.get_mut().extend(passed);
-            }
+            kept = if list.is_some() { self.fingerprints(&query)? } else { kept };
         }
-        Ok(is_remembered)
+        self.boundary.nulls = list.map(|_| Fingerprints(kept));
+        Ok(())
     }
 
-    fn finish(mut self) -> Overlap {
-        if self.left_out > 0 {
-            self.overlap.warnings.push(format!(
-                "left out {} that the source added or changed without a newer value in `{}`, to avoid duplicates; `upsert` or \
-                 `since.lookback` copies such rows, and `relais cursors set` moves the cursor back",
-                rows_in_words(self.left_out),
-                self.window.since.column
+    /// Adds the slice with the new rows to remember, and raises the edge to make room. Returns the value up to which the bulk goes.
+    fn add_newest_rows(&mut self, late_count: u64) -> Result<Option<String>> {
+        let Window { since, column, mark, as_mark, .. } = *self.window;
+        let new_rows = self.window.between(&[since.after], &[mark])?;
+        let count = self.count(&new_rows)?;
+
+        let mut bulk_end = since.after.map(str::to_owned);
+        if count > GENERATION_ROWS_MAX {
+            let sorted = format!("{} ORDER BY {column} DESC", self.selection.select(column, Some(&new_rows)));
+            let query = match self.session.dialect() {
+                Dialect::Mssql => format!("{sorted} OFFSET {GENERATION_ROWS_MAX} ROWS FETCH NEXT 1 ROWS ONLY"),
+                _ => format!("{sorted} LIMIT 1 OFFSET {GENERATION_ROWS_MAX}"),
+            };
+            // The rows that share this value are all left to the bulk.
+            bulk_end = self.session.values(&query)?.pop().flatten().map(as_mark).or(bulk_end);
+        }
+
+        if count > GENERATION_ROWS_MAX || count + late_count > ROWS_MAX {
+            self.boundary.restart_at(bulk_end.as_deref());
+            self.overlap.added.get_mut()[List::Values as usize].clear();
+            let of_values = self.overlap.older.iter_mut().filter(|slice| matches!(slice.list, Some(List::Values)));
+            of_values.for_each(|slice| slice.list = None);
+        } else {
+            self.boundary.make_room(count + late_count);
+        }
+
+        if since.after != Some(mark) {
+            let query = self.selection.query(Some(&self.window.between(&[bulk_end.as_deref()], &[mark])?));
+            self.overlap.newer.push(Slice { query, wanted: None, list: Some(List::Values) });
+        }
+        Ok(bulk_end)
+    }
+
+    fn finish(self) -> Overlap {
+        let Self { window, mut overlap, mut boundary, left_out, .. } = self;
+        if left_out > 0 {
+            overlap.warnings.push(format!(
+                "left out {} that the source added or changed without a newer value in `{}`, because copying them could create \
+                 duplicates; compare the source with the destination, or use `upsert` to have such rows copied",
+                rows_in_words(left_out),
+                window.since.column
             ));
         }
-        self.overlap
+
+        let has_moved = window.since.after != Some(window.mark);
+        boundary.runs_at_mark =
+            if has_moved { 0 } else { boundary.runs_at_mark + u32::from(!overlap.older.is_empty()) };
+        window.mark.clone_into(&mut boundary.mark);
+        Overlap { next: Some(boundary), ..overlap }
     }
 }
 
-fn rows_in_words(count: u64) -> String {
+pub(super) fn rows_in_words(count: u64) -> String {
     if count == 1 { "1 row".to_owned() } else { format!("{count} rows") }
 }
