@@ -23,6 +23,7 @@ mod run;
 mod servers;
 mod sftp_servers;
 mod sql;
+mod stored_definitions;
 mod tables;
 mod web_folders;
 mod workflow_example;
