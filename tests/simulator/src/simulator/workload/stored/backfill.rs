@@ -59,7 +59,8 @@ impl Backfill {
         let position = self.runs.iter().position(|(id, _)| *id == job.id)?;
         let (earlier, _) = self.runs[position.checked_sub(self.parallel)?];
 
-        let has_begun = !job.attempts.is_empty();
+        // A cancelled run was checked when it began. It may end while a merge has reopened the run before it.
+        let has_begun = !job.attempts.is_empty() && job.cancel.is_none();
         let is_its_turn = ledger.job(earlier).is_some_and(|run| run.state.is_terminal());
         (has_begun && !is_its_turn).then(|| Violation {
             property: "backfills-keep-their-order",
