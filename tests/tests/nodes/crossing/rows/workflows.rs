@@ -45,7 +45,9 @@ pub(super) fn staging(work: &Work) -> Outcome<HalfDone> {
     let stage = work.name.to_lowercase().replace('-', "_");
     let sql = |query: &str| json!({"connection": "database", "query": query});
     let from = json!({"connection": "database", "query": "select 1 as id", "since": {"column": "id"}});
-    let cursor = json!({"name": work.name, "commit": "run"});
+    // Unless the merge is named, `held` could be it, and only a person may repeat it after a split. Version 0.8 can't name it.
+    let commit = if work.begins_with_last_release { json!("run") } else { json!({"after": "merge"}) };
+    let cursor = json!({"name": work.name, "commit": commit});
     let steps = json!({
         "clear": {"sql": sql(&format!("create table if not exists {stage} (id int); delete from {stage}"))},
         "pull": {"needs": ["clear"], "copy": {"from": from, "to": {"connection": "database", "table": stage}, "cursor": cursor}},
