@@ -173,9 +173,13 @@ impl Disk {
         }
     }
 
-    /// Removes the filler.
+    /// Removes the filler. Its space is usable when this returns.
     pub fn empty(&self) {
-        fs::remove_file(self.path().join(FILLER)).expect("a filler");
+        // Deleting isn't enough: ext4 reuses blocks only after a commit, and a process that another test is just spawning
+        // can hold a copy of the file's descriptor.
+        let path = self.path().join(FILLER);
+        File::create(&path).and_then(|truncated| truncated.sync_all()).expect("a filler");
+        fs::remove_file(path).expect("a filler");
     }
 
     /// Triggers a file system error, after which every write fails.
