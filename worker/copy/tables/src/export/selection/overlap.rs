@@ -1,4 +1,4 @@
-//! Plans the queries of a run that reads its cursor's [boundary](crate::export::boundary) again.
+//! Plans the queries of a run that reads its cursor's [boundary] again.
 //!
 //! ```text
 //!   ──────── edge ───────────── old mark ─────────────────────────────── new mark
