@@ -31,8 +31,6 @@ pub(crate) struct CursorView {
     #[schema(value_type = schema::CursorCommit)]
     commit: &'static str,
     /// The step after which it moves, if the workflow names one. `commit` is then `run`.
-    #[schema(required = false)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     commit_after: Option<String>,
     /// The highest value of the column, or the time of the newest file; null if it has none yet.
     value: Option<String>,

@@ -108,9 +108,7 @@ pub(super) struct RunStep {
     /// The run from which a trial has taken this step. Its job belongs to that run.
     taken_from: Option<Id>,
     items: Option<ItemCounts>,
-    /// How many rows a successful load or export copied. Other steps leave it out.
-    #[schema(required = false)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// How many rows a successful load or export copied. It is null for other steps.
     rows: Option<u64>,
     started_at: Option<Time>,
     finished_at: Option<Time>,
