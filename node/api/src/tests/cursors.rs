@@ -80,7 +80,7 @@ async fn the_next_copy_begins_where_a_person_has_put_its_cursor() {
     assert!(shown["target"].take().as_str().unwrap().contains("out"));
     let expected = json!({"name": "orders", "named": true, "workflow": null, "schedule": null, "step": null,
         "queue": "default", "source": "erp:orders", "target": null, "column": "id", "commit": "step", "value": "100",
-        "moved_at": null, "job": job, "set_by": null, "pending": null, "problem": null});
+        "commit_after": null, "moved_at": null, "job": job, "set_by": null, "pending": null, "problem": null});
     assert_eq!(shown, expected);
 
     for (action, body, value) in [
