@@ -51,7 +51,7 @@ pub(crate) struct CursorFields {
 /// The field `cursor.commit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommitPoint {
-    /// Like `Step`, but a load tracks its rows until its consumers have succeeded.
+    /// Like `Step`, but a load tracks its rows until its consumers succeed.
     Unset,
     Step,
     Run,

@@ -6,7 +6,7 @@ use relais_copy_spec::statement::Effects;
 use relais_spec::json::Json;
 use std::collections::BTreeSet;
 
-/// Encloses the number that stands in for an expression. The tokenizer treats it as part of a name.
+/// Encloses the number that replaces an expression. The tokenizer treats it as part of a name.
 const STAND_IN: char = '\u{e000}';
 
 #[derive(Debug)]

@@ -80,7 +80,7 @@ impl<'a> Load<'a> {
         self.workflow.position(name).ok()
     }
 
-    /// Returns the steps that must succeed before its data counts as processed. Unless the workflow names the merge, any
+    /// Returns the steps that must succeed before its data is considered processed. Unless the workflow names the merge, any
     /// consumer could be it.
     pub(crate) fn merges(self) -> Vec<usize> {
         self.named_merge().map_or_else(|| self.consumers().collect(), |merge| vec![merge])

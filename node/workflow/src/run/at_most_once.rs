@@ -1,4 +1,4 @@
-//! Steps that may have done their work although they count as failed, or that get their result late.
+//! Steps that may have done their work although they are recorded as failed, or that get their result late.
 //!
 //! A late success lets its run continue, as after a [merge](crate::run::merges). But unlike in a merge, the steps that handled the
 //! failure ran in the same world as the step, and may have undone its work. Then the run keeps treating the step as failed.
@@ -30,7 +30,7 @@ pub fn remaining_at_most_once_steps(ledger: &Ledger) -> Vec<(JobId, String)> {
 }
 
 impl<S: Source> Executions<'_, S> {
-    /// Returns the positions of the late steps whose failure must stand, each with that of a step that acted on the failure.
+    /// Returns the positions of the late steps whose failure must stand, each with the position of a step that acted on the failure.
     pub(crate) fn handled_failures(&mut self) -> BTreeMap<usize, usize> {
         let (workflow, run) = (self.workflow, self.run);
         let late_steps = run.late_steps().iter().filter_map(|name| workflow.position(name).ok());

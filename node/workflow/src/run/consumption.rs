@@ -79,7 +79,7 @@ struct Reader<'a, S> {
     source: &'a S,
     versions: &'a Versions,
     load: Load<'a>,
-    /// Whether a sub-workflow that succeeded counts as done, whichever of its steps ran.
+    /// Whether a sub-workflow that succeeded is treated as done, whichever of its steps ran.
     trusts_success: bool,
 }
 

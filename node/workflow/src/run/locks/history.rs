@@ -1,6 +1,6 @@
 //! Records which run used each resource last, so that a retry can tell whether its staged rows are still there.
 //!
-//! The records are documents, because retention may delete the other run. A missing or unreadable record counts as "somebody
+//! The records are documents, because retention may delete the other run. A missing or unreadable record means "somebody
 //! else may have used it", which is always the safe answer.
 
 use super::resources::{Locks, Mode, Resource};

@@ -150,7 +150,7 @@ impl<'a, S: Source> Restart<'a, S> {
     /// Returns a successful step that the restart repeats, and that could write the same rows twice.
     fn risky_repeat(&self, plan: &Plan) -> Option<&'a Step> {
         let workflow = self.workflow;
-        // Once a named merge has succeeded, its cursor has moved, so the load only delivers new rows.
+        // A successful named merge moves its cursor, so the load only delivers new rows.
         let is_guarded = |load: Load<'_>, at: usize| {
             load.named_merge().is_some_and(|merge| !self.was_aborted || workflow.steps[merge].before[at])
         };
@@ -171,7 +171,7 @@ impl<'a, S: Source> Restart<'a, S> {
         positions.find(|at| self.repeats(*at) && is_risky(*at)).map(|at| &workflow.steps[at])
     }
 
-    /// Warns if the plan writes this run's data over that of a newer run.
+    /// Warns if the plan overwrites a newer run's data.
     fn overwritten_rows(&self, plan: &Plan) -> Option<String> {
         let load = self.workflow.loads().find(|load| {
             let copy = load.copy;

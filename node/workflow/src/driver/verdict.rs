@@ -1,0 +1,85 @@
+//! Decides how a run ends once all its steps have ended, and explains a failure.
+
+use super::open_run::OpenRun;
+use crate::definition::Workflow;
+use crate::run::failure;
+use crate::run::rules::is_unfinished_in;
+use crate::run::state::{Progress, Source, StepState};
+use relais_protocol::job::ErrorKind;
+use relais_protocol::state::StateName;
+use relais_protocol::time::duration_text;
+use relais_protocol::workflow::{Skip, Verdict};
+
+impl OpenRun {
+    pub(super) fn verdict(&self, source: &impl Source, workflow: &Workflow) -> Verdict {
+        let unfinished: Vec<usize> = workflow
+            .order
+            .iter()
+            .copied()
+            .filter(|at| is_unfinished_in(&self.job, workflow, *at, &self.steps))
+            .collect();
+        let is_by_cancel = |at: &&usize| {
+            self.job.cancel.is_some()
+                && matches!(self.steps[**at], Progress::Cancelled | Progress::Skipped(Skip::Cancel))
+        };
+        let failed: Vec<&usize> = unfinished.iter().filter(|at| !is_by_cancel(at)).collect();
+
+        if self.job.has_timed_out()
+            && let Some(stopped) = unfinished.iter().find(is_by_cancel)
+        {
+            let timeout = duration_text(self.job.spec.fields.timeout().copied().unwrap_or_default());
+            let mut message = format!(
+                "not done within its timeout of {timeout}; the step `{}` had not ended",
+                workflow.steps[*stopped].name
+            );
+            message.extend(failed.first().map(|at| format!(", and `{}` has failed", workflow.steps[**at].name)));
+            let error = Some(failure::error(ErrorKind::Timeout, message));
+            return Verdict { state: StateName::Failed, error, output_tail: Vec::new() };
+        }
+
+        // A rejection is an answer and makes no alert, so it must not hide another failure.
+        let mut failed_steps = failed.iter().map(|at| &workflow.steps[**at]);
+        let first = failed_steps.clone().next();
+        let not_rejected = failed_steps.find(|step| !StepState::read(&source.ledger(), &self.job, step).is_rejected());
+        let Some(step) = not_rejected.or(first) else {
+            let Some(cancel) = self.job.cancel.as_ref().filter(|_| !unfinished.is_empty()) else {
+                return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
+            };
+            let message =
+                if cancel.reason.is_empty() { "cancelled".to_owned() } else { format!("cancelled: {}", cancel.reason) };
+            let error = Some(failure::error(ErrorKind::Cancelled, message));
+            return Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() };
+        };
+
+        let state = StepState::read(&source.ledger(), &self.job, step);
+        let job = state.failed_job(&source.ledger());
+        let attempt = job.as_ref().and_then(|job| job.attempts.last());
+        let place =
+            attempt.and_then(|last| source.ledger().node(last.node).map(|row| format!(" on node {}", row.name)));
+        let place = place.unwrap_or_default();
+        let handler = workflow.position(&step.name).ok().and_then(|at| self.handled_failures.get(&at));
+        let mut message = match state.progress {
+            Progress::Succeeded if let Some(handler) = handler => format!(
+                "the step `{}` succeeded, but its result only arrived after `{}` had acted on its failure; check that \
+                 step's effects before you continue the run",
+                step.name, workflow.steps[*handler].name
+            ),
+            Progress::Skipped(_) if self.job.only_step().is_some() => {
+                format!("the step `{}` has not run, because its `if` is false", step.name)
+            }
+            Progress::Skipped(_) => {
+                format!("the step `{}` was skipped on one side of a split, although it should run", step.name)
+            }
+            _ => format!(
+                "the step `{}` has failed{place}: {}",
+                step.name,
+                state.reason(job.as_ref()).unwrap_or_default()
+            ),
+        };
+        message.extend((failed.len() > 1).then(|| format!(" ({} steps have failed in all)", failed.len())));
+        let end = job.and_then(|mut job| job.attempts.pop()?.end);
+        let kind = if state.is_rejected() { ErrorKind::Rejected } else { ErrorKind::Dependency };
+        let error = Some(failure::error(kind, message));
+        Verdict { state: StateName::Failed, error, output_tail: end.map(|end| end.output_tail).unwrap_or_default() }
+    }
+}
