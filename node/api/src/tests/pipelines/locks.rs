@@ -264,3 +264,12 @@ async fn a_retry_loads_again_after_another_run_and_warns_before_it_repeats_a_con
         assert_eq!(work(&server, None), repeated, "{failing}");
     }
 }
+
+#[actix_web::test]
+async fn a_retry_reloads_rows_whose_cursor_still_waits_for_the_merge() {
+    let (server, run) = failed_merge("insert into orders select * from stage").await;
+
+    // No run has locked the table since, but a script could have emptied it.
+    act(&server, &run, "retry").await;
+    assert_eq!(work(&server, None), ["main.pull", "main.merge"]);
+}

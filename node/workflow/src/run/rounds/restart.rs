@@ -69,7 +69,9 @@ impl<'a, S: Source> Restart<'a, S> {
         // A script can empty the table unnoticed, and the merge would then move the cursor past rows that it never saw.
         // Repeating a load that replaces its table can't do any harm.
         for load in self.workflow.loads().filter(|load| load.copy.write == Write::Replace && !self.is_overruled) {
-            if load.named_merge().is_some_and(|merge| plan.runs(&self.workflow.steps[merge])) {
+            let merges = load.merges();
+            let is_unmerged = !merges.is_empty() && merges.iter().all(|at| plan.runs(&self.workflow.steps[*at]));
+            if load.copy.defers_commit() && is_unmerged {
                 self.steps.insert(load.at);
             }
         }
