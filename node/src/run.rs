@@ -25,6 +25,7 @@ mod start;
 mod stop;
 mod term;
 mod worker;
+mod worker_rights;
 mod worker_settings;
 
 use crate::base::exit::Ending;

@@ -163,6 +163,8 @@ pub enum Feature {
     MissingWork,
     /// A run locks the tables that it loads, and a cursor can move after a named step.
     TableLocks,
+    /// Other nodes no longer trust a worker-only node, and its join token can limit the work that it receives.
+    UntrustedWorkers,
 }
 
 impl Feature {
@@ -237,7 +239,12 @@ impl Feature {
             | Self::People
             | Self::HashedKeys
             | Self::JobChanges => 8,
-            Self::PausedAttempts | Self::BoundedDelays | Self::AtMostOnce | Self::MissingWork | Self::TableLocks => 9,
+            Self::PausedAttempts
+            | Self::BoundedDelays
+            | Self::AtMostOnce
+            | Self::MissingWork
+            | Self::TableLocks
+            | Self::UntrustedWorkers => 9,
         }
     }
 

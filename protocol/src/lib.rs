@@ -76,6 +76,7 @@ mod url_password;
 pub mod usage;
 pub mod watch;
 pub mod webhook;
+pub mod worker_limits;
 pub mod workflow;
 
 mod job_notes;

@@ -10,6 +10,7 @@ use crate::probation::{Grounds, Probation};
 use crate::queue_name::QueueName;
 use crate::spec::Labels;
 use crate::time::UnixMs;
+use crate::worker_limits::{BUILT_IN_LABEL_PREFIX, WorkerLimits};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -164,8 +165,40 @@ impl NodeRow {
     pub fn label(&self, key: &str) -> Option<&str> {
         match self.set.labels.get(key) {
             Some(set) => set.as_deref(),
-            None => self.facts.labels.get(key).map(String::as_str),
+            None => self.own_label(key),
         }
+    }
+
+    /// Returns a label before overrides. A reserved node can't attract other work by restarting with new labels.
+    fn own_label(&self, key: &str) -> Option<&str> {
+        let fixed = self.fields.joined_labels().filter(|_| !key.starts_with(BUILT_IN_LABEL_PREFIX));
+        fixed.unwrap_or(&self.facts.labels).get(key).map(String::as_str)
+    }
+
+    /// Returns the labels that a reserved node was started with, but that have no effect.
+    pub fn ignored_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        let is_ignored =
+            |key: &String, value: &str| !self.set.labels.contains_key(key) && self.own_label(key) != Some(value);
+        self.facts.labels.iter().filter(move |(key, value)| is_ignored(key, value))
+    }
+
+    /// Returns the limits that its join token placed on it.
+    #[must_use]
+    pub fn limits(&self) -> Option<&WorkerLimits> {
+        self.fields.worker_limits()
+    }
+
+    /// Returns whether it only runs work that asks for it by name or label.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.limits().is_some_and(|limits| limits.is_reserved)
+    }
+
+    /// Returns whether it may take part in work from `queue` that requires these labels.
+    #[must_use]
+    pub fn may_serve(&self, queue: &str, labels: &Labels) -> bool {
+        let is_allowed = |limits: &WorkerLimits| limits.allows_queue(queue) && limits.allows_labels(labels.keys());
+        self.has_labels(labels) && self.limits().is_none_or(is_allowed)
     }
 
     /// Returns whether the node has all of these labels.
@@ -278,14 +311,9 @@ impl NodeRow {
     /// Returns all labels.
     #[must_use]
     pub fn labels(&self) -> Labels {
-        let mut labels = self.facts.labels.clone();
-        for (key, value) in &self.set.labels {
-            match value {
-                Some(value) => labels.insert(key.clone(), value.clone()),
-                None => labels.remove(key),
-            };
-        }
-        labels
+        let joined = self.fields.joined_labels().into_iter().flat_map(Labels::keys);
+        let keys = self.facts.labels.keys().chain(joined).chain(self.set.labels.keys());
+        keys.filter_map(|key| Some((key.clone(), self.label(key)?.to_owned()))).collect()
     }
 
     /// Applies `change`.
@@ -297,7 +325,7 @@ impl NodeRow {
             self.set.labels.clear();
         }
         for (key, value) in change.labels {
-            if value.is_none() && !self.facts.labels.contains_key(&key) {
+            if value.is_none() && self.own_label(&key).is_none() {
                 self.set.labels.remove(&key);
             } else {
                 self.set.labels.insert(key, value);

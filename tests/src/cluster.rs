@@ -11,6 +11,7 @@
 
 mod actions;
 mod dev;
+mod impostor;
 pub mod jobs;
 pub mod late_messages;
 mod logs;
@@ -22,6 +23,7 @@ pub mod schedules;
 
 pub use actions::Gate;
 pub use dev::Dev;
+pub use impostor::Impostor;
 pub use node::Node;
 pub use permit::TestPermit;
 pub use relais_test_support::ports::free_address;

@@ -43,5 +43,7 @@ mod upgrade;
 mod voters;
 mod without_udp;
 mod witness;
+mod worker_limits;
 mod worker_only;
+mod worker_rights;
 mod workers;

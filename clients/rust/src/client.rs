@@ -32,6 +32,7 @@ const MIN_RETRY_FOR_WAITING: Duration = Duration::from_secs(60);
 const TIMED_OUT: &str = "no response in time";
 
 /// An API token. Debug output does not show it.
+#[derive(Clone)]
 pub struct BearerToken(HeaderValue);
 
 /// A client of the nodes of one cluster.

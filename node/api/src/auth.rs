@@ -4,8 +4,8 @@
 //! are refused unless the node runs with `--insecure-http`. Once there is a token, every request needs one, even after
 //! all tokens have expired. Once sign-on was set up, that stays so even without any token.
 //!
-//! There is one exception, so that nobody is locked out permanently: the owner of the node's data directory may manage
-//! tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
+//! There is one exception, so that nobody is locked out permanently: the owner of a trusted node's data directory may
+//! manage tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
 mod catch_up;
 mod invalid_tokens;
@@ -14,6 +14,7 @@ pub(crate) mod long_requests;
 mod origin;
 mod peer;
 mod plain_http;
+pub(crate) mod worker_nodes;
 
 pub(crate) use catch_up::CatchUp;
 pub(crate) use invalid_tokens::InvalidTokens;
@@ -188,6 +189,11 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         return Ok(unnamed());
     }
     if route.manages_tokens() && token.is_some_and(|token| is_local_access(api, token)) {
+        if api.backend.is_worker_only() {
+            let detail = "the data directory of a worker-only node gives no access to the cluster's tokens; run this command \
+                          on a voter, or use an admin token without --data-dir";
+            return Err(Problem::new(ProblemKind::Forbidden, detail));
+        }
         tracing::warn!("the owner of the data directory manages tokens");
         let mut owner = unnamed();
         owner.details.owns_data_dir = true;
@@ -195,7 +201,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     }
     let token_status = token_status(api, token.map(hash_of)).await?;
     // Without an admin, `relais token` needs the secret of the data directory, and learns here where that is.
-    let names_data_dir = is_local && !token_status.any_admin && route.manages_tokens();
+    let names_data_dir = is_local && !token_status.any_admin && route.manages_tokens() && !api.backend.is_worker_only();
     let refused = |problem: Problem| match api.local_access.lock().as_ref().filter(|_| names_data_dir) {
         Some(access) => problem.data_dir(access.data_dir.clone()),
         None => problem,

@@ -307,6 +307,10 @@ pub trait Backend: Send + Sync + 'static {
     fn ledger(&self) -> RwLockReadGuard<'_, Ledger>;
     /// Returns whether this node has a ledger. Without one, requests go to another node through [`Backend::forward_request`].
     fn has_ledger(&self) -> bool;
+    /// Returns whether this node is worker-only. Other nodes then don't take its word for who a caller is.
+    fn is_worker_only(&self) -> bool {
+        false
+    }
     /// Forwards a request to a node that has a ledger.
     fn forward_request(
         &self,

@@ -1,7 +1,7 @@
 //! Request forwarding: a node without a ledger forwards requests to a node that has one.
 //!
 //! The first node authorizes the request and sends along who the caller is, and what the caller's token allows. The other node then handles the
-//! request as if it had received it from the client.
+//! request as if it had received it from the client. A worker-only node [sends the token instead](crate::auth::worker_nodes).
 
 use crate::auth::local_token_status;
 use crate::backend::{ForwardedHead, ForwardedRequest};
@@ -9,17 +9,39 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{CallerDetails, Request};
 use crate::http::response::{Body, HandlerResult, Response};
 use crate::http::response_memory::Reservation;
+use crate::http::route::Route;
 use crate::{Api, audit};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
 use futures::{TryStreamExt, stream};
+use relais_protocol::feature::Feature;
 use std::io;
 
 /// The maximum size of a forwarded response that is not a stream.
 const COMPLETE_BODY_BYTES_MAX: usize = 64 << 20;
 /// A longer one waits for memory.
 const UNRESERVED_BYTES_MAX: usize = 2 << 20;
+
+/// Returns whether another node has to answer a request.
+pub(crate) fn is_needed(api: &Api, request: &Request) -> bool {
+    let route = request.route;
+    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token. A worker-only node
+    // may not submit jobs at all.
+    let is_foreign_batch = route.is_batch && (request.caller.is_limited() || api.backend.is_worker_only());
+    !api.backend.has_ledger()
+        && (!route.is_local || is_foreign_batch || is_authorized_elsewhere(api, route, &request.object))
+}
+
+/// Returns whether this is a worker-only node that leaves the decision on a request to a trusted node, which can also add a
+/// rejection to the audit trail.
+pub(crate) fn is_authorized_elsewhere(api: &Api, route: &Route, object: &str) -> bool {
+    if !api.backend.is_worker_only() || !Feature::UntrustedWorkers.is_in(api.backend.ledger().rules()) {
+        return false;
+    }
+    let is_leaving = route.removes_node() && api.backend.response_metadata().node == object;
+    route.can_be_delegated() && !is_leaving
+}
 
 /// Forwards `request` to another node and returns its response.
 pub(crate) async fn forward(api: &Api, request: &Request) -> HandlerResult {

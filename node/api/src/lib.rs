@@ -216,8 +216,7 @@ fn call_large_handler(api: Arc<Api>, request: Request) -> impl Future<Output = H
 /// Answers a request, or forwards it if it needs a ledger and this node has none. Checks the limits of the caller's token,
 /// and adds changes and refused requests to the audit trail.
 async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
-    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token.
-    if !api.backend.has_ledger() && (!request.route.is_local || request.route.is_batch && request.caller.is_limited()) {
+    if forwarding::is_needed(api, &request) {
         return match forwarding::forward(api, &request).await {
             // This node can still show its own view of the cluster.
             Err(_) if request.route.path == "/v1/cluster" => {

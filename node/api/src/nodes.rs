@@ -74,6 +74,11 @@ pub(crate) struct NodeView {
     worker_only: bool,
     /// Whether it has joined with `--ephemeral`, and so is removed when it stops or is lost.
     ephemeral: bool,
+    /// Whether its join token reserves it for work that asks for it by name or label.
+    reserved: bool,
+    /// The queues that its join token limits it to; null for all.
+    #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
+    queues: Option<Vec<String>>,
     /// The round trip to each voter that it is known to reach, in ms, by the name of the voter.
     round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
@@ -226,6 +231,11 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus], caller: &Caller
         voter: live.voter,
         worker_only: row.is_worker_only(),
         ephemeral: row.is_ephemeral(),
+        reserved: row.is_reserved(),
+        queues: row
+            .limits()
+            .filter(|limits| !limits.queues.is_empty())
+            .map(|limits| limits.queues.iter().map(|queue| queue.as_str().to_owned()).collect()),
         round_trips_ms: live.round_trips_us.iter().filter_map(round_trip).collect(),
         draining: row.draining,
         drain_deadline: row.fields.deadline().copied().map(schema::Time),

@@ -20,13 +20,14 @@ use crate::http::route::{Permission, Route, RouteError};
 use crate::http::{body, encoding};
 use crate::jobs::trace;
 use crate::workflows::hooks;
-use crate::{Api, audit, auth, call_handler, call_large_handler, large_work, page, routes};
+use crate::{Api, audit, auth, call_handler, call_large_handler, forwarding, large_work, page, routes};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse, web};
 use connection::{IsEncrypted, RequestTracker};
 use relais_protocol::network::GATEWAY_PATH;
+use relais_protocol::secret::Plaintext;
 use relais_spec::job::check_key;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -104,7 +105,12 @@ async fn handle(
     if route.id == hooks::ROUTE {
         caller.details.signed = Signed::of(headers).map(Box::new);
     }
-    if let Err(problem) = auth::authorize(&mut caller, route.permission) {
+    if api.backend.is_worker_only() {
+        caller.details.bearer = token.map(|token| Plaintext(token.to_owned()));
+    }
+    if !forwarding::is_authorized_elsewhere(api, route, &object)
+        && let Err(problem) = auth::authorize(&mut caller, route.permission)
+    {
         audit::refused(api, &caller, audit::Action::of(route, &object), &Query::parse(http.query_string())?).await;
         return Err(problem);
     }

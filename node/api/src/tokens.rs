@@ -24,6 +24,7 @@ use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::token::{Grant, Token, TokenRole};
+use relais_protocol::worker_limits::WorkerLimits;
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -34,6 +35,9 @@ const FIRST_TOKEN: &str = "this is the cluster's first API token. From now on, e
 /// What follows the warning if the token can't create others.
 const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `relais token create --role admin` on the \
                               machine of a node";
+/// The warning for a join token that admits worker-only nodes without limits to a cluster without API tokens.
+const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anybody with a shell on the new worker can submit jobs to \
+                               all nodes; prevent that with `relais token create --role admin`, or admit the worker with --reserved";
 /// The default lifetime of a join token.
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.
@@ -53,7 +57,8 @@ pub(crate) struct TokenBody {
     name: Option<String>,
     #[schema(value_type = Option<schema::Duration>)]
     ttl: Option<String>,
-    /// Limits the token to these queues. If an admin of some queues omits them, the token gets those.
+    /// Limits the token to these queues. If an admin of some queues omits them, the token gets those. Nodes that join with a
+    /// worker-only or ephemeral token only run work from these queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     queues: Option<Vec<String>>,
     /// Limits a token with the role `submit` to these kinds of jobs.
@@ -66,6 +71,8 @@ pub(crate) struct TokenBody {
     worker_only: Option<bool>,
     /// Limits a join token to nodes that start with `--ephemeral`. Without `ttl`, it is valid until it is revoked.
     ephemeral: Option<bool>,
+    /// With `worker_only` or `ephemeral`: the nodes only run work that asks for them by name or label.
+    reserved: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -90,6 +97,8 @@ pub(crate) struct TokenView<'a> {
     worker_only: bool,
     /// Whether it is a join token that admits only ephemeral nodes.
     ephemeral: bool,
+    /// Whether it is a join token whose nodes only run work that asks for them by name or label.
+    reserved: bool,
     created_at: Time,
     /// The token or the person that has created it. Left out if that is unknown.
     #[schema(nullable = false)]
@@ -102,7 +111,7 @@ pub(crate) struct TokenView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<&'a str>,
-    /// What changes with the first API token of the cluster. Only in the response that creates it.
+    /// A consequence of creating this token, such as that every request now needs one. Only in the response that creates it.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
@@ -122,7 +131,8 @@ pub(crate) struct TokenPage<'a> {
 }
 
 fn view(token: &Token) -> TokenView<'_> {
-    let (join, queues) = (token.role == TokenRole::Join, token.queues());
+    let (join, limits) = (token.role == TokenRole::Join, token.fields.worker_limits());
+    let queues = limits.map_or(token.queues(), |limits| &limits.queues);
     let grants = if join { Vec::new() } else { token.grants() };
     TokenView {
         kinds: if let [only] = &grants[..] { only.kinds.clone() } else { Vec::new() },
@@ -134,6 +144,7 @@ fn view(token: &Token) -> TokenView<'_> {
         queues: (!queues.is_empty()).then(|| queues.iter().map(QueuePattern::as_str).collect()),
         worker_only: token.fields.worker_only().is_some(),
         ephemeral: token.fields.ephemeral().is_some(),
+        reserved: limits.is_some_and(|limits| limits.is_reserved),
         created_at: Time(token.created_at),
         created_by: token.fields.creator().map(String::as_str),
         expires_at: token.expires_at.map(Time),
@@ -175,6 +186,7 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let caller = &request.caller;
     let grants = rights::limit_grants(caller, grants_of(&body)?)?;
     let role = TokenRole::strongest(&grants).unwrap_or(TokenRole::Join);
+    let worker_limits = worker_limits_of(&body, role)?.map(field::WorkerLimits);
     let name = body.name.unwrap_or_default();
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         return Err(Problem::invalid_field("/name", "must have at most 200 characters and no control characters"));
@@ -197,20 +209,43 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     match role {
         // An autoscaler needs its token for years, and such a node gets neither the journal nor the keys.
         TokenRole::Join if ephemeral => {
-            let limits = Fields::of(field::WorkerOnly(())).with(field::Ephemeral(()));
+            let limits = Fields::of(field::WorkerOnly(())).with(field::Ephemeral(())).with_optional(worker_limits);
             create_join_token(api, caller, name, ttl_ms, limits).await
         }
         TokenRole::Join if ttl_ms > Some(JOIN_TTL_MS_MAX) => {
             Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"))
         }
         TokenRole::Join => {
-            let limits = Fields::default().with_optional(worker_only.then_some(field::WorkerOnly(())));
+            let limits = Fields::default()
+                .with_optional(worker_only.then_some(field::WorkerOnly(())))
+                .with_optional(worker_limits);
             create_join_token(api, caller, name, ttl_ms.or(Some(JOIN_TTL_MS)), limits).await
         }
         _ if ephemeral => Err(Problem::invalid_field("/ephemeral", "is only valid for a join token; remove it")),
         _ if worker_only => Err(Problem::invalid_field("/worker_only", "is only valid for a join token; remove it")),
         role => create_api_token(api, caller, role, name, ttl_ms, grants).await,
     }
+}
+
+/// Returns the limits for the nodes that a join token admits, if the request has any.
+fn worker_limits_of(body: &TokenBody, role: TokenRole) -> Result<Option<WorkerLimits>, Problem> {
+    let is_join = role == TokenRole::Join;
+    let queues =
+        if is_join { grants::items(body.queues.as_deref(), "/queues", QueuePattern::parse)? } else { Vec::new() };
+    let limits = WorkerLimits { is_reserved: body.reserved.unwrap_or(false), queues };
+
+    if limits == WorkerLimits::default() {
+        return Ok(None);
+    }
+    if is_join && (body.worker_only == Some(true) || body.ephemeral == Some(true)) {
+        return Ok(Some(limits));
+    }
+    // A node that can vote has the journal and the keys, so no limit would hold.
+    let pointer = if limits.is_reserved { "/reserved" } else { "/queues" };
+    Err(Problem::invalid_field(
+        pointer,
+        "can only limit a join token for worker-only nodes; add `worker_only`, or remove it",
+    ))
 }
 
 /// Returns no grants for a join token.
@@ -227,9 +262,10 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
             grants::read(all, "/grants")
         }
         (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only for an API token without `role`")),
-        (Some("join"), None, _) | (None, Some("join"), _) => {
-            refuse_limits("is not valid for a join token; remove it").map(|()| Vec::new())
-        }
+        (Some("join"), None, _) | (None, Some("join"), _) => match body.kinds {
+            Some(_) => Err(Problem::invalid_field("/kinds", "is not valid for a join token; remove it")),
+            None => Ok(Vec::new()),
+        },
         (Some("join"), Some(_), _) => Err(Problem::invalid_field("/role", "is not valid for a join token; remove it")),
         (None | Some("api"), Some(role), _) => {
             let only = GrantSpec { role: role.to_owned(), queues: body.queues.clone(), kinds: body.kinds.clone() };
@@ -286,7 +322,10 @@ async fn create_join_token(
     token.expires_at = ends_at;
     token.fields.inherit(&limits);
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
-    created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
+
+    let is_unlimited_worker = limits.worker_only().is_some() && limits.worker_limits().is_none();
+    let warning = (is_unlimited_worker && !api.backend.ledger().needs_token()).then_some(OPEN_TO_WORKERS);
+    created(&TokenView { token: Some(&secret), join: Some(&address), warning, ..view(&token) })
 }
 
 /// Only the cluster's admin can mend that, and the warning names nodes and the queues of others.

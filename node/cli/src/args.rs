@@ -22,11 +22,11 @@ const TOKEN_VARIABLE: &str = "RELAIS_TOKEN";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:7700";
 
 /// A cluster, and what a client needs to use it.
-struct Target {
+pub(crate) struct Target {
     /// At least one.
-    addresses: Vec<Address>,
-    token: Option<BearerToken>,
-    trust: Trust,
+    pub(crate) addresses: Vec<Address>,
+    pub(crate) token: Option<BearerToken>,
+    pub(crate) trust: Trust,
 }
 
 /// The cluster to connect to, and the format of the output. `F` has the formats of the command.
@@ -81,7 +81,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
         Ok(self.client()?.on_outdated(|_| {}))
     }
 
-    /// Creates a client of a single node, without retries.
+    /// Creates a client for one of the addresses that the user gave, without retries. For other nodes, see [`crate::peers`].
     ///
     /// # Errors
     /// See [`ClientOptions::client`].
@@ -101,7 +101,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
 
     /// Combines flags, variables and contexts, in this order. `--context` is a flag. The context in use only counts if no
     /// address is given, so that no other server gets its token.
-    fn target(&self) -> Result<Target, Failure> {
+    pub(crate) fn target(&self) -> Result<Target, Failure> {
         let named = match &self.context {
             None if self.addr.is_empty() => name_in_variable()?,
             given => given.clone(),

@@ -16,9 +16,9 @@ use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::output::Printer;
 use crate::output::progress::Progress;
+use crate::peers::Peers;
 use crate::signals::StopSignals;
 use clients::LoadClients;
-use relais_client::url::Address;
 use relais_client::{Client, Request, types};
 use report::{Measurements, Report};
 use serde_json::json;
@@ -71,7 +71,8 @@ impl Bench {
         }
         let mut signals = StopSignals::listen()?;
         set_retention(&client, QUEUE, None).await?;
-        let clients = LoadClients::new(&self.options, &online_nodes(&client).await?, self.clients)?;
+        let peers = Peers::of(&self.options, &client, &online_nodes(&client).await?).await?;
+        let clients = LoadClients::new(&peers, self.options.retry_for, self.clients)?;
         let measurements = tokio::select! {
             measurements = self.measure(printer, &client, &clients) => measurements,
             () = signals.recv() => Err(Failure::Local("interrupted; the remaining jobs are cancelled".to_owned())),
@@ -162,11 +163,9 @@ async fn until_finished(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Returns the HTTP addresses of the nodes that are online, as far as they are known.
-async fn online_nodes(client: &Client) -> Result<Vec<Address>, Failure> {
+async fn online_nodes(client: &Client) -> Result<Vec<types::Node>, Failure> {
     let nodes: Vec<types::Node> = client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?;
-    let online = nodes.iter().filter(|node| node.status == "online");
-    Ok(online.filter_map(|node| client.address_of(node)).collect())
+    Ok(nodes.into_iter().filter(|node| node.status == "online").collect())
 }
 
 /// Cancels the jobs of this run that have not ended. Returns their number.

@@ -15,6 +15,7 @@ mod report;
 use crate::args::{self, ClientOptions};
 use crate::bench::set_retention;
 use crate::failure::Failure;
+use crate::peers::Peers;
 use clients::LoadClients;
 use faults::FaultInjector;
 use relais_client::{Client, Request, types};
@@ -84,9 +85,9 @@ impl Drill {
             return Err(Failure::Usage("nothing was done; give --yes to start without confirmation".to_owned()));
         }
         let injector = FaultInjector::new(&client, self.kind, self.node.clone(), self.duration, printer);
-        let nodes = injector.node_addresses().await?;
+        let peers = Peers::of(&self.options, &client, &injector.nodes().await?).await?;
         set_retention(&client, clients::QUEUE, None).await?;
-        let clients = LoadClients::start(&self.options, &nodes, self.clients)?;
+        let clients = LoadClients::start(&peers, self.clients)?;
         let faults = clients.run_during(injector.run(self.rounds)).await;
         let observations = clients.finish().await;
         let report = Report::new(&client, faults?, observations, self.max_gap).await?;

@@ -20,6 +20,7 @@ mod failure;
 mod grep;
 mod help;
 mod output;
+mod peers;
 mod piped_input;
 mod signals;
 mod typed;

@@ -157,7 +157,9 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
     let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
     let slots = format!("{} of {}", node.slots_used, node.slots);
     let longest_round_trip = node.round_trips_ms.values().copied().reduce(f64::max);
-    let role = if node.ephemeral {
+    let role = if node.reserved {
+        "reserved"
+    } else if node.ephemeral {
         "ephemeral"
     } else if node.worker_only {
         "worker-only"
@@ -273,6 +275,12 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
     if node["worker_only"] == true {
         table.field("worker-only", "it never votes");
+    }
+    if node["reserved"] == true {
+        table.field("reserved", "it only runs work that asks for it by name or label");
+    }
+    if let Some(queues) = node["queues"].as_array() {
+        table.field("queues", &queues.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "));
     }
     let round_trips = node["round_trips_ms"].as_object().into_iter().flatten();
     let round_trip =

@@ -53,7 +53,8 @@ The admin of some queues creates tokens for those queues only.
 
 Examples:
   relais token create --ttl 1h
-  relais token create --worker-only
+  relais token create --worker-only --reserved
+  relais token create --worker-only --queue etl
   relais token create --ephemeral
   relais token create --role read --name grafana
   relais token create --role admin --name etl-admin --queue etl
@@ -74,6 +75,8 @@ Examples:
 
 #[derive(clap::Args)]
 #[command(group(clap::ArgGroup::new("rights").args(["role", "grant"])))]
+#[command(group(clap::ArgGroup::new("workers").args(["worker_only", "ephemeral"]).multiple(true)))]
+#[command(group(clap::ArgGroup::new("limitable").args(["role", "worker_only", "ephemeral"]).multiple(true)))]
 struct Create {
     /// Create an API token with this role instead of a join token
     #[arg(long, value_parser = ["admin", "submit", "run", "read", "work"])]
@@ -81,8 +84,9 @@ struct Create {
     /// A name for the API token, such as its purpose
     #[arg(long, requires = "rights")]
     name: Option<String>,
-    /// Limit the API token to this queue, or to all queues that begin like `etl-*`; can be repeated
-    #[arg(long, value_name = "QUEUE", requires = "role")]
+    /// Limit the API token, or the workers that join with the token, to this queue or to a pattern like `etl-*`; can be
+    /// repeated
+    #[arg(long, value_name = "QUEUE", requires = "limitable")]
     queue: Vec<String>,
     /// Limit the API token to jobs of this kind, such as `external`; can be repeated
     #[arg(long, value_name = "KIND", requires = "role")]
@@ -96,6 +100,9 @@ struct Create {
     /// Let the join token admit only nodes that start with --ephemeral. Without --ttl, it is valid until it is revoked
     #[arg(long, conflicts_with = "rights")]
     ephemeral: bool,
+    /// Reserve the workers that join with the token for work that asks for them by name or label
+    #[arg(long, requires = "workers")]
+    reserved: bool,
     /// How long the token is valid [default: 24h for a join token, without end for an API token]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     ttl: Option<Duration>,
@@ -192,11 +199,21 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
         None if !wanted.grant.is_empty() => {
             json!({"grants": wanted.grant, "name": wanted.name, "ttl": wanted.ttl.map(ttl_text)}).to_string()
         }
-        None if wanted.ephemeral => {
-            json!({ "kind": "join", "ttl": wanted.ttl.map(ttl_text), "ephemeral": true }).to_string()
-        }
-        None if wanted.worker_only => {
-            json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true }).to_string()
+        None if wanted.ephemeral || wanted.worker_only => {
+            let mut body = match wanted.ephemeral {
+                true => json!({ "kind": "join", "ttl": wanted.ttl.map(ttl_text), "ephemeral": true }),
+                false => {
+                    json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true })
+                }
+            };
+            // Nodes of earlier versions reject these fields, so they are only sent when needed.
+            if wanted.reserved {
+                body["reserved"] = true.into();
+            }
+            if !wanted.queue.is_empty() {
+                body["queues"] = wanted.queue.into();
+            }
+            body.to_string()
         }
         None => join_token_body(wanted.ttl.unwrap_or(JOIN_TTL)),
         Some(role) => {
@@ -242,6 +259,11 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
                 token.expires_at.as_deref().unwrap_or("it is revoked"),
                 token.id
             ));
+            if token.reserved {
+                printer.note(
+                    "add its labels, as in `--label site=plant`; after the first start, only an admin can change them",
+                );
+            }
         }
         _ => {
             printer.line(&secret)?;
@@ -267,12 +289,13 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
     let mut table = Table::new(printer, &["ID", "ROLE", "NAME", "CREATED", "EXPIRES", "STATE", "QUEUES", "CREATED BY"]);
     for token in tokens {
         let expires = token.expires_at.as_deref();
-        let role = if token.ephemeral {
-            "join (ephemeral)"
+        let reserved = if token.reserved { ", reserved" } else { "" };
+        let role = &if token.ephemeral {
+            format!("join (ephemeral{reserved})")
         } else if token.worker_only {
-            "join (worker-only)"
+            format!("join (worker-only{reserved})")
         } else {
-            token.role.as_deref().unwrap_or(&token.kind)
+            token.role.clone().unwrap_or_else(|| token.kind.clone())
         };
         table.row([
             token.id.as_str(),

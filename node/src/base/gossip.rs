@@ -2,7 +2,7 @@
 
 use crate::base::membership::Member;
 use crate::base::membership::Membership;
-use crate::base::membership::{Effect, Identity, Input};
+use crate::base::membership::{Effect, Identity, Input, news_about};
 use crate::base::membership::{NodeStatus, RoleHint};
 use crate::base::node::Node;
 use crate::base::shortages::Shortages;
@@ -90,7 +90,12 @@ impl Gossip {
     }
 
     pub(crate) fn receive(&self, from: NodeId, bytes: Vec<u8>) {
-        self.input(Input::Datagram { from, bytes });
+        // Gossip about a voter can move the dispatcher or get a voter replaced, so workers may only report on each other.
+        let credible =
+            if self.node.distrusts(from) { news_about(&bytes, |node| self.node.distrusts(node)) } else { Some(bytes) };
+        if let Some(bytes) = credible {
+            self.input(Input::Datagram { from, bytes });
+        }
     }
 
     fn input(&self, input: Input) {

@@ -89,6 +89,12 @@ pub enum Effect {
     Rejoined,
 }
 
+/// Returns a gossip datagram with only the news about the nodes that `keep` accepts, or `None` if it is malformed.
+#[must_use]
+pub fn news_about(bytes: &[u8], keep: impl Fn(NodeId) -> bool) -> Option<Vec<u8>> {
+    wire::filter(bytes, keep).ok()
+}
+
 /// The membership of one node.
 pub struct Membership {
     me: Identity,
@@ -194,7 +200,7 @@ impl Membership {
     }
 
     fn receive(&mut self, now: Mono, from: NodeId, bytes: &[u8], effects: &mut Vec<Effect>) {
-        let addressed = |packet: &Packet| {
+        let addressed = |packet: &Packet<'_>| {
             let Packet { header, .. } = packet;
             header.src.node == from && from != self.me.node && header.dst.node == self.me.node
         };
@@ -208,7 +214,7 @@ impl Membership {
         }
         self.heard_at = Some(now);
         self.statuses.record_heard(from, now);
-        for update in packet.updates {
+        for (update, _) in packet.updates {
             if update.node != self.me.node {
                 self.statuses.insert(update, now);
             }

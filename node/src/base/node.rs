@@ -335,6 +335,12 @@ impl Node {
         Ok(())
     }
 
+    /// Returns whether another node only has the rights of a worker. This takes no lock on the ledger, so it never delays a
+    /// heartbeat.
+    pub(crate) fn distrusts(&self, peer: NodeId) -> bool {
+        self.transport().is_none_or(|transport| transport.is_worker_only(peer))
+    }
+
     /// Sends a call to another node. Returns `None` if no answer came.
     pub(crate) async fn call(&self, to: NodeId, call: &Call, limit: Duration) -> Option<Reply> {
         self.request(to, Purpose::Api, codec::encode(codec::FORMAT, call).into(), limit).await
@@ -423,25 +429,41 @@ impl Node {
     ///
     /// # Errors
     /// There is no answer, or the request must not be relayed.
-    pub(crate) async fn relay(&self, mut relayed: Bytes) -> Result<Bytes, String> {
-        if relayed.len() < RELAY_HEADER_BYTES {
-            return Err("a relayed request without its header".to_owned());
-        }
-        let (to, purpose, limit) = (NodeId(relayed.get_u32()), relayed.get_u8(), relayed.get_u32());
-        let purpose = Purpose::from_byte(purpose).filter(|purpose| can_be_relayed(*purpose));
-        let purpose = purpose.ok_or_else(|| "requests of this kind are not relayed".to_owned())?;
+    pub(crate) async fn relay(&self, relayed: Relayed) -> Result<Bytes, String> {
+        let Relayed { to, purpose, limit, request } = relayed;
         // The receiver would take this node for the caller, and answer with what only this node may know.
         if purpose == Purpose::Api
             && matches!(
-                codec::decode(codec::FORMAT, &relayed, CALL_BYTES_MAX),
+                codec::decode(codec::FORMAT, &request, CALL_BYTES_MAX),
                 Ok(Call::ExchangeKeys(_) | Call::AttemptInput(..) | Call::SecretsOf(..) | Call::KeptStore(_))
             )
         {
             return Err("calls for secrets are not relayed".to_owned());
         }
         let transport = self.transport().ok_or_else(|| "the transport has not started".to_owned())?;
-        let answer = transport.call(to, purpose, relayed, Duration::from_millis(u64::from(limit))).await;
-        answer.map_err(|error| error.to_string())
+        transport.call(to, purpose, request, limit).await.map_err(|error| error.to_string())
+    }
+}
+
+/// A request that a node asks this one to pass on.
+pub(crate) struct Relayed {
+    to: NodeId,
+    pub(crate) purpose: Purpose,
+    limit: Duration,
+    pub(crate) request: Bytes,
+}
+
+impl Relayed {
+    /// # Errors
+    /// The header is incomplete, or requests for its purpose aren't relayed.
+    pub(crate) fn read(mut bytes: Bytes) -> Result<Self, String> {
+        if bytes.len() < RELAY_HEADER_BYTES {
+            return Err("a relayed request without its header".to_owned());
+        }
+        let (to, purpose, limit_ms) = (NodeId(bytes.get_u32()), bytes.get_u8(), bytes.get_u32());
+        let purpose = Purpose::from_byte(purpose).filter(|purpose| can_be_relayed(*purpose));
+        let purpose = purpose.ok_or_else(|| "requests of this kind are not relayed".to_owned())?;
+        Ok(Self { to, purpose, limit: Duration::from_millis(u64::from(limit_ms)), request: bytes })
     }
 }
 

@@ -11,12 +11,13 @@ use relais_host::failure::OperationFailed::{self, Refused, Unavailable};
 use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::feature::too_old;
+use relais_protocol::feature::{Feature, too_old};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
+use relais_protocol::node::NodeRow;
 use relais_protocol::record::{Join, Outcome, Record, Refusal};
 use relais_protocol::token::{Token, TokenRole};
-use relais_transport::identity::{JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
+use relais_transport::identity::{ClusterCa, JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -217,10 +218,22 @@ impl Admission {
     }
 
     fn sign(&self, node: NodeId, join: &JoinRequest) -> Result<JoinReply, OperationFailed> {
-        let rotation = self.node.ledger.read().ca_rotation();
+        let ledger = self.node.ledger.read();
+        let rotation = ledger.ca_rotation();
+        let is_untrusted =
+            Feature::UntrustedWorkers.is_in(ledger.rules()) && ledger.node(node).is_some_and(NodeRow::is_worker_only);
+        drop(ledger);
+
         let identity = self.node.identity.read();
-        let signed =
-            identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), CERTIFICATE_DAYS);
+        let admit = if is_untrusted { ClusterCa::admit_worker_only } else { ClusterCa::admit };
+        let signed = admit(
+            &identity.ca,
+            identity.cluster,
+            node,
+            &join.signing_request,
+            self.node.clock.unix(),
+            CERTIFICATE_DAYS,
+        );
         let certificate = signed
             .map_err(|error| Refused(format!("its key could not be signed ({error}); join through another node")))?;
         Ok(JoinReply::Admitted {

@@ -54,11 +54,13 @@ const TOKEN_LIMIT: Duration = Duration::from_secs(2);
 /// Size limit of one frame of a body.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Answers a request that another node has authorized. `api` is `None` once the HTTP server has stopped.
-async fn answer_with(api: Option<Arc<Api>>, request: ForwardedRequest) -> ForwardedResponse {
-    match api {
-        Some(api) => api.answer_forwarded(request).await,
-        None => ForwardedResponse {
+/// Answers a request. `worker` is its sender if that isn't trusted to have authorized it. `api` is `None` once the HTTP server has
+/// stopped.
+async fn answer_with(api: Option<Arc<Api>>, worker: Option<NodeId>, request: ForwardedRequest) -> ForwardedResponse {
+    match (api, worker) {
+        (Some(api), Some(worker)) => api.answer_for_worker(worker, request).await,
+        (Some(api), None) => api.answer_forwarded(request).await,
+        (None, _) => ForwardedResponse {
             head: ForwardedHead { status: 503, ..ForwardedHead::default() },
             body: stream::empty().boxed(),
         },
@@ -223,11 +225,11 @@ impl Forwarding {
         }
     }
 
-    /// Returns all other known nodes, the dispatcher first.
+    /// Returns all other trusted nodes, the dispatcher first. A worker-only node must neither see requests nor vouch for tokens.
     fn candidates(&self) -> Vec<NodeId> {
         let dispatcher = self.node.election.view().dispatcher;
         let known: Vec<NodeId> = self.node.addresses.read().others().map(|other| other.node).collect();
-        let rest = known.into_iter().filter(|node| Some(*node) != dispatcher);
+        let rest = known.into_iter().filter(|node| Some(*node) != dispatcher && !self.node.distrusts(*node));
         dispatcher.into_iter().chain(rest).filter(|node| *node != self.node.id).collect()
     }
 
@@ -244,7 +246,7 @@ impl Forwarding {
     }
 
     /// Answers a request that another node has forwarded.
-    pub(crate) async fn answer(self: Arc<Self>, mut send: FrameSender, mut recv: FrameReceiver) {
+    pub(crate) async fn answer(self: Arc<Self>, from: NodeId, mut send: FrameSender, mut recv: FrameReceiver) {
         let Ok(Some(message)) = recv.next().await else { return };
         // Nodes before version 0.5.0 send no second frame.
         let Ok(details) = recv.next().await else { return };
@@ -258,8 +260,9 @@ impl Forwarding {
             let _ = send.send(nothing.into()).await;
             return send.finish();
         };
+        let worker = self.node.distrusts(from).then_some(from);
         let response = tokio::select! {
-            response = answer_with(api.upgrade(), request).boxed() => response,
+            response = answer_with(api.upgrade(), worker, request).boxed() => response,
             // The node that asked, or its client, has disconnected.
             () = send.closed() => return,
         };

@@ -9,12 +9,14 @@ use relais_copy_spec::{
     CopyTask, End, FarEnd, FileAction, FilesTask, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
 };
 use relais_core::ledger::Ledger;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
+use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::message::AttemptInput;
+use relais_protocol::record::Record;
 use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::Origin;
 use relais_protocol::time::UnixMs;
@@ -40,8 +42,8 @@ const INHERITED: [&str; 8] =
 pub(crate) enum Side {
     /// The one that runs the attempt.
     Near,
-    /// The one that serves its far end.
-    Far,
+    /// The one that serves its far end, on this node.
+    Far(NodeId),
 }
 
 /// Returns the variables that an engine gets from its node.
@@ -69,12 +71,12 @@ pub(crate) fn engine(task: String) -> ExecPayload {
 }
 
 /// Returns the end of a copy that a node does not see, if it sees the other one.
-fn far_end(ledger: &Ledger, payload: &Payload, node: NodeId) -> Option<FarEnd> {
+fn far_end(ledger: &Ledger, job: &Job, payload: &Payload, node: NodeId) -> Option<FarEnd> {
     let (Payload::Copy(copy), Some(row)) = (payload, ledger.node(node)) else { return None };
     let unseen = |end: &End| {
         let connection = end.connection().filter(|_| copy.may_be_far(end))?.to_owned();
         let nodes = labels_for(ledger, &connection);
-        (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes })
+        (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes, queue: job.spec.queue.to_string() })
     };
     unseen(&copy.from).xor(unseen(&copy.to))
 }
@@ -108,12 +110,16 @@ pub(crate) async fn input(
 
     let mut files = None;
     let (mut connections, mut secrets) = (BTreeMap::new(), Secrets::new());
-    let far = far_end(&node.ledger.read(), &payload, runs_on);
-    if side == Side::Far && far.is_none() {
-        return Err(refused("the labels of the nodes or connections have changed; retry the job"));
+    let far = far_end(&node.ledger.read(), job, &payload, runs_on);
+    if let Side::Far(server) = side {
+        let ledger = node.ledger.read();
+        let may_serve = |far: &FarEnd| ledger.node(server).is_some_and(|row| row.may_serve(&far.queue, &far.nodes));
+        if !far.as_ref().is_some_and(may_serve) {
+            return Err(refused("the labels of the nodes or connections have changed; retry the job"));
+        }
     }
     for name in payload.connections() {
-        if far.as_ref().is_some_and(|far| far.connection == name) != (side == Side::Far) {
+        if far.as_ref().is_some_and(|far| far.connection == name) != (side != Side::Near) {
             // This is the other engine's connection. Its text has no credentials.
             let (ledger, id) = (node.ledger.read(), DocumentKind::Connection.named(name));
             let stored = ledger.document(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
@@ -192,16 +198,34 @@ pub(crate) async fn input(
                 node.commit_here(records).await.map_err(InputError::Unavailable)?;
                 opened.map_err(refused)?;
             }
-            if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
+            if side != Side::Near { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }
     };
     let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
     let mut fields = Fields::<of::AttemptInput>::of(field::Limits(limits));
-    if side == Side::Far {
+    if side != Side::Near {
         fields.extend(node.ledger.read().confinement(&job.spec.queue));
     }
     fields.inherit(&Fields::<of::StartOrder>::default().with_optional(files.map(field::Files)));
     Ok(AttemptInput { payload, fields, ..input })
+}
+
+/// Returns the changes to documents with which an attempt of this job stores its progress. Their contents are placeholders.
+pub(crate) fn changes_after_attempt(node: &Node, versions: &Versions, job: &Job) -> Vec<DocumentChange> {
+    let spec = match Payload::parse(&job.spec.payload) {
+        Ok(Payload::Copy(spec)) if spec.is_incremental() => spec,
+        Ok(Payload::Scan(scan)) => {
+            return job.role().watch().map_or_else(Vec::new, |watch| scans::changes(watch, &scan));
+        }
+        _ => return Vec::new(),
+    };
+
+    let mut task = CopyTask { run: job.spec.run().cloned(), ..CopyTask::default() };
+    // The task gets its keys before the checks that can fail once the attempt has changed its table.
+    drop(cursors::open(&|| node.ledger.read(), versions, job, &spec, &mut task, &mut Vec::new()));
+    let records = cursors::after_attempt(&task, Some(&Value::Null), Some("\n".to_owned()));
+    let change = |record| if let Record::DocumentChanged(change) = record { Some(*change) } else { None };
+    records.into_iter().filter_map(change).collect()
 }
 
 /// Returns how many running jobs use each connection.

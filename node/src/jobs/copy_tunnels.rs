@@ -120,7 +120,7 @@ impl CopyTunnels {
     fn choose(&self, far: &FarEnd, confinement: Option<&Confinement>) -> Option<NodeId> {
         let can_serve = |row: &&NodeRow| {
             let works = row.accepts_work() && confinement.is_none_or(|confinement| row.can_confine(confinement));
-            works && row.id != self.node.id && row.has_labels(&far.nodes)
+            works && row.id != self.node.id && row.may_serve(&far.queue, &far.nodes)
         };
         self.node.ledger.read().nodes().filter(can_serve).map(|row| row.id).min_by_key(|_| entropy::random_u64())
     }

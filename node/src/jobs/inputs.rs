@@ -49,7 +49,7 @@ pub(crate) struct JobInputs {
     kept_secrets: KeptSecrets,
     /// The stores of large kept files.
     pub(crate) kept_stores: KeptStores,
-    versions: Versions,
+    pub(crate) versions: Versions,
     /// The checkpoints.
     pub(crate) checkpoints: Arc<JobCheckpoints>,
     /// The latest checkpoints of this node's attempts that have a secret, until they are sealed.
@@ -170,15 +170,18 @@ impl JobInputs {
     async fn input_here(&self, from: NodeId, id: JobId, fence: Fence) -> Result<AttemptInput, InputError> {
         let running = {
             let ledger = self.node.ledger.read();
+            // Any trusted node serves external workers, and any node may be asked to serve the far end of a copy.
             let running = ledger.running_job(id, fence).filter(|(job, node)| {
-                [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind() == JobKind::Copy
+                let serves_external_worker = *node == NodeId::EXTERNAL_WORKER && !self.node.distrusts(from);
+                *node == from || serves_external_worker || job.spec.kind() == JobKind::Copy
             });
             running.map(|(job, node)| (job.clone(), node))
         };
         let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
         if job.spec.kind() == JobKind::Copy && from != node {
             let mut access = self.secrets.access(&job, Some(from));
-            let input = copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Far).await?;
+            let input =
+                copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Far(from)).await?;
             self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
             return Ok(input);
         }

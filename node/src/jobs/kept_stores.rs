@@ -13,9 +13,12 @@ use relais_protocol::file::FileHash;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::kept::{KeepIn, StoreUse};
 use relais_protocol::message::AttemptInput;
+use relais_protocol::node::NodeRow;
+use relais_protocol::queue::covers;
 use relais_protocol::record::Record;
 use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::Mono;
+use relais_protocol::worker_limits::WorkerLimits;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
 use relais_workflow::Versions;
@@ -173,7 +176,8 @@ impl KeptStores {
         for used in Used::all(&ledger).filter(|used| ledger.state_of_work(used.run).is_none()) {
             let name = &used.store.connection;
             // The secrets stay on the dispatcher if it can do the work.
-            let is_for_node = sees(&ledger, from, name) && (from == self.node.id || !sees(&ledger, self.node.id, name));
+            let is_for_node =
+                may_clean(&ledger, from, name) && (from == self.node.id || !sees(&ledger, self.node.id, name));
             if !is_for_node || waiting.get(&used.name()).is_some_and(|since| now.since(*since) < RETRY_MS) {
                 continue;
             }
@@ -209,4 +213,20 @@ impl KeptStores {
 
 fn sees(ledger: &Ledger, node: NodeId, connection: &str) -> bool {
     ledger.node(node).is_some_and(|row| !row.facts.witness && row.has_labels(&labels_for(ledger, connection)))
+}
+
+/// A node with limits only gets the credentials of a store that the work it runs could use anyway.
+fn may_clean(ledger: &Ledger, node: NodeId, connection: &str) -> bool {
+    let is_allowed = |limits: &WorkerLimits| {
+        let stored = ledger.document(&DocumentKind::Connection.named(connection));
+        let is_for_its_queues = stored.is_some_and(|(_, stored)| covers(&limits.queues, &stored.queues));
+        is_for_its_queues && limits.allows_labels(labels_for(ledger, connection).keys())
+    };
+    sees(ledger, node, connection) && ledger.node(node).and_then(NodeRow::limits).is_none_or(is_allowed)
+}
+
+/// Returns whether a node may delete the document with this name, because it could have deleted the files.
+pub(crate) fn may_forget(ledger: &Ledger, node: NodeId, document: &str) -> bool {
+    let used = Used::all(ledger).find(|used| used.name() == document);
+    used.is_none_or(|used| ledger.state_of_work(used.run).is_none() && may_clean(ledger, node, &used.store.connection))
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use relais_api::backend::OutputQuery;
 use relais_host::failure::OutputFailed;
 use relais_protocol::codec;
-use relais_protocol::ids::NodeId;
+use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::message::CONTROL_BYTES_MAX;
 use relais_transport::Purpose;
 use relais_worker::output::{Chunk, Output, Source};
@@ -114,6 +114,15 @@ impl JobOutput {
         }
         let query = codec::decode(QUERY_FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
         Ok(codec::encode(QUERY_FORMAT, &self.read_here(query).await?).into())
+    }
+
+    /// Returns the jobs whose output a request stores, or `None` if it reads output or can't be decoded.
+    pub(crate) fn jobs_written_by(request: &[u8]) -> Option<Vec<JobId>> {
+        match *request.first()? {
+            requests::REQUEST_FORMAT => requests::is_sorting(request).then(Vec::new),
+            copies::COPY_FORMAT => copies::jobs_written_by(request),
+            _ => None,
+        }
     }
 
     async fn read_here(&self, q: OutputQuery) -> Result<Chunk, String> {

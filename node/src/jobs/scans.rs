@@ -11,6 +11,7 @@ use relais_core::ledger::Ledger;
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::{Fields, Owner, field};
+use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
 use relais_protocol::schedule::{Schedule, ScheduleName};
@@ -139,6 +140,38 @@ pub(crate) fn last_arrival(ledger: &Ledger, workflow: &str) -> Option<UnixMs> {
     ledger.document(&arrival_id(workflow)).map(|(row, _)| row.updated_at)
 }
 
+/// Returns the changes with which a scan records what it found. Their contents are placeholders.
+pub(crate) fn changes(watch: &Watch, scan: &ScanSpec) -> Vec<DocumentChange> {
+    let put = |id| DocumentChange::put(id, String::new(), Some(Owner::Schedule(watch.workflow.clone())));
+    vec![put(arrival_id(&watch.workflow)), put(seen_id(watch, scan))]
+}
+
+/// Returns the record that starts the run for a file.
+fn trigger(watch: &Watch, scan: &ScanSpec, file: &NewFile, job: JobId) -> Result<Record, String> {
+    let name = ScheduleName::parse(&watch.workflow)?;
+    let mut params: Value = serde_json::from_str(&watch.params).map_err(|error| error.to_string())?;
+    params[&watch.param] = file.path.as_str().into();
+
+    let key = format!("{}/{}", seen_id(watch, scan).name, file.hash);
+    let fields = Fields::of(field::Params(params.to_string())).with(field::Key((key, 0)));
+    Ok(Record::ScheduleTriggered { by: format!("files/{name}"), name, job, fields })
+}
+
+/// Returns whether `job` is a scan that would propose this record for some file.
+pub(crate) fn may_start(job: &Job, record: &Record) -> bool {
+    let expected = || {
+        let Record::ScheduleTriggered { job: run, fields, .. } = record else { return None };
+        let Ok(Payload::Scan(scan)) = Payload::parse(&job.spec.payload) else { return None };
+        let watch = job.role().watch()?;
+
+        let params: Value = serde_json::from_str(fields.params()?).ok()?;
+        let (_, hash) = fields.key()?.0.split_once('/')?;
+        let file = NewFile { path: params[&watch.param].as_str()?.to_owned(), hash: hash.to_owned() };
+        trigger(watch, &scan, &file, *run).ok()
+    };
+    expected().as_ref() == Some(record)
+}
+
 /// Starts the runs for what a scan has found, and adds their files to the list `seen`.
 pub(crate) async fn start_runs(
     node: &Node,
@@ -148,18 +181,13 @@ pub(crate) async fn start_runs(
     mut seen: String,
 ) -> Result<(), String> {
     let (Some(watch), Ok(Payload::Scan(scan))) = (&task.watch, Payload::parse(&task.payload)) else { return Ok(()) };
-    let (name, list) = (ScheduleName::parse(&watch.workflow)?, seen_id(watch, &scan));
+    let list = seen_id(watch, &scan);
     let propose = async |record| match client.clone().propose(vec![record]).await {
         Ok(mut committed) => Ok(committed.outcomes.each.pop()),
         Err(error) => Err(error.to_string()),
     };
-    for NewFile { path, hash } in &found.files {
-        let mut params: Value = serde_json::from_str(&watch.params).map_err(|error| error.to_string())?;
-        params[&watch.param] = path.as_str().into();
-        let fields =
-            Fields::of(field::Params(params.to_string())).with(field::Key((format!("{}/{hash}", list.name), 0)));
-        let (job, by) = (new_job_id(&node.clock), format!("files/{name}"));
-        match propose(Record::ScheduleTriggered { name: name.clone(), job, by, fields }).await? {
+    for file @ NewFile { path, hash } in &found.files {
+        match propose(trigger(watch, &scan, file, new_job_id(&node.clock))?).await? {
             Some(Outcome::Submitted { .. }) => seen.extend([hash, "\n"]),
             // The file waits for a later scan.
             Some(Outcome::Refused(Refusal::Overlaps(_))) => break,

@@ -119,6 +119,10 @@ impl Backend for ApiBackend {
         self.0.replica.has_ledger()
     }
 
+    fn is_worker_only(&self) -> bool {
+        self.0.node.is_worker_only
+    }
+
     fn forward_request(
         &self,
         request: ForwardedRequest,

@@ -1,6 +1,8 @@
-//! Passes messages of other nodes to the services.
+//! Passes messages of other nodes to the services. Those of a worker-only node must first pass its [rights](super::worker_rights).
 
-use crate::base::node::Node;
+mod from_workers;
+
+use crate::base::node::{Node, Relayed};
 use crate::cluster::certificate_request::JoinReply;
 use crate::cluster::replica_check;
 use crate::jobs::files;
@@ -49,13 +51,16 @@ fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
 impl Inbound for NodeInbound {
     fn datagram(&self, from: NodeId, bytes: Bytes) {
         let Some(services) = self.0.upgrade() else { return };
+        let is_trusted = !services.node.distrusts(from);
         match decode::<Datagram>(&bytes, DATAGRAM_BYTES_MAX) {
-            Ok(Datagram::Heartbeat(heartbeat)) if heartbeat.from == from => services.node.election.heartbeat(heartbeat),
+            Ok(Datagram::Heartbeat(heartbeat)) if is_trusted && heartbeat.from == from => {
+                services.node.election.heartbeat(heartbeat)
+            }
             Ok(Datagram::Links(links)) => {
                 services.node.network.links.write().reported(services.node.clock.mono(), from, links)
             }
             Ok(Datagram::Gossip(gossip)) => services.gossip.receive(from, gossip),
-            Ok(Datagram::Relayed { from: origin, to, bytes }) if to == services.node.id => {
+            Ok(Datagram::Relayed { from: origin, to, bytes }) if is_trusted && to == services.node.id => {
                 services.gossip.receive(origin, bytes)
             }
             Ok(Datagram::Relayed { from: origin, to, .. }) if origin == from => services.relay_datagram(to, bytes),
@@ -69,6 +74,9 @@ impl Inbound for NodeInbound {
         let services = self.0.upgrade();
         async move {
             let services = services.ok_or_else(|| "the node is stopping".to_owned())?;
+            if services.node.distrusts(from) {
+                return services.on_worker_request(from, purpose, request).await;
+            }
             match purpose {
                 Purpose::Journal | Purpose::Snapshot if services.node.is_worker_only => Err(WORKER_ONLY.to_owned()),
                 Purpose::Journal | Purpose::Snapshot => services.on_journal_call(from, request).await,
@@ -82,7 +90,7 @@ impl Inbound for NodeInbound {
                 },
                 Purpose::Api => encode(&services.on_call(from, decode::<Call>(&request, CALL_BYTES_MAX)?).await),
                 Purpose::Output => services.output.answer(&request).await,
-                Purpose::Relay => services.node.relay(request).await,
+                Purpose::Relay => services.node.relay(Relayed::read(request)?).await,
                 Purpose::Gossip => Err("gossip travels by datagram".to_owned()),
             }
         }
@@ -92,7 +100,7 @@ impl Inbound for NodeInbound {
     fn stream(&self, from: NodeId, purpose: Purpose, send: FrameSender, recv: FrameReceiver) {
         match self.0.upgrade() {
             Some(services) if purpose == Purpose::Api => {
-                drop(services.node.runtime.clone().spawn(services.forwarding.clone().answer(send, recv)))
+                drop(services.node.runtime.clone().spawn(services.forwarding.clone().answer(from, send, recv)))
             }
             _ => tracing::debug!(%from, ?purpose, "refused a stream with an unexpected purpose"),
         }
@@ -115,7 +123,8 @@ impl Inbound for NodeInbound {
     }
 
     fn identity_refused(&self, by: NodeId, refusal: Refusal, reason: &str) {
-        let Some(services) = self.0.upgrade() else { return };
+        // Believing it would make this node exit.
+        let Some(services) = self.0.upgrade().filter(|services| !services.node.distrusts(by)) else { return };
         match refusal {
             Refusal::Removed => services.removal.learned(&format!("`{}` says so", services.node.name_of(by))),
             _ => services.duplicate_guard.original_runs(by, reason),

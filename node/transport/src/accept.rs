@@ -94,6 +94,7 @@ async fn exchange_hellos(
         return Err((None, HandshakeError { refusal: Refusal::OtherNode, reason }));
     };
     let peer = certified.1;
+    shared.note_certificate(peer, connection);
     let known = |error| (Some(peer), error);
     let (theirs, send) = handshake::receive_hello(connection).await.map_err(known)?;
     let own = shared.hello();

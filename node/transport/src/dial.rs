@@ -193,6 +193,7 @@ pub(super) async fn complete_handshake(
     peer: NodeId,
     connection: &Connection,
 ) -> Result<(), HandshakeError> {
+    shared.note_certificate(peer, connection);
     let own = shared.hello();
     let theirs = handshake::send_hello(connection, &own).await.inspect_err(|error| {
         if matches!(error.refusal, Refusal::Copied | Refusal::Removed) {

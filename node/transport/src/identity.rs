@@ -14,6 +14,7 @@ mod http;
 mod token;
 
 pub(crate) use ca::has_issued;
+pub(crate) use ca::is_worker_only;
 pub use ca::{ClusterCa, NodeCert, NodeKey, Validity, is_reserved, node_of_certificate, public_key_of, server_name};
 pub use http::HttpCert;
 pub use token::{ApiToken, JoinToken, SecretHash, TokenError};

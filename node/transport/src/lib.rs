@@ -257,6 +257,17 @@ impl Net {
         connections::refuse_removed(&self.inner.shared, removed);
     }
 
+    /// Adds nodes that are worker-only although their certificates may not say so, because an earlier version issued them.
+    pub fn note_worker_only(&self, nodes: &BTreeSet<NodeId>) {
+        self.inner.shared.worker_only.write().extend(nodes);
+    }
+
+    /// Returns whether a node is worker-only, according to its certificate or [`Net::note_worker_only`].
+    #[must_use]
+    pub fn is_worker_only(&self, node: NodeId) -> bool {
+        self.inner.shared.worker_only.read().contains(&node)
+    }
+
     /// Refuses nodes that don't know these rules, from now on, and closes their connections.
     pub fn require_rules(&self, rules: u16) {
         connections::require_rules(&self.inner.shared, rules);

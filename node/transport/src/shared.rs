@@ -28,6 +28,8 @@ pub(super) struct Shared {
     pub(super) gateway: RwLock<Option<NodeId>>,
     /// Nodes that were removed from the cluster.
     pub(super) removed: RwLock<BTreeSet<NodeId>>,
+    /// The nodes that are known to be worker-only. A node never stops being one.
+    pub(super) worker_only: RwLock<BTreeSet<NodeId>>,
     /// The rules that a peer must know.
     pub(super) required_rules: AtomicU16,
     /// Notified after each change of `links`.
@@ -57,12 +59,21 @@ impl Shared {
             dialled_at: RwLock::default(),
             gateway: RwLock::default(),
             removed: RwLock::default(),
+            worker_only: RwLock::default(),
             required_rules: AtomicU16::new(0),
             changes: watch::Sender::new(()),
             counters: Counters::default(),
             refusals,
             main_runtime,
             net_runtime,
+        }
+    }
+
+    /// Remembers whether the peer's certificate says that it is worker-only. Call this before passing on anything from the peer.
+    pub(super) fn note_certificate(&self, peer: NodeId, connection: &quinn::Connection) {
+        let chain = crate::tls::chain_of(connection).unwrap_or_default();
+        if chain.first().is_some_and(|leaf| crate::identity::is_worker_only(leaf)) {
+            self.worker_only.write().insert(peer);
         }
     }
 

@@ -18,9 +18,11 @@ use crate::fitness::Unfitness;
 use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
+use crate::spec::Labels;
 use crate::time::UnixMs;
 use crate::{
     deploy, failure_streak, grant, limits, link, pace, probation, run, service, step, trial, units, usage, watch,
+    worker_limits,
 };
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
@@ -325,4 +327,10 @@ fields! {
     pub Followed(()) as followed, since MissingWork, of [JobSpec];
     /// Of missed times: those that need an alert. The schedule's log doesn't store this.
     pub MissedRuns(run::MissedRuns) as missed_runs, since MissingWork, of [Firing];
+    /// Of a worker-only node: the work that it may receive. Of a join token: the same for the nodes that it admits.
+    pub WorkerLimits(worker_limits::WorkerLimits) as worker_limits, since UntrustedWorkers, of [NodeRow Token];
+    /// Of a reserved node: the labels of its first start. They replace those that it reports later.
+    pub JoinedLabels(Labels) as joined_labels, since UntrustedWorkers, of [NodeRow];
+    /// Of requirements during placement: the nodes that are limited to other queues.
+    pub ClosedNodes(Vec<NodeId>) as closed_nodes, since UntrustedWorkers, of [Requires];
 }

@@ -31,10 +31,13 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          held_for_peer followed",
     ),
     ("NodeFacts", "units images unhealthy unfit"),
-    ("NodeRow", "deadline worker_only failure_streaks ephemeral unheard probations draining_since"),
+    (
+        "NodeRow",
+        "deadline worker_only failure_streaks ephemeral unheard probations draining_since worker_limits joined_labels",
+    ),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots ceiling"),
     ("QueueRow", "set_at paused_by_queue_admin"),
-    ("Requires", "resources image task container confined failed_on excluded_nodes"),
+    ("Requires", "resources image task container confined failed_on excluded_nodes closed_nodes"),
     ("Retry", "from_start"),
     (
         "Schedule",
@@ -48,7 +51,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined \
          last_success_time",
     ),
-    ("Token", "queues worker_only grants person ephemeral creator"),
+    ("Token", "queues worker_only grants person ephemeral creator worker_limits"),
     ("Webhook", "url_secret sealed secret_name"),
 ];
 

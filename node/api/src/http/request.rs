@@ -9,6 +9,7 @@ use relais_protocol::guard::Premise;
 use relais_protocol::ids::{AuditId, JobId};
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::{Grant, Person, TokenRole};
 use relais_protocol::trace::Trace;
@@ -52,6 +53,9 @@ pub(crate) struct CallerDetails {
     /// Whether the caller has shown the secret of a data directory in place of a token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) owns_data_dir: bool,
+    /// The token itself. Only a worker-only node sends it, because it has to prove who the caller is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bearer: Option<Plaintext>,
     /// The address of the client.
     pub(crate) address: Option<IpAddr>,
     /// The id of the request's entry in the audit trail. A request that is forwarded twice has one entry.

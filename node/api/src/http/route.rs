@@ -36,6 +36,15 @@ impl Route {
     pub(crate) fn manages_tokens(&self) -> bool {
         self.path.starts_with("/v1/tokens") || self.path.starts_with("/v1/logins")
     }
+
+    pub(crate) fn removes_node(&self) -> bool {
+        matches!(self.id, "removeNode" | "deleteNode")
+    }
+
+    /// Returns whether a worker-only node can forward it. That includes the local routes that such a node has no right to carry out.
+    pub(crate) fn can_be_delegated(&self) -> bool {
+        !self.is_local || self.is_batch || self.removes_node() || self.id == "drillNode"
+    }
 }
 
 /// The permission that a caller needs for a route.

@@ -28,7 +28,7 @@ pub(crate) struct GrantSpec {
 }
 
 /// Reads a limit. An empty list is refused, since it could be taken for no limit.
-fn items<T>(
+pub(super) fn items<T>(
     list: Option<&[String]>,
     pointer: &str,
     parse: impl Fn(&str) -> Result<T, String>,

@@ -1,12 +1,12 @@
 //! The clients of a benchmark. Each submits to another node. All jobs have the same label, and an idempotency key, so
 //! that repeated requests create no duplicates.
 
-use crate::args::{ClientOptions, TOOL_LABEL};
+use crate::args::TOOL_LABEL;
 use crate::bench::QUEUE;
 use crate::failure::Failure;
+use crate::peers::Peers;
 use futures::future::try_join_all;
 use relais_client::types::BatchResults;
-use relais_client::url::Address;
 use relais_client::{Client, Request, types};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
@@ -23,16 +23,12 @@ pub(super) struct LoadClients {
 }
 
 impl LoadClients {
-    /// Creates `count` clients. Each prefers another one of `nodes`. If that is empty, they use the addresses of
-    /// `options`.
-    pub(super) fn new(options: &ClientOptions, nodes: &[Address], count: u16) -> Result<Self, Failure> {
-        let client = |index: usize| match nodes.get(index % nodes.len().max(1)) {
-            Some(node) => {
-                let others = nodes.iter().filter(|other| *other != node);
-                let addr = std::iter::once(node).chain(others).cloned().collect();
-                ClientOptions { addr, ..options.clone() }.client()
-            }
-            None => options.client(),
+    /// Creates `count` clients. Each prefers a different node.
+    pub(super) fn new(peers: &Peers, retry_for: Duration, count: u16) -> Result<Self, Failure> {
+        let client = |index: usize| {
+            let mut addresses = peers.addresses().to_vec();
+            addresses.rotate_left(index % peers.addresses().len());
+            peers.client(addresses, retry_for)
         };
         let clients = (0..usize::from(count)).map(client).collect::<Result<Vec<_>, _>>()?;
         let label = format!("{:x}", relais_host::entropy::random_u64());

@@ -5,6 +5,7 @@ use crate::doctor::{Finding, PROBE_TIMEOUT};
 use crate::failure::Failure;
 use crate::nodes::describe_suspension;
 use crate::output::humanize::{format_ms, plural};
+use crate::peers;
 use futures::{StreamExt, stream};
 use relais_client::url::Address;
 use relais_client::{Client, Request, Response, types};
@@ -37,6 +38,7 @@ pub(super) async fn check_nodes(
         .await;
     findings.extend(nodes.iter().filter_map(check_node_status));
     findings.extend(nodes.iter().flat_map(check_suspensions));
+    findings.extend(nodes.iter().filter_map(check_worker_limits));
     let differences: Vec<_> = probes.iter().filter_map(|(name, _, ms)| Some((name.clone(), (*ms)?))).collect();
     let uncompared: Vec<&str> = probes.iter().filter(|(.., ms)| ms.is_none()).map(|(name, ..)| name.as_str()).collect();
     let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
@@ -60,6 +62,19 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
         Finding::warning(format!("node {name}"), detail, next)
     };
     node.suspended.iter().map(finding).collect()
+}
+
+/// Ephemeral nodes are left out, because they are added to take whatever work is waiting.
+fn check_worker_limits(node: &types::Node) -> Option<Finding> {
+    let receives_everything = node.worker_only && !node.ephemeral && !node.reserved && node.queues.is_none();
+    receives_everything.then(|| {
+        Finding::warning(
+            format!("node {}", node.name),
+            "is a remote worker that can receive any job, along with that job's secrets",
+            "run `relais leave --purge` there, and rejoin with a token from `relais token create --worker-only --reserved`; \
+             use `--queue '*'` instead if it is meant to run everything",
+        )
+    })
 }
 
 fn check_node_status(node: &types::Node) -> Option<Finding> {
@@ -102,7 +117,7 @@ async fn check_node(
     };
     let clock = Clock::new();
     let sent = clock.unix();
-    let response = match options.client_of(address.clone()) {
+    let response = match peers::probe_client(options, node, &address) {
         Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await.map_err(Failure::from),
         Err(failure) => Err(failure),
     };
@@ -244,6 +259,15 @@ mod tests {
         let findings = check_suspensions(&parse(json!({"name": "b", "suspended": [{"queue": "etl", "failures": 7}]})));
         assert_eq!(findings[0].level, Level::Warning);
         assert!(findings[0].detail.starts_with("suspended for the queue `etl`, after 7 "), "{findings:?}");
+    }
+
+    #[test]
+    fn a_remote_worker_without_limits_is_pointed_out() {
+        let is_named = |node: Value| check_worker_limits(&parse(node)).is_some();
+        assert!(is_named(json!({"worker_only": true})));
+        assert!(!is_named(json!({"worker_only": false})));
+        assert!(!is_named(json!({"worker_only": true, "reserved": true})));
+        assert!(!is_named(json!({"worker_only": true, "queues": ["*"]})));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The clients of a drill. Each submits one small job after another, and retries it at the next node until one
 //! acknowledges it.
 
-use crate::args::{ClientOptions, TOOL_LABEL};
+use crate::args::TOOL_LABEL;
 use crate::failure::Failure;
-use relais_client::url::Address;
+use crate::peers::Peers;
 use relais_client::{Client, Request, types};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
@@ -50,15 +50,15 @@ pub(super) struct LoadClients {
 }
 
 impl LoadClients {
-    /// Starts `count` clients that submit to `nodes` in turn.
-    pub(super) fn start(options: &ClientOptions, nodes: &[Address], count: u16) -> Result<Self, Failure> {
+    /// Starts `count` clients that submit to the nodes in turn.
+    pub(super) fn start(peers: &Peers, count: u16) -> Result<Self, Failure> {
         let label = format!("{:x}", relais_host::entropy::random_u64());
         let (local, stop) = (LocalSet::new(), Rc::new(Cell::new(false)));
         let observations = Rc::new(RefCell::new(Observations { label: label.clone(), ..Observations::default() }));
         let mut tasks = Vec::new();
         for number in 0..count {
             let nodes: Result<Vec<Client>, Failure> =
-                nodes.iter().map(|node| options.client_of(node.clone())).collect();
+                peers.addresses().iter().map(|node| peers.client(vec![node.clone()], Duration::ZERO)).collect();
             let client = LoadClient {
                 nodes: nodes?,
                 label: label.clone(),

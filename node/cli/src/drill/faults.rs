@@ -4,7 +4,6 @@ use crate::drill::FaultKind;
 use crate::failure::Failure;
 use crate::output::Printer;
 use crate::output::progress::Progress;
-use relais_client::url::Address;
 use relais_client::{Client, Request, types};
 use relais_protocol::time::duration_text;
 use serde_json::json;
@@ -75,19 +74,13 @@ impl<'a> FaultInjector<'a> {
         Self { client, kind, node, duration, printer }
     }
 
-    /// Returns the HTTP addresses of all nodes.
-    pub(super) async fn node_addresses(&self) -> Result<Vec<Address>, Failure> {
+    /// Returns all nodes, after checking that the target of the drill is among them.
+    pub(super) async fn nodes(&self) -> Result<Vec<types::Node>, Failure> {
         let nodes: Vec<types::Node> = self.client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?;
         if let Some(name) = self.node.as_ref().filter(|name| !nodes.iter().any(|node| node.name == **name)) {
             return Err(Failure::Usage(format!("there is no node `{name}`; `relais nodes` lists them")));
         }
-        let addresses: Vec<Address> = nodes.iter().filter_map(|node| self.client.address_of(node)).collect();
-        if addresses.is_empty() {
-            return Err(Failure::Local(
-                "the HTTP address of no node is known; start the nodes with --advertise-http".to_owned(),
-            ));
-        }
-        Ok(addresses)
+        Ok(nodes)
     }
 
     /// Injects the fault `rounds` times.

@@ -12,6 +12,7 @@ use super::peer::Peer;
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message};
 use relais_protocol::codec::{self, CodecError};
+use relais_protocol::ids::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -84,39 +85,57 @@ impl foca::Codec<Peer> for Wire {
     }
 }
 
-/// A well-formed datagram, without its members.
+/// A well-formed datagram.
 #[derive(Debug)]
-pub(super) struct Packet {
+pub(super) struct Packet<'a> {
     /// Sender, receiver and kind of the message.
     pub(super) header: Header<Peer>,
-    /// The status updates in it.
-    pub(super) updates: Vec<StatusUpdate>,
+    /// The news about members; `None` if this kind of message has no such list.
+    members: Option<Vec<Member<Peer>>>,
+    /// The status updates in it, each with its encoding.
+    pub(super) updates: Vec<(StatusUpdate, &'a [u8])>,
+}
+
+/// Returns a datagram with only the news about the nodes that `keep` accepts.
+pub(super) fn filter(bytes: &[u8], keep: impl Fn(NodeId) -> bool) -> Result<Vec<u8>, WireError> {
+    let Packet { header, members, updates } = inspect(bytes)?;
+    let mut kept = Vec::with_capacity(bytes.len());
+    put(&header, &mut kept)?;
+
+    if let Some(mut members) = members {
+        members.retain(|member| keep(member.id().node));
+        kept.put_u16(members.len() as u16);
+        members.iter().try_for_each(|member| put(member, &mut kept))?;
+    }
+    for (_, encoded) in updates.iter().filter(|(update, _)| keep(update.node)) {
+        kept.put_u16(encoded.len() as u16);
+        kept.put_slice(encoded);
+    }
+    Ok(kept)
 }
 
 /// Decodes a whole datagram.
-pub(super) fn inspect(bytes: &[u8]) -> Result<Packet, WireError> {
+pub(super) fn inspect(bytes: &[u8]) -> Result<Packet<'_>, WireError> {
     if bytes.len() > PACKET_BYTES_MAX {
         return Err(WireError::TooLong(bytes.len()));
     }
     let mut rest = bytes;
     let header: Header<Peer> = take(&mut rest)?;
-    match header.message {
-        Message::Announce | Message::TurnUndead if rest.is_empty() => {}
+    let members = match header.message {
+        Message::Announce | Message::TurnUndead if rest.is_empty() => None,
         Message::Announce | Message::TurnUndead => return Err(WireError::WrongLength),
-        Message::Broadcast => {}
+        Message::Broadcast => None,
         _ => {
             let count = rest.try_get_u16().map_err(|_| WireError::WrongLength)?;
-            for _ in 0..count {
-                take::<Member<Peer>>(&mut rest)?;
-            }
+            Some((0..count).map(|_| take(&mut rest)).collect::<Result<_, _>>()?)
         }
-    }
+    };
     let mut updates = Vec::new();
     while !rest.is_empty() {
         let length = usize::from(rest.try_get_u16().map_err(|_| WireError::WrongLength)?);
         let (update, after) = rest.split_at_checked(length).ok_or(WireError::WrongLength)?;
-        updates.push(StatusUpdate::read(update)?);
+        updates.push((StatusUpdate::read(update)?, update));
         rest = after;
     }
-    Ok(Packet { header, updates })
+    Ok(Packet { header, members, updates })
 }

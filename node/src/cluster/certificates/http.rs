@@ -6,8 +6,7 @@ use relais_host::config::StartConfig;
 use relais_host::network::ip_addresses;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
-use relais_protocol::time::UnixMs;
-use relais_transport::identity::{HttpCert, Identity, is_reserved};
+use relais_transport::identity::{HttpCert, is_reserved};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -46,7 +45,8 @@ impl Certificates {
     pub(super) async fn renew_http(&self) -> Result<(), String> {
         let (identity, now) = (self.identity(), self.node.clock.unix());
         let addresses = ip_addresses().into_iter().take(ADDRESSES_MAX).map(|ip| ip.to_string());
-        let names: BTreeSet<String> = self.http_names.iter().cloned().chain(addresses).collect();
+        let wanted: BTreeSet<String> = self.http_names.iter().cloned().chain(addresses).collect();
+        let names = &wanted - &self.names_withheld_from(self.node.id);
         let is_good = |http: &HttpCert| {
             names.is_subset(&http.names)
                 && !is_due(http.validity, self.node.id, now)
@@ -58,7 +58,7 @@ impl Certificates {
         let folder = self.node.folders.identity();
         let request = on_disk(&folder, move |folder| HttpCert::request(folder, &names)).await?;
         let certificate = match identity.ca.can_sign() {
-            true => sign(&identity, self.node.id, &request, now)?,
+            true => self.sign_http(self.node.id, &request)?,
             false => self.request_http(request).await?,
         };
         let issuer = identity.trusted().find(|ca| ca.has_issued(&certificate));
@@ -83,7 +83,7 @@ impl Certificates {
 
     /// Answers another node that asks for a certificate of its HTTP API.
     pub(crate) fn http_reply(&self, from: NodeId, request: &[u8]) -> ControlAnswer {
-        match sign(&self.identity(), from, request, self.node.clock.unix()) {
+        match self.sign_http(from, request) {
             Ok(certificate) => ControlAnswer::HttpCertificate(certificate),
             Err(error) => ControlAnswer::Refused(error),
         }
@@ -100,11 +100,27 @@ impl Certificates {
             tracing::warn!("the HTTP API has no certificate yet; it will get one from a voter");
         }
     }
-}
 
-fn sign(identity: &Identity, node: NodeId, request: &[u8], now: UnixMs) -> Result<Vec<u8>, String> {
-    let certificate = identity.ca.certify_http(node, request, now, CERTIFICATE_DAYS);
-    certificate.map(|certificate| certificate.to_vec()).map_err(text)
+    fn sign_http(&self, node: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
+        let (withheld, now) = (self.names_withheld_from(node), self.node.clock.unix());
+        let certificate = self.identity().ca.certify_http(node, request, &withheld, now, CERTIFICATE_DAYS);
+        certificate.map(|certificate| certificate.to_vec()).map_err(text)
+    }
+
+    /// A worker-only node gets no certificate for the names of trusted nodes, because it could use that to collect their tokens.
+    fn names_withheld_from(&self, node: NodeId) -> BTreeSet<String> {
+        let ledger = self.node.ledger.read();
+        let is_worker_only = if node == self.node.id { self.node.is_worker_only } else { self.node.distrusts(node) };
+        if !is_worker_only {
+            return BTreeSet::new();
+        }
+
+        let trusted = ledger.nodes().filter(|row| !row.is_worker_only());
+        let host = |url: &str| Some(reqwest::Url::parse(url).ok()?.host_str()?.to_owned());
+        let names = trusted.flat_map(|row| [host(&row.facts.http), Some(row.name.clone())]).flatten();
+        let is_local = |name: &String| name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        names.filter_map(|name| valid_name(&name)).filter(|name| !is_local(name)).collect()
+    }
 }
 
 #[cfg(test)]

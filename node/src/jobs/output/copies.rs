@@ -80,6 +80,15 @@ enum CopyReply {
     Read(Option<CopiedChunk>),
 }
 
+/// See [`JobOutput::jobs_written_by`].
+pub(super) fn jobs_written_by(request: &[u8]) -> Option<Vec<JobId>> {
+    match codec::decode(COPY_FORMAT, request, OUTPUT_BYTES_MAX).ok()? {
+        CopyRequest::Store(parts) => Some(parts.iter().map(|part| part.job).collect()),
+        CopyRequest::Want(_) => Some(Vec::new()),
+        CopyRequest::Read(_) => None,
+    }
+}
+
 impl JobOutput {
     /// Answers a request about copies.
     pub(super) async fn answer_copy_request(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {

@@ -37,6 +37,11 @@ pub(super) struct Sorting {
     pub(super) settings: u64,
 }
 
+/// Returns whether a request only asks where output belongs.
+pub(super) fn is_sorting(request: &[u8]) -> bool {
+    matches!(codec::decode(REQUEST_FORMAT, request, OUTPUT_BYTES_MAX), Ok(Request::Sort(_)))
+}
+
 impl JobOutput {
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,

@@ -2,6 +2,8 @@
 //!
 //! The only name in a node's certificate is `node-<id>.<cluster id, 32 hex digits>.relais`.
 
+/// The organizational unit in the certificates of worker-only nodes.
+const WORKER_ONLY_UNIT: &str = "worker-only";
 use super::{IdentityError, sha256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -166,7 +168,25 @@ impl ClusterCa {
         now: UnixMs,
         days: u32,
     ) -> Result<NodeCert, IdentityError> {
-        self.sign(cluster, node, &read_request(request)?.public_key, now, u64::from(days))
+        self.issue(node_params(cluster, node, now, days)?, &read_request(request)?.public_key).map(NodeCert)
+    }
+
+    /// Like [`ClusterCa::admit`], but the certificate says that the node is worker-only. Its peers then know that even if they
+    /// haven't read the ledger yet.
+    ///
+    /// # Errors
+    /// See [`ClusterCa::admit`].
+    pub fn admit_worker_only(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        request: &[u8],
+        now: UnixMs,
+        days: u32,
+    ) -> Result<NodeCert, IdentityError> {
+        let mut params = node_params(cluster, node, now, days)?;
+        params.distinguished_name.push(DnType::OrganizationalUnitName, WORKER_ONLY_UNIT);
+        self.issue(params, &read_request(request)?.public_key).map(NodeCert)
     }
 
     /// Issues a certificate for a key of this process.
@@ -181,25 +201,11 @@ impl ClusterCa {
         now: UnixMs,
         days: u32,
     ) -> Result<NodeCert, IdentityError> {
-        self.sign(cluster, node, &key.0, now, u64::from(days))
+        self.issue(node_params(cluster, node, now, days)?, &key.0).map(NodeCert)
     }
 
-    fn sign(
-        &self,
-        cluster: ClusterId,
-        node: NodeId,
-        key: &impl PublicKeyData,
-        now: UnixMs,
-        days: u64,
-    ) -> Result<NodeCert, IdentityError> {
-        let mut params = params(&format!("relais node {node}"), now, days)?;
-        let san = server_name(cluster, node).try_into().map_err(IdentityError::Make)?;
-        params.subject_alt_names = vec![SanType::DnsName(san)];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(params, key).map(NodeCert)
-    }
-
-    /// Issues a certificate for the HTTP API of `node` from a certificate signing request (DER), with the names in it.
+    /// Issues a certificate for the HTTP API of `node` from a certificate signing request (DER), with the names in it
+    /// except those in `withheld`.
     ///
     /// # Errors
     /// If the request can't be parsed, its signature is wrong, or it has no name or one that belongs to nodes; or if
@@ -208,13 +214,19 @@ impl ClusterCa {
         &self,
         node: NodeId,
         request: &[u8],
+        withheld: &BTreeSet<String>,
         now: UnixMs,
         days: u32,
     ) -> Result<CertificateDer<'static>, IdentityError> {
         let request = read_request(request)?;
-        let names = request.params.subject_alt_names;
+        let mut names = request.params.subject_alt_names;
+        names.retain(|name| match name {
+            SanType::DnsName(name) => !withheld.contains(&name.as_str().trim_end_matches('.').to_ascii_lowercase()),
+            SanType::IpAddress(ip) => !withheld.contains(&ip.to_canonical().to_string()),
+            _ => true,
+        });
         let is_allowed = |name: &SanType| match name {
-            SanType::DnsName(name) => !is_reserved(name.as_str()),
+            SanType::DnsName(name) => !is_reserved(name.as_str()) && !name.as_str().contains('*'),
             SanType::IpAddress(_) => true,
             _ => false,
         };
@@ -347,6 +359,20 @@ fn params(common_name: &str, now: UnixMs, days: u64) -> Result<CertificateParams
     params.not_before = epoch + Duration::from_millis(now.0.saturating_sub(BACKDATED_MS));
     params.not_after = epoch + Duration::from_millis(now.plus(days * DAY_MS).0);
     Ok(params)
+}
+
+fn node_params(cluster: ClusterId, node: NodeId, now: UnixMs, days: u32) -> Result<CertificateParams, IdentityError> {
+    let mut params = params(&format!("relais node {node}"), now, u64::from(days))?;
+    let san = server_name(cluster, node).try_into().map_err(IdentityError::Make)?;
+    params.subject_alt_names = vec![SanType::DnsName(san)];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    Ok(params)
+}
+
+/// Returns whether a certificate (DER) was issued to a worker-only node.
+pub(crate) fn is_worker_only(certificate: &[u8]) -> bool {
+    let Ok(parsed) = parse(certificate) else { return false };
+    parsed.subject().iter_organizational_unit().any(|unit| unit.as_str().is_ok_and(|unit| unit == WORKER_ONLY_UNIT))
 }
 
 fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, IdentityError> {

@@ -100,7 +100,11 @@ fn only_the_certificate_of_the_http_api_has_names_of_a_users_choice() {
     let request = |names: &[&str]| {
         HttpCert::request(folder.path(), &names.iter().map(|name| (*name).to_owned()).collect()).unwrap()
     };
-    let certify = |names: &[&str]| made.ca.certify_http(made.node, &request(names), NOW, 90);
+    let withheld = ["voter.example".to_owned(), "10.9.9.9".to_owned()].into();
+    let certify = |names: &[&str]| made.ca.certify_http(made.node, &request(names), &withheld, NOW, 90);
+    let without_voter = certify(&["plant.example", "Voter.Example", "10.9.9.9"]).unwrap();
+    assert_eq!(ca::names_of_certificate(&without_voter), ["plant.example".to_owned()].into());
+    assert!(certify(&["*.example"]).is_err(), "a wildcard would cover the withheld name");
     let names = ["10.0.0.5", "::1", "db-1.example.com", "localhost"];
     let saved = HttpCert::save(folder.path(), certify(&names).unwrap(), &made.ca).unwrap();
     assert_eq!(saved.names.iter().map(String::as_str).collect::<Vec<_>>(), names);
@@ -169,4 +173,14 @@ fn certificates_can_be_read_back_from_pem() {
     let der = NodeCert::from_pem(&made.certificate.to_pem()).unwrap();
     assert_eq!(der, made.certificate);
     assert!(made.certificate.to_pem().lines().all(|line| line.len() <= 64));
+}
+
+#[test]
+fn a_certificate_says_whether_its_node_is_worker_only() {
+    let (ca, request) =
+        (ClusterCa::create(CLUSTER, NOW).unwrap(), NodeKey::generate().unwrap().signing_request().unwrap());
+    let worker = ca.admit_worker_only(CLUSTER, NodeId(2), &request, NOW, 30).unwrap();
+
+    assert!(is_worker_only(&worker.0) && !is_worker_only(&ca.admit(CLUSTER, NodeId(2), &request, NOW, 30).unwrap().0));
+    assert_eq!(node_of_certificate(&worker.0), Some((CLUSTER, NodeId(2))));
 }

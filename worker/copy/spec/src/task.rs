@@ -61,6 +61,9 @@ pub struct FarEnd {
     pub connection: String,
     /// The labels of the nodes that may use the connection and its secrets.
     pub nodes: BTreeMap<String, String>,
+    /// The job's queue, which those nodes must be allowed to work for.
+    #[serde(default)]
+    pub queue: String,
 }
 
 /// One attempt of one shard of a copy.

@@ -121,6 +121,9 @@ impl Ledger {
         if let Some(confinement) = self.confinement(queue) {
             requires.to_mut().fields.set(confinement);
         }
+        if let Some(closed) = self.nodes_closed_to(queue) {
+            requires.to_mut().fields.set(closed);
+        }
         requires
     }
 

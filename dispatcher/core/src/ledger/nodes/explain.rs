@@ -8,7 +8,7 @@ use relais_protocol::failure_streak::Verdict;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::node::{NODE_LABEL, NodeRow, NodeState};
 use relais_protocol::probation::Grounds;
 use relais_protocol::size::{cores_text, rough_bytes_text};
 use relais_protocol::spec::Requires;
@@ -93,7 +93,8 @@ impl Ledger {
         if self.nodes.matching(requires).next().is_some() {
             return None;
         }
-        if let Some(why) = self.why_no_node_confines(requires) {
+        if let Some(why) = self.why_no_node_confines(requires).or_else(|| why_limits_prevent(requires, accepting_work))
+        {
             return Some(why);
         }
         if let Some(node) = requires.node {
@@ -254,6 +255,25 @@ impl Ledger {
             None => format!("no single suitable node has {} free", describe(requires)),
         }
     }
+}
+
+/// Returns `None` unless a node would match, but for the limits of its join token.
+fn why_limits_prevent(requires: &Requires, accepting_work: &[&NodeRow]) -> Option<String> {
+    let would_match = |row: &NodeRow| {
+        let mut without_limits = row.clone();
+        without_limits.fields.remove::<field::WorkerLimits>();
+        is_match(&without_limits, requires)
+    };
+    let row = accepting_work.iter().find(|row| row.limits().is_some() && would_match(row))?;
+
+    let name = &row.name;
+    Some(if requires.fields.closed_nodes().is_some_and(|closed| closed.contains(&row.id)) {
+        format!("node {name} would be suitable, but its join token limits it to other queues")
+    } else {
+        format!(
+            "node {name} would be suitable, but it is reserved for work that requires the label {NODE_LABEL}={name} or another of its labels"
+        )
+    })
 }
 
 fn labels(requires: &Requires) -> String {

@@ -1,6 +1,7 @@
-//! Admits nodes that show a join token. A token can be limited to worker-only or to ephemeral nodes.
+//! Admits nodes that show a join token. A token can admit only worker-only or ephemeral nodes, and limit their work.
 
 use crate::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::node::NodeRow;
 use relais_protocol::record::{Join, Outcome, Refusal};
@@ -36,13 +37,18 @@ impl Ledger {
     }
 
     fn admit_and_mark(&mut self, join: Join, mark: impl FnOnce(&mut NodeRow)) -> Outcome {
+        let limits = self.valid_join_token(&join).and_then(|token| token.fields.worker_limits()).cloned();
+        // Public keys are no secret, so a repeated join must not change a node that exists already.
+        let is_settled = self.entry_has(Feature::UntrustedWorkers) && self.nodes().any(|row| row.name == join.name);
         let outcome = self.admit_with_token(join);
 
         let stamp = self.stamp();
         if let Outcome::Joined { node } = outcome
+            && !is_settled
             && let Some(row) = self.nodes.change(node, stamp)
         {
             mark(row);
+            row.fields.extend(limits.map(field::WorkerLimits));
             self.inherit_overrides(node);
         }
         outcome

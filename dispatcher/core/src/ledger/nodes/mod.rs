@@ -25,10 +25,10 @@ use relais_protocol::fields::{Fields, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::Job;
-use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
+use relais_protocol::node::{NODE_LABEL, NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
-use relais_protocol::spec::{OnDisconnect, Requires};
+use relais_protocol::spec::{OnDisconnect, QueueName, Requires};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_protocol::units::Units;
@@ -304,7 +304,7 @@ impl Nodes {
     }
 }
 
-/// Returns whether a node matches the required node, kind, image, labels and confinement.
+/// Returns whether a node matches the required node, kind, image, labels and confinement, and its limits allow the work.
 pub(in crate::ledger) fn is_match(row: &NodeRow, requires: &Requires) -> bool {
     if requires.kind.as_ref().is_some_and(|kind| !row.facts.kinds.contains(kind)) {
         return false;
@@ -312,12 +312,20 @@ pub(in crate::ledger) fn is_match(row: &NodeRow, requires: &Requires) -> bool {
     requires.node.is_none_or(|node| node == row.id)
         && requires.fields.excluded_nodes().is_none_or(|excluded| !excluded.contains(&row.id))
         && meets_confinement(row, requires)
+        && is_within_limits(row, requires)
         && requires.fields.image().is_none_or(|image| row.allows_image(image))
         && requires
             .labels
             .iter()
             .filter(|_| !is_planted("labels-ignored"))
             .all(|(key, value)| row.label(key) == Some(value))
+}
+
+fn is_within_limits(row: &NodeRow, requires: &Requires) -> bool {
+    let Some(limits) = row.limits() else { return true };
+
+    let is_closed = requires.fields.closed_nodes().is_some_and(|closed| closed.contains(&row.id));
+    !is_closed && (requires.node.is_some() || limits.allows_labels(requires.labels.keys()))
 }
 
 fn meets_confinement(row: &NodeRow, requires: &Requires) -> bool {
@@ -359,6 +367,12 @@ impl Ledger {
 
         let (now, stamp) = (self.now(), self.stamp());
         if let Some(row) = self.nodes.change(node, stamp) {
+            if row.is_reserved() && row.fields.joined_labels().is_none() {
+                // The name is the one label that the cluster can verify.
+                let mut labels = facts.labels.clone();
+                labels.insert(NODE_LABEL.to_owned(), row.name.clone());
+                row.fields.set(field::JoinedLabels(labels));
+            }
             row.incarnation = incarnation;
             row.facts = facts;
             row.node_state = NodeState::Online;
@@ -467,6 +481,13 @@ impl Ledger {
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&NodeRow> {
         self.nodes.row(id)
+    }
+
+    /// Returns the nodes whose join tokens limit them to other queues.
+    pub(in crate::ledger) fn nodes_closed_to(&self, queue: &QueueName) -> Option<field::ClosedNodes> {
+        let is_closed = |row: &&NodeRow| row.limits().is_some_and(|limits| !limits.allows_queue(queue.as_str()));
+        let closed: Vec<NodeId> = self.nodes().filter(is_closed).map(|row| row.id).collect();
+        (!closed.is_empty()).then_some(field::ClosedNodes(closed))
     }
 
     /// Returns the attempts that run on a node.

@@ -11,6 +11,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::{QueueName, Requires};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -103,8 +104,8 @@ impl Ledger {
         let mut previous = None;
         while let Some((key, mut requires)) = self.queues.next_class(queue, previous) {
             previous = Some(key);
-            if let Some(confinement) = self.confinement(queue) {
-                Arc::make_mut(&mut requires).fields.set(confinement);
+            if let Cow::Owned(confined) = self.confined(queue, &requires) {
+                requires = Arc::new(confined);
             }
             if let Some(excluded) = self.exclusion(queue, &requires) {
                 Arc::make_mut(&mut requires).fields.set(excluded);

@@ -188,6 +188,8 @@ function Settings({ node }: { node: NodeRow }) {
           {node.voter ? ", voter" : ""}
           {node.worker_only ? ", worker-only" : ""}
           {node.ephemeral ? ", ephemeral" : ""}
+          {node.reserved ? ", reserved for work that asks for it" : ""}
+          {node.queues ? `, limited to ${node.queues.join(", ")}` : ""}
         </Fact>
         <Fact name="Slots">
           {count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span>

@@ -169,7 +169,7 @@ function ofTokens(tokens: Token[], again: () => void): Table {
     const [name, send] = [token.name ?? token.id, () => requestJson(`v1/tokens/${token.id}`, { method: "DELETE" })];
     const expires = token.expires_at === null ? "never" : <Ago at={token.expires_at} />;
     const role = token.worker_only
-      ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}`
+      ? `join, ${token.ephemeral ? "ephemeral" : "worker-only"}${token.reserved ? ", reserved" : ""}`
       : (token.role ?? token.kind);
     const grants = token.grants?.length ? describeGrants(token.grants) : token.queues?.join(", ");
     const limits = (

@@ -1,6 +1,7 @@
 //! Tests of datagrams: their encoding, and that a malformed one changes nothing.
 
 use super::*;
+use crate::base::membership::news_about;
 use crate::base::membership::node_status::StatusUpdate;
 use crate::base::membership::peer::Peer;
 use crate::base::membership::wire::{Wire, WireError, inspect};
@@ -28,7 +29,7 @@ fn settled() -> (TestCluster, Vec<u8>) {
     loop {
         assert!(cluster.step(end), "a datagram with a status");
         let wanted = cluster.in_flight.values().find(|(from, to, bytes)| {
-            let fresh = |bytes| inspect(bytes).is_ok_and(|p| p.updates.iter().any(|t| t.status.running == 77));
+            let fresh = |bytes| inspect(bytes).is_ok_and(|p| p.updates.iter().any(|(t, _)| t.status.running == 77));
             (*from, *to) == (NodeId(2), NodeId(1)) && fresh(bytes)
         });
         if let Some((_, _, bytes)) = wanted {
@@ -201,4 +202,23 @@ proptest! {
         }
         cluster.run(settle_ms);
     }
+}
+
+#[test]
+fn news_about_some_nodes_can_be_removed() {
+    let (_, bytes) = settled();
+    assert_eq!(news_about(&bytes, |_| true), Some(bytes.clone()));
+
+    let filtered = news_about(&bytes, |node| node != NodeId(2)).expect("a datagram");
+    assert!(inspect(&filtered).expect("it is well-formed").updates.iter().all(|(update, _)| update.node != NodeId(2)));
+
+    let about = |nodes: &[u32]| {
+        let mut bytes = header(Message::Ping(9));
+        bytes.extend((nodes.len() as u16).to_be_bytes());
+        for node in nodes {
+            Wire.encode_member(&Member::new(peer(*node), 7, State::Down), &mut bytes).expect("a member");
+        }
+        bytes
+    };
+    assert_eq!(news_about(&about(&[3, 4]), |node| node == NodeId(4)), Some(about(&[4])));
 }
