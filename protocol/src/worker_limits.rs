@@ -1,6 +1,6 @@
 //! The limits that a join token places on the worker-only nodes that it admits.
 
-use crate::queue::{QueuePattern, selects};
+use crate::queue_name::{QueuePattern, selects};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of the labels that describe a node's abilities. Many nodes share them, so they never single one out.

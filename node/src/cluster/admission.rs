@@ -161,6 +161,7 @@ impl Admission {
         let record = Self::record_of(join);
         let mut outcome = self.commit(record.clone()).await?;
         if outcome == Some(Outcome::Refused(Refusal::NameTaken)) {
+            self.check_may_replace(join)?;
             self.removal.clone().free_name(&join.name, join.fields.ephemeral().is_some()).await?;
             outcome = self.commit(record).await?;
         }
@@ -168,6 +169,25 @@ impl Admission {
         // The new node must get the CAs that the cluster trusts now.
         self.catch_up().await?;
         self.sign(node, join)
+    }
+
+    /// Taking a stopped node's name removes that node. A token for workers may only do that to a node of the kind that it admits.
+    fn check_may_replace(&self, join: &JoinRequest) -> Result<(), OperationFailed> {
+        let (ledger, name) = (self.node.ledger.read(), &join.name);
+        let secret_hash = SecretHash::of(&join.secret).0;
+        let token = ledger.tokens().find(|token| token.hash == secret_hash);
+        let Some((token, old)) = token.zip(ledger.nodes().find(|row| row.name == *name)) else {
+            return Err("the join token or the old node has just been removed; try again".into());
+        };
+
+        let is_alike = old.is_worker_only() && old.limits() == token.fields.worker_limits();
+        if token.fields.worker_only().is_none() || is_alike {
+            return Ok(());
+        }
+        Err(Refused(format!(
+            "the name `{name}` is taken by a node that this join token can't replace; use another --name, or ask the cluster \
+             admin to run `relais node delete {name}`"
+        )))
     }
 
     fn record_of(request: &JoinRequest) -> Record {

@@ -94,7 +94,10 @@ impl CopyTunnels {
         loop {
             let why = match self.choose(&far, confinement) {
                 None if self.choose(&far, None).is_some() => UNCONFINED.to_owned(),
-                None => "no such node is online".to_owned(),
+                None => {
+                    self.check_limits(&far)?;
+                    "no such node is online".to_owned()
+                }
                 Some(to) => {
                     let about = |why| format!("node `{}`: {why}", self.node.name_of(to));
                     match self.open(&Request { job, fence, from: self.node.id, to }).await {
@@ -114,6 +117,21 @@ impl CopyTunnels {
             progress.iter().for_each(|show| show(format!("waiting for {need}")));
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Fails if nodes see the far end, but none may work for this job. Waiting wouldn't change that.
+    fn check_limits(&self, far: &FarEnd) -> Result<(), Failure> {
+        let ledger = self.node.ledger.read();
+        let mut seeing = ledger.nodes().filter(|row| row.has_labels(&far.nodes)).peekable();
+        let Some(name) = seeing.peek().map(|row| row.name.clone()) else { return Ok(()) };
+        if seeing.any(|row| row.may_serve(&far.queue, &far.nodes)) {
+            return Ok(());
+        }
+        Err(Failure::Refused(format!(
+            "node `{name}` sees the connection `{}`, but its join token doesn't allow work from the queue `{}`; see `relais \
+             node show {name}`, and run the copy in one of its queues",
+            far.connection, far.queue
+        )))
     }
 
     /// Chooses a node that sees the far end, at random, so that copies spread and a broken node is passed over.

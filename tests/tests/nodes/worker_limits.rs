@@ -1,9 +1,12 @@
-//! What still works on a worker-only node now that the voters check everything it sends.
+//! What a worker-only node and its join token can and can't do through the ordinary commands.
 
-use super::worker_only::add;
+use super::worker_only::{add, plan_worker};
 use super::worker_rights::{require_tokens, status_at_worker, with_worker};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_request_through_a_worker_has_the_rights_of_its_token() {
@@ -84,6 +87,13 @@ fn a_limited_worker_scans_copies_keeps_files_and_leaves() {
         assert_eq!(cluster.nodes[0].relais(&["files", &step, "listed"]).stdout, format!("{name}\n").as_bytes());
     }
 
+    let waiting = cluster.nodes[0].relais(&["submit", "--require", "node=n2", "--", "true"]);
+    assert!(String::from_utf8_lossy(&waiting.stderr).contains("limits it to other queues"), "{waiting:?}");
+    let office = format!("path={}", cluster.folder().display());
+    cluster.nodes[0].relais(&["connections", "set", "office", "file", &office, "--node", "node=n1"]);
+    let copy = cluster.nodes[0].relais(&["copy", "plant:in/", "office:out/"]);
+    assert!(String::from_utf8_lossy(&copy.stderr).contains("doesn't allow work from the queue `default`"), "{copy:?}");
+
     let service =
         ["services", "set", "gauge", "--queue", "etl", "--require", "node=n2", "--healthy-for", "1s", "--wait"];
     assert!(cluster.nodes[0].relais(&[&service[..], &["--", "sleep", "600"]].concat()).status.success());
@@ -92,4 +102,20 @@ fn a_limited_worker_scans_copies_keeps_files_and_leaves() {
     let left = cluster.nodes[1].relais(&["leave", "--yes"]);
     assert!(left.status.success(), "{}", String::from_utf8_lossy(&left.stderr));
     assert!(cluster.nodes[0].read("/v1/audit").expect("the audit trail").to_string().contains("removeNode"));
+}
+
+#[test]
+fn a_token_for_workers_does_not_replace_a_stopped_voter() {
+    let mut cluster = Cluster::start(3, Options::default());
+    let mut usurper = plan_worker(&cluster);
+    usurper.join = usurper.join.take().map(|(_, token)| (cluster.nodes[0].quic.to_string(), token));
+    usurper.name.clone_from(&cluster.nodes[2].name);
+    cluster.nodes[2].stop(LIMIT);
+
+    usurper.start();
+    assert!(!usurper.reap(LIMIT).success());
+    assert!(usurper.log().contains("this join token can't replace"), "{}", usurper.log());
+
+    cluster.nodes[2].start();
+    cluster.await_whole();
 }

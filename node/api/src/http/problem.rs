@@ -502,7 +502,7 @@ impl Problem {
                  again later, or cancel the group"
             )),
             Refusal::NoNodeMatches => conflict(
-                "no available node meets the requirements of the job; GET /v1/nodes shows the slots and labels of all \
+                "no available node meets the requirements of the job; GET /v1/nodes shows the slots, labels and queues of all \
                  nodes"
                     .to_owned(),
             ),

@@ -67,7 +67,7 @@ impl<'a> Reviewer<'a> {
             warnings.push(Warning::new("/timeout", detail));
         }
         if options.requires != Requires::default() && !options.requires.is_external() {
-            let unmet = self.unmet_requirements(&options.requires);
+            let unmet = self.unmet_requirements(spec);
             warnings.extend(unmet.or_else(|| self.unenforced_memory(spec)));
         }
     }
@@ -121,7 +121,8 @@ impl<'a> Reviewer<'a> {
         warning
     }
 
-    fn unmet_requirements(&mut self, requires: &Requires) -> Option<Warning> {
+    fn unmet_requirements(&mut self, spec: &JobSpec) -> Option<Warning> {
+        let requires = &*self.ledger()?.needs_of(spec);
         if let Some((_, warning)) = self.requires.as_ref().filter(|(known, _)| known == requires) {
             return warning.clone();
         }

@@ -71,8 +71,11 @@ fn check_worker_limits(node: &types::Node) -> Option<Finding> {
         Finding::warning(
             format!("node {}", node.name),
             "is a remote worker that can receive any job, along with that job's secrets",
-            "run `relais leave --purge` there, and rejoin with a token from `relais token create --worker-only --reserved`; \
-             use `--queue '*'` instead if it is meant to run everything",
+            format!(
+                "run `relais node delete {}`, and let it join again with a token from `relais token create --worker-only \
+                 --reserved`; use `--queue '*'` instead if it is meant to run everything",
+                node.name
+            ),
         )
     })
 }

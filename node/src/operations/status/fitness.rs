@@ -57,7 +57,7 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
         if stalled.contains(&row.id) {
             warnings.push(format!("voter {name} is unfit, and a majority can't count on its journal; {advice}"));
         }
-        if let Some((key, value)) = row.ignored_labels().next() {
+        for (key, value) in row.ignored_labels() {
             warnings.push(format!(
                 "node {name} was started with the label {key}={value}, which is ignored because a reserved node can't change \
                  its own labels; to allow it, run `relais nodes set {name} label.{key}={value}`"
