@@ -165,6 +165,8 @@ pub enum Feature {
     TableLocks,
     /// Other nodes no longer trust a worker-only node, and its join token can limit the work that it receives.
     UntrustedWorkers,
+    /// Several queues can have a cursor with the same name, and artifacts are marked if they contain a secret.
+    Ownership,
 }
 
 impl Feature {
@@ -244,7 +246,8 @@ impl Feature {
             | Self::AtMostOnce
             | Self::MissingWork
             | Self::TableLocks
-            | Self::UntrustedWorkers => 9,
+            | Self::UntrustedWorkers
+            | Self::Ownership => 9,
         }
     }
 

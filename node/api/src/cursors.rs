@@ -29,16 +29,16 @@ pub(crate) struct SetCursorBody {
     value: Box<RawValue>,
 }
 
-fn stored(ledger: &Ledger, name: &str) -> Result<Option<Cursor>, Problem> {
-    Cursor::find(ledger, name).map_err(|why| Problem::new(ProblemKind::Internal, why))
+fn stored(ledger: &Ledger, slot: &str) -> Result<Option<Cursor>, Problem> {
+    Cursor::find(ledger, slot).map_err(|why| Problem::new(ProblemKind::Internal, why))
 }
 
 /// Calls `visit` for each cursor that the caller sees. There can be thousands, so the ledger is locked for one at a time.
 fn each_visible(backend: &dyn Backend, caller: &Caller, mut visit: impl FnMut(&Ledger, Cursor)) -> Result<(), Problem> {
-    let names: Vec<String> = Cursor::names(&backend.ledger()).map(str::to_owned).collect();
-    for name in names {
+    let slots: Vec<String> = Cursor::slots(&backend.ledger()).map(str::to_owned).collect();
+    for slot in slots {
         let ledger = backend.ledger();
-        let Some(cursor) = stored(&ledger, &name)? else { continue };
+        let Some(cursor) = stored(&ledger, &slot)? else { continue };
         if caller.may_use(&cursor.queue) && !cursor.is_replaced() {
             visit(&ledger, cursor);
         }
@@ -61,16 +61,28 @@ async fn advice(api: &Api, request: &Request) -> Result<String, Problem> {
 /// Returns the cursor in the path, if the caller may use it.
 async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Cursor, Problem> {
     let name = &request.object;
-    let found = stored(&api.backend.ledger(), name)?;
-    let Some(cursor) = found else {
+    let queue = request.query.one("queue")?;
+    let found = Cursor::all_named(&api.backend.ledger(), name);
+    let mut found = found.map_err(|why| Problem::new(ProblemKind::Internal, why))?;
+    found.retain(|cursor| queue.is_none_or(|queue| cursor.queue == queue));
+    if found.is_empty() {
         let advice = advice(api, request).await?;
-        let detail = format!("there is no cursor `{name}`. A cursor appears with the first run of its copy; {advice}");
+        let place = queue.map(|queue| format!(" in the queue `{queue:.64}`")).unwrap_or_default();
+        let detail =
+            format!("there is no cursor `{name}`{place}. A cursor appears with the first run of its copy; {advice}");
         return Err(freshness.not_found(Problem::new(ProblemKind::NotFound, detail)));
-    };
-
-    if !request.caller.may_use(&cursor.queue) {
-        return Err(queue_access::refused(&request.caller));
     }
+
+    found.retain(|cursor| request.caller.may_use(&cursor.queue));
+    if found.len() > 1 {
+        let queues: Vec<&str> = found.iter().map(|cursor| cursor.queue.as_str()).collect();
+        let detail = format!(
+            "the queues {} each have a cursor `{name}`; choose one with the parameter `queue` (--queue)",
+            queues.join(", ")
+        );
+        return Err(Problem::new(ProblemKind::Conflict, detail));
+    }
+    let cursor = found.pop().ok_or_else(|| queue_access::refused(&request.caller))?;
     // No copy reads its position any more, so a change would succeed without an effect.
     if cursor.is_replaced() {
         let detail = format!("a cursor with a name has taken the place of `{name}`; GET /v1/cursors lists all");
@@ -89,7 +101,7 @@ async fn find_to_change(api: &Api, request: &Request) -> Result<Cursor, Problem>
 /// once must not both succeed.
 fn premises_of(ledger: &Ledger, cursor: &Cursor, records: &[Record]) -> Result<Vec<Premise>, Problem> {
     // The ledger may have moved on since the caller's rights were checked.
-    if stored(ledger, &cursor.name)?.as_ref() != Some(cursor) {
+    if stored(ledger, cursor.slot())?.as_ref() != Some(cursor) {
         return Err(Refusal::PremiseChanged.into());
     }
 
@@ -127,6 +139,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         {
             queue_access::check_workflow(&backend.ledger(), &caller, name)?;
         }
+        cursors.sort_by(|one, other| (&one.name, &one.queue).cmp(&(&other.name, &other.queue)));
         Response::json(&CursorPage { cursors })
     };
     Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
@@ -169,7 +182,7 @@ async fn move_to(api: &Api, request: &Request, value: Option<String>) -> Handler
     let index = commit_change(api, &cursor, records).await?;
 
     let ledger = api.backend.ledger();
-    let view = match stored(&ledger, &cursor.name)? {
+    let view = match stored(&ledger, cursor.slot())? {
         Some(changed) if ledger.applied() >= index => CursorView::read(&ledger, changed),
         // A node that is behind must not answer with the old value.
         _ => {

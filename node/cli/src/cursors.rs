@@ -36,11 +36,7 @@ enum Command {
     List(Filter),
     /// Show a cursor and its copy
     #[command(after_help = "Example:\n  relais cursors show orders")]
-    Show {
-        /// The name of the cursor
-        #[arg(value_parser = definitions::name)]
-        name: String,
-    },
+    Show(Selector),
     /// Move a cursor back to copy data again, or forward to skip data
     #[command(
         after_help = "Examples:\n  relais cursors set orders 41000\n  relais cursors set inbox 2026-03-01T00:00:00Z"
@@ -68,10 +64,30 @@ struct Filter {
 }
 
 #[derive(clap::Args)]
-struct Target {
+struct Selector {
     /// The name of the cursor
     #[arg(value_parser = definitions::name)]
     name: String,
+    /// The queue that owns the cursor, if several queues have one with this name
+    #[arg(long, value_name = "NAME")]
+    queue: Option<String>,
+}
+
+impl Selector {
+    /// `action` is empty, or like `:set`.
+    fn path(&self, action: &str) -> String {
+        let mut query = Query::default();
+        if let Some(queue) = &self.queue {
+            query.append_pair("queue", queue);
+        }
+        query.path(&format!("/v1/cursors/{}{action}", self.name))
+    }
+}
+
+#[derive(clap::Args)]
+struct Target {
+    #[command(flatten)]
+    cursor: Selector,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -90,7 +106,7 @@ impl Cursors {
         match self.command.unwrap_or(Command::List(Filter { workflow: None })) {
             Command::List(filter) => list(printer, &client, filter.workflow.or(workflow)).await.map(|()| 0),
             _ if workflow.is_some() => Err(Failure::Usage("--workflow only filters the list; remove it".to_owned())),
-            Command::Show { name } => show(printer, &client, &name).await.map(|()| 0),
+            Command::Show(selector) => show(printer, &client, &selector).await.map(|()| 0),
             Command::Set { target, value } => Change::Set(value).make(printer, &client, target).await,
             Command::Reset(target) => Change::Reset.make(printer, &client, target).await,
             Command::Delete(target) => Change::Delete.make(printer, &client, target).await,
@@ -131,30 +147,34 @@ async fn list(printer: Printer, client: &Client, workflow: Option<String>) -> Re
             return Ok(());
         }
 
-        let mut table = Table::new(printer, &["NAME", "AT", "MOVED", "COMMIT", "SOURCE", "USED BY"]);
+        let has_several_queues = cursors.iter().any(|cursor| cursor.queue != cursors[0].queue);
+        let mut columns = vec!["NAME", "AT", "MOVED", "COMMIT", "SOURCE", "USED BY"];
+        columns.extend(has_several_queues.then_some("QUEUE"));
+        let mut table = Table::new(printer, &columns);
         for cursor in cursors {
             if let Some(problem) = &cursor.problem {
                 tell!("relais: warning: {}: {}", cursor.name, one_line(problem));
             }
-            table.row([
+            let cells = [
                 cursor.name.clone(),
                 position(cursor).to_owned(),
                 relative_time(cursor.moved_at.as_deref(), response.date),
                 commit_point(cursor),
                 cursor.source.clone(),
                 or_dash(used_by(cursor)),
-            ]);
+            ];
+            table.row(cells.into_iter().chain(has_several_queues.then(|| cursor.queue.clone())));
         }
         table.print()
     };
     printer.list(&response, "cursors", |cursor: &Cursor| cursor.name.clone(), print_table)
 }
 
-async fn show(printer: Printer, client: &Client, name: &str) -> Result<(), Failure> {
-    let response = client.send(&Request::get(format!("/v1/cursors/{name}"))).await?;
+async fn show(printer: Printer, client: &Client, selector: &Selector) -> Result<(), Failure> {
+    let response = client.send(&Request::get(selector.path(""))).await?;
     let cursor: Cursor = match printer.format {
         Format::Json | Format::Jsonl => return printer.json(&response),
-        Format::Quiet => return printer.line(name),
+        Format::Quiet => return printer.line(&selector.name),
         Format::Table => response.json()?,
     };
 
@@ -200,13 +220,13 @@ impl Change {
     }
 
     async fn make(self, printer: Printer, client: &Client, target: Target) -> Result<u8, Failure> {
-        let Target { name, yes } = target;
-        let path = format!("/v1/cursors/{name}");
+        let Target { cursor, yes } = target;
+        let (name, path) = (&cursor.name, cursor.path(""));
         let before: Cursor = client.send(&Request::get(&path).current()).await?.json()?;
         let (old, effect) = (position(&before), self.effect(&before));
         let (verb, request) = match &self {
-            Self::Set(value) => ("set", Request::post(path + ":set", json!({ "value": value }).to_string())),
-            Self::Reset => ("reset", Request::post(path + ":reset", "{}")),
+            Self::Set(value) => ("set", Request::post(cursor.path(":set"), json!({ "value": value }).to_string())),
+            Self::Reset => ("reset", Request::post(cursor.path(":reset"), "{}")),
             Self::Delete => ("delete", Request::delete(path)),
         };
 
@@ -223,7 +243,7 @@ impl Change {
             Self::Set(_) | Self::Reset => format!("at {}", position(&response.json::<Cursor>()?)),
             Self::Delete => "deleted".to_owned(),
         };
-        printer.changed(&response, &name, &one_line(&format!("{name} was at {old}, and is now {new}; {effect}")))?;
+        printer.changed(&response, name, &one_line(&format!("{name} was at {old}, and is now {new}; {effect}")))?;
         Ok(0)
     }
 }

@@ -31,7 +31,10 @@ pub(crate) async fn discover(node: Arc<Node>) {
 pub(crate) fn job_before(node: &Node, versions: &Versions, job: &Job, spec: &CopySpec) -> Option<JobId> {
     let source = || node.ledger.read();
     let name = cursors::name_of(&source, versions, job, spec)?;
-    let workflow_of = |job: &Job| job.role().step().map(|step| step.run.schedule.clone());
+    let definition_of = |job: &Job| {
+        let run = job.role().step().map(|step| &step.run).or(job.role().scheduled());
+        run.map(|run| run.schedule.clone())
+    };
     let turn = |job: &Job| (job.attempts.last().map(|attempt| attempt.started_at), job.id);
 
     let ledger = node.ledger.read();
@@ -40,7 +43,9 @@ pub(crate) fn job_before(node: &Node, versions: &Versions, job: &Job, spec: &Cop
         .flat_map(|row| ledger.running_on(row.id))
         .filter_map(|(id, fence)| ledger.running_job(id, fence));
     let is_rival = |other: &Job| {
-        let may_share = spec.cursor.is_some() || workflow_of(other) == workflow_of(job);
+        // A named cursor belongs to its queue, but follows a definition that moves to another one.
+        let is_same_definition = definition_of(job).is_some() && definition_of(other) == definition_of(job);
+        let may_share = is_same_definition || spec.cursor.is_some() && other.spec.queue == job.spec.queue;
         other.spec.kind() == JobKind::Copy && turn(other) < turn(job) && may_share
     };
     let rivals: Vec<Job> = running.filter(|(other, _)| is_rival(other)).map(|(other, _)| other.clone()).collect();

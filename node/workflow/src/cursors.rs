@@ -17,6 +17,7 @@ mod identity;
 mod moves;
 mod nothing_new;
 mod open;
+mod ownership;
 mod schedules;
 mod store;
 mod unconsumed;

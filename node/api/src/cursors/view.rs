@@ -16,14 +16,14 @@ pub(crate) struct CursorPage {
 #[schema(as = Cursor)]
 pub(crate) struct CursorView {
     /// Its name, or a label that begins with `unnamed-`.
-    name: String,
+    pub(super) name: String,
     /// Whether its copy gives it a name. Only then does it survive edits of the source and the target.
     named: bool,
     workflow: Option<String>,
     schedule: Option<String>,
     step: Option<String>,
-    /// A token needs this queue to see or change the cursor.
-    queue: String,
+    /// The queue that owns the cursor. Other queues can have cursors with the same name.
+    pub(super) queue: String,
     source: String,
     target: String,
     /// The column of `since`; null for files.

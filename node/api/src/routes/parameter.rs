@@ -108,6 +108,11 @@ pub(crate) const KEPT_BY: Parameter = parameter("step", "Only the files of this 
 pub(crate) const KEPT_PATH: Parameter = parameter("path", "The path of the file, as the list has it.", any_text);
 pub(crate) const CURSORS_OF: Parameter =
     parameter("workflow", "Only the cursors of the workflow or schedule with this name.", || named("QueueName"));
+pub(crate) const CURSOR_QUEUE: Parameter = parameter(
+    "queue",
+    "The queue that owns the cursor. Required if several of the token's queues have one with this name.",
+    || named("QueueName"),
+);
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
     "Show only this number of queues: first those with a job that no node fits, then those with the most jobs.",

@@ -1,5 +1,7 @@
 //! The routes of cursors. The tests play the parts of the dispatcher and the worker of a copy.
 
+mod ownership;
+
 use super::audit::with;
 use super::auth::token;
 use super::harness::TestServer;
@@ -21,14 +23,18 @@ fn copy_of_files() -> Value {
 
 /// Opens the cursor of a job, and returns the task of its attempt.
 fn begin(server: &TestServer, id: &Value) -> CopyTask {
+    try_begin(server, id).unwrap()
+}
+
+fn try_begin(server: &TestServer, id: &Value) -> Result<CopyTask, String> {
     let job = server.node.ledger().job(id.as_str().unwrap().parse().unwrap()).unwrap();
     let Ok(Payload::Copy(spec)) = Payload::parse(&job.spec.payload) else { panic!("{id} is no copy") };
     let mut task = CopyTask { job_id: job.id.to_string(), submitted_at: job.created_at, ..CopyTask::default() };
 
     let mut records = Vec::new();
-    cursors::open(&|| server.node.ledger(), &Versions::default(), &job, &spec, &mut task, &mut records).unwrap();
+    let opened = cursors::open(&|| server.node.ledger(), &Versions::default(), &job, &spec, &mut task, &mut records);
     server.node.apply(records);
-    task
+    opened.map(|()| task)
 }
 
 fn take_files(server: &TestServer, id: &Value) {

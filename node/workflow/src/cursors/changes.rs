@@ -56,7 +56,7 @@ fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
 
 fn workflows_with_cursors(source: &impl Source) -> BTreeSet<String> {
     let ledger = source.ledger();
-    Cursor::names(&ledger).filter_map(|name| Cursor::find(&ledger, name).ok()??.definition).collect()
+    Cursor::slots(&ledger).filter_map(|slot| Cursor::find(&ledger, slot).ok()??.definition).collect()
 }
 
 fn has_same_ends(one: Load<'_>, other: Load<'_>) -> bool {
@@ -103,7 +103,7 @@ fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
              run it once, and then use the same line here",
             other.cursor_line(twin.step, twin.copy, "")
         )),
-        Some(name) if shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
+        Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
             "the workflow `{workflow}` has the cursor `{name}` for another source or target, so each would skip what the \
              other has read; choose another name, unless this workflow replaces that one"
         )),

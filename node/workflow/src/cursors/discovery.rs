@@ -25,9 +25,9 @@ const RUNS_MAX: usize = 200;
 /// If a document of a cursor can't be read.
 pub fn discover(source: &impl Source, versions: &Versions) -> Result<Vec<Record>, String> {
     let mut known = BTreeSet::new();
-    let cursors: Vec<String> = Cursor::names(&source.ledger()).map(str::to_owned).collect();
-    for name in cursors {
-        known.extend(Cursor::find(&source.ledger(), &name)?.and_then(|cursor| cursor.definition));
+    let cursors: Vec<String> = Cursor::slots(&source.ledger()).map(str::to_owned).collect();
+    for slot in cursors {
+        known.extend(Cursor::find(&source.ledger(), &slot)?.and_then(|cursor| cursor.definition));
     }
 
     let definitions: Vec<ScheduleName> =

@@ -127,7 +127,7 @@ pub fn set(
     records.push(position.record(&key, cursor.owner()));
 
     // A copy that begins just now may write the next version, with the old key.
-    let version = ledger.next_version(&cursor_id(&cursor.name)) + 1;
+    let version = ledger.next_version(&cursor_id(cursor.slot())) + 1;
     records.push(Cursor { key, problem: None, ..cursor.clone() }.record(version));
     records.extend(remove_position(ledger, &cursor.key));
     Ok(records)
@@ -136,5 +136,5 @@ pub fn set(
 /// Returns the records that delete a named cursor. A copy with that name then begins anew.
 #[must_use]
 pub fn delete(ledger: &Ledger, cursor: &Cursor) -> Vec<Record> {
-    [remove(cursor_id(&cursor.name))].into_iter().chain(remove_position(ledger, &cursor.key)).collect()
+    [remove(cursor_id(cursor.slot()))].into_iter().chain(remove_position(ledger, &cursor.key)).collect()
 }

@@ -78,13 +78,17 @@ fn position_after(task: &CopyTask, result: &Value) -> Position {
 fn pending_of(ledger: &Ledger, job: &Job) -> Result<Option<(Cursor, Pending)>, String> {
     let Ok(Payload::Copy(copy)) = Payload::parse(&job.spec.payload) else { return Ok(None) };
     let Some(named) = copy.cursor else { return Ok(None) };
-    let Some(cursor) = Cursor::find(ledger, &named.name)? else { return Ok(None) };
 
     // An attempt that was given up may have read further than the one whose rows the run has used.
     let is_own = |pending: &Pending| {
         pending.position.job == Some(job.id.to_string()) && job.ended_by.map(|fence| fence.0) == Some(pending.fence)
     };
-    Ok(read(ledger, &pending_id(&cursor.key))?.filter(is_own).map(|pending| (cursor, pending)))
+    for cursor in Cursor::all_named(ledger, &named.name)? {
+        if let Some(pending) = read(ledger, &pending_id(&cursor.key))?.filter(is_own) {
+            return Ok(Some((cursor, pending)));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the records that are due once the merges of a load have ended. For each job whose data they all processed, that

@@ -1,8 +1,9 @@
 //! Gives the attempt of an incremental copy the position of its cursor.
 
 use super::adoption::{self, Past};
+use super::ownership::Lookup;
 use super::schedules::position_of;
-use super::store::{Cursor, Position, cursor_id, new_key, position_id, put, seen_id};
+use super::store::{Cursor, Position, cursor_id, free_slot, new_key, position_id, put, seen_id};
 use super::unconsumed;
 use super::user::User;
 use crate::definition::copy_step::CopyStep;
@@ -10,6 +11,7 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_copy_spec::{Commit, CopySpec, CopyTask, CursorTask};
 use relais_core::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 
@@ -41,7 +43,7 @@ impl Opened {
         let target = trial.describe(Cursor::default()).target;
         if target == self.cursor.target {
             // The first real run gets the same key for the same table, so it finds the position of the trial's load there.
-            return Ok(Cursor::find(ledger, &self.cursor.name)?.is_none());
+            return Ok(Cursor::find(ledger, self.cursor.slot())?.is_none());
         }
 
         // The other table can lie in the same database, beside the position of the real runs.
@@ -85,9 +87,10 @@ pub fn open(
     let mut changes = Vec::new();
 
     let mut opened = match (&spec.cursor, user.unnamed(&ledger)?) {
-        (Some(named), _) => match Cursor::find(&ledger, &named.name)? {
-            Some(cursor) => Opened::read(&ledger, cursor)?,
-            None => create(&ledger, &user, &named.name, &mut changes)?,
+        (Some(named), _) => match user.look_up(&ledger, &named.name)? {
+            Lookup::Found(cursor) => Opened::read(&ledger, *cursor)?,
+            Lookup::New => create(&ledger, &user, &named.name, &mut changes)?,
+            Lookup::Unclear => create_undecided(&ledger, &user, &named.name)?,
         },
         (None, Some(unnamed)) => Opened::read(&ledger, user.stored_cursor(&ledger)?.unwrap_or(unnamed))?,
         (None, None) => return without_cursor(&user, task),
@@ -142,14 +145,45 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
     Ok(())
 }
 
-fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record>) -> Result<Opened, String> {
-    // A restored cluster gets the same key again, and so finds the position in the target database.
-    let version = ledger.next_version(&cursor_id(name));
-    let described = user.describe(Cursor { name: name.to_owned(), ..Cursor::default() });
-    let key = new_key(&format!("{name} {version} {}", described.target));
-    let mut opened = Opened::read(ledger, Cursor { key: key.clone(), ..described })?;
+/// Returns a cursor that isn't stored yet, and has no position.
+fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, String> {
+    let own_slot = free_slot(ledger, name, user.job.spec.queue.as_str());
+    // A dispatcher of version 0.8 would only look in the first slot.
+    if own_slot.is_some() && !Feature::Ownership.is_in(ledger.rules()) {
+        return Err(format!(
+            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish the cluster's upgrade"
+        ));
+    }
 
-    let was_deleted = version > 1;
+    // A restored cluster gets the same key again, and so finds the position in the target database.
+    let described = user.describe(Cursor { name: name.to_owned(), own_slot, ..Cursor::default() });
+    let version = ledger.next_version(&cursor_id(described.slot()));
+    let key = new_key(&format!("{} {version} {}", described.slot(), described.target));
+    Ok(Cursor { key, ..described })
+}
+
+/// Creates a cursor that stops its copy until somebody has set it.
+fn create_undecided(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Opened, String> {
+    let fact =
+        format!("a cursor named `{name}` belongs to a copy in another queue, which may have delivered the same data");
+    // A stored question would also stop the real runs.
+    if user.is_trial() || user.spec.dry_run {
+        return Err(format!("{fact}; use that queue, or another cursor name"));
+    }
+
+    let queue = &user.job.spec.queue;
+    let problem = format!(
+        "{fact}; check what the destination contains, and run `relais cursors set {name} VALUE --queue {queue}`, or \
+         `relais cursors reset {name} --queue {queue}` to copy everything"
+    );
+    Opened::read(ledger, Cursor { problem: Some(problem), ..new_cursor(ledger, user, name)? })
+}
+
+fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record>) -> Result<Opened, String> {
+    let mut opened = Opened::read(ledger, new_cursor(ledger, user, name)?)?;
+    let key = opened.cursor.key.clone();
+
+    let was_deleted = ledger.next_version(&cursor_id(opened.cursor.slot())) > 1;
     match if was_deleted { Past::None } else { adoption::find(ledger, user, name)? } {
         Past::None => {}
         Past::InTarget => {
@@ -178,16 +212,11 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
     Ok(opened)
 }
 
-/// Refuses a named cursor that belongs to others, or whose position means nothing for this copy.
+/// Rejects a named cursor whose position means nothing for this copy.
 fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
-    let Cursor { name, queue, definition, column, .. } = &opened.cursor;
+    let Cursor { name, column, .. } = &opened.cursor;
     if !opened.cursor.is_named() {
         return Ok(());
-    }
-
-    let is_same_definition = definition.is_some() && *definition == user.definition && !user.is_trial();
-    if queue != user.job.spec.queue.as_str() && !is_same_definition {
-        return Err(format!("the cursor `{name}` belongs to a copy in another queue; choose another name"));
     }
 
     let [before, now] = [column.as_deref(), user.spec.since_column()]

@@ -1,12 +1,14 @@
 //! The documents of a cursor. All are of the kind `CopyMark`, and 0.7.0 wrote only the second and the third.
 //!
 //! ```text
-//!   cursor_NAME   what it is for, and its KEY
+//!   cursor_SLOT   what it is for, and its KEY
 //!   KEY           its position
 //!   seen_KEY      the files or the newest rows that it has passed; only the engine reads this text
 //!   pending_KEY   both of these, as they will be once later steps have succeeded
 //!   batch_KEY     the rows that it has passed, but that later steps haven't processed yet
 //! ```
+//!
+//! The first cursor with a name has that name as its SLOT, as in 0.8.0. Those of other queues get `NAME@QUEUE`.
 
 use relais_copy_spec::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
 use relais_core::ledger::Ledger;
@@ -21,6 +23,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const CURSOR_PREFIX: &str = "cursor_";
+/// No name can contain this character.
+const SLOT_SEPARATOR: char = '@';
 pub(super) const MARK: &str = "high_water_mark";
 
 /// A cursor, described by the copy that has used it last.
@@ -28,10 +32,17 @@ pub(super) const MARK: &str = "high_water_mark";
 pub struct Cursor {
     /// Its name, or its label if it has none.
     pub name: String,
+    /// Names its document if another queue's cursor had the name first. It stays the same when the cursor changes queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) own_slot: Option<String>,
     /// Names the other documents. A person who sets the cursor gives it a new key, so that no running copy can undo that.
     pub(super) key: String,
     /// The workflow or the schedule of the copy.
     pub definition: Option<String>,
+    /// When that definition was created, which tells it from a later one with the same name. It is 0 if the copy ran without
+    /// a stored definition. Version 0.8.0 didn't record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) defined_at: Option<UnixMs>,
     /// The step, if the copy belongs to a workflow.
     pub step: Option<String>,
     /// The queue of the copy. Its tokens may see and set the cursor.
@@ -104,8 +115,25 @@ pub(super) struct Pending {
     pub(super) warning: Option<String>,
 }
 
-pub(super) fn cursor_id(name: &str) -> DocumentId {
-    DocumentKind::CopyMark.named(&format!("{CURSOR_PREFIX}{name}"))
+pub(super) fn cursor_id(slot: &str) -> DocumentId {
+    DocumentKind::CopyMark.named(&format!("{CURSOR_PREFIX}{slot}"))
+}
+
+/// Returns the slot for a new cursor, or `None` if it can use its plain name.
+pub(super) fn free_slot(ledger: &Ledger, name: &str, queue: &str) -> Option<String> {
+    let is_taken = |slot: &str| ledger.document(&cursor_id(slot)).is_some();
+    let mut slot = format!("{name}{SLOT_SEPARATOR}{queue}");
+    // A queue returns to the slot of its deleted cursor, whose version shows that the copy has to start over.
+    let was_used = ledger.next_version(&cursor_id(&slot)) > 1;
+    if !is_taken(name) && !was_used {
+        return None;
+    }
+
+    // The cursor that was created in this slot may have moved to another queue.
+    while is_taken(&slot) {
+        slot.push(SLOT_SEPARATOR);
+    }
+    Some(slot)
 }
 
 pub(super) fn position_id(key: &str) -> DocumentId {
@@ -147,21 +175,39 @@ pub(super) fn remove(id: DocumentId) -> Record {
 }
 
 impl Cursor {
-    /// Returns the cursor with this name or label.
+    /// Returns the cursor in a slot. The slot of an unnamed cursor is its label.
     ///
     /// # Errors
     /// If its document can't be read.
-    pub fn find(ledger: &Ledger, name: &str) -> Result<Option<Self>, String> {
-        read(ledger, &cursor_id(name))
+    pub fn find(ledger: &Ledger, slot: &str) -> Result<Option<Self>, String> {
+        read(ledger, &cursor_id(slot))
     }
 
-    /// Returns the names and labels of all cursors, in their order.
-    pub fn names(ledger: &Ledger) -> impl Iterator<Item = &str> {
+    /// Returns the cursors of all queues that have this name or label.
+    ///
+    /// # Errors
+    /// If one of their documents can't be read.
+    pub fn all_named(ledger: &Ledger, name: &str) -> Result<Vec<Self>, String> {
+        let later = ledger.documents_with_prefix(cursor_id(&format!("{name}{SLOT_SEPARATOR}")));
+        let ids = [cursor_id(name)].into_iter().chain(later.map(|(row, _)| row.id.clone()));
+        let mut found: Vec<Self> = ids.filter_map(|id| read(ledger, &id).transpose()).collect::<Result<_, _>>()?;
+        found.retain(|cursor| cursor.name == name);
+        Ok(found)
+    }
+
+    /// Returns what identifies it in the whole cluster.
+    #[must_use]
+    pub fn slot(&self) -> &str {
+        self.own_slot.as_ref().unwrap_or(&self.name)
+    }
+
+    /// Returns the slots of all cursors, in their order.
+    pub fn slots(ledger: &Ledger) -> impl Iterator<Item = &str> {
         ledger.documents(DocumentKind::CopyMark).filter_map(|(row, _)| row.id.name.strip_prefix(CURSOR_PREFIX))
     }
 
     pub(super) fn all_unnamed(ledger: &Ledger) -> Result<Vec<Self>, String> {
-        let labels = Self::names(ledger).filter(|name| name.starts_with(UNNAMED_PREFIX));
+        let labels = Self::slots(ledger).filter(|name| name.starts_with(UNNAMED_PREFIX));
         labels.filter_map(|label| Self::find(ledger, label).transpose()).collect()
     }
 
@@ -190,13 +236,13 @@ impl Cursor {
     /// Returns the record that stores it as this version, unless a later one is there.
     pub(super) fn record(&self, version: u64) -> Record {
         let owner = self.owner().cloned().map(Owner::Schedule);
-        let change = DocumentChange::put(cursor_id(&self.name), json!(self).to_string(), owner);
+        let change = DocumentChange::put(cursor_id(self.slot()), json!(self).to_string(), owner);
         Record::DocumentChanged(Box::new(DocumentChange { version, ..change }))
     }
 
     /// Returns that record if the ledger has something else.
     pub(super) fn change(&self, ledger: &Ledger) -> Option<Record> {
-        let id = cursor_id(&self.name);
+        let id = cursor_id(self.slot());
         (ledger.own_document(&id) != Some(&json!(self).to_string())).then(|| self.record(ledger.next_version(&id)))
     }
 }

@@ -1,5 +1,6 @@
 //! The job that uses a cursor: a step, the run of a schedule, or a plain copy.
 
+use super::ownership::{self, Lookup};
 use super::store::{Cursor, Use, label_of};
 use super::{identity, schedules};
 use crate::definition::Workflow;
@@ -13,6 +14,8 @@ use relais_copy_spec::{CopySpec, End, Relation};
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::old_form::copy_mark_name;
+use relais_protocol::schedule::ScheduleName;
+use relais_protocol::time::UnixMs;
 use relais_spec::job::hash;
 use relais_spec::json::Json;
 use serde_json::{Value, json};
@@ -28,6 +31,8 @@ pub(super) struct User<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a CopySpec,
     pub(super) definition: Option<String>,
+    /// When that definition was created, if the job comes from the one that is stored now.
+    defined_at: Option<UnixMs>,
     /// The key that its cursor has without a name. A plain copy has none.
     pub(super) first_key: Option<String>,
     /// For a schedule: the document in which 0.7.0 expects the position.
@@ -50,6 +55,7 @@ impl<'a> User<'a> {
                 job,
                 spec,
                 definition: row.map(|row| row.schedule.name.to_string()),
+                defined_at: row.map(|row| row.created_at),
                 first_key: row.and_then(|row| schedules::key_of(row, &job.spec.payload)),
                 document_of_schedule: row.map(|row| copy_mark_name(row, &job.spec.payload)),
                 run: None,
@@ -67,10 +73,14 @@ impl<'a> User<'a> {
         let params = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(|_| unknown)?;
         let item = item_of(job).map_or("null", |(_, item)| item);
         let values = json!({"params": short_parts(params.text())?, "item": short_parts(item)?});
+
+        let name = ScheduleName::parse(&workflow.name).ok();
+        let created_at = name.and_then(|name| Some(source.ledger().schedule(&name)?.0.created_at));
         Ok(Self {
             job,
             spec,
             definition: Some(workflow.name.clone()),
+            defined_at: created_at.filter(|at| !run.is_trial() && *at <= run.created_at),
             first_key: Some(key),
             document_of_schedule: None,
             run: Some((run, workflow)),
@@ -95,15 +105,26 @@ impl<'a> User<'a> {
         self.paths_in(|copy| copy.cursor_name().unwrap_or_default().into())
     }
 
+    pub(super) fn look_up(&self, ledger: &Ledger, name: &str) -> Result<Lookup, String> {
+        ownership::look_up(ledger, name, &self.describe(Cursor::default()), self.spec.delivers())
+    }
+
+    fn named_cursor(&self, ledger: &Ledger, name: &str) -> Result<Option<Cursor>, String> {
+        Ok(match self.look_up(ledger, name)? {
+            Lookup::Found(cursor) => Some(*cursor),
+            Lookup::New | Lookup::Unclear => None,
+        })
+    }
+
     /// Returns its cursor, if it has one that is stored.
     pub(super) fn stored_cursor(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
         if let Some(named) = &self.spec.cursor {
-            return Cursor::find(ledger, &named.name);
+            return self.named_cursor(ledger, &named.name);
         }
         let Some(key) = self.first_key.as_ref().filter(|_| self.has_stored_definition(ledger)) else { return Ok(None) };
         let Some(unnamed) = Cursor::find(ledger, &label_of(key))? else { return Ok(None) };
         // An old run can be retried with the version from before the name.
-        let successor = unnamed.successors.get(&self.own_use.step).map(|name| Cursor::find(ledger, name));
+        let successor = unnamed.successors.get(&self.own_use.step).map(|name| self.named_cursor(ledger, name));
         Ok(successor.transpose()?.flatten().or(Some(unnamed)))
     }
 
@@ -117,11 +138,13 @@ impl<'a> User<'a> {
         self.run.as_ref().and_then(|(run, _)| run.spec.fields.trial()).is_some_and(|trial| trial.leaves_cursors)
     }
 
-    /// Anybody can try a file with the name of another team's workflow, and must not reach its cursors that way.
+    /// A trial or an old run can have the name of another team's workflow, and must not reach its cursors that way.
     pub(super) fn has_stored_definition(&self, ledger: &Ledger) -> bool {
         let Some((_, workflow)) = &self.run else { return self.definition.is_some() };
         let has_queue = |queue: &str| queue == self.job.spec.queue.as_str();
-        ledger.workflow(&workflow.name).is_some_and(|stored| !self.is_trial() || stored.job.queues().any(has_queue))
+        ledger
+            .workflow(&workflow.name)
+            .is_some_and(|stored| self.defined_at.is_some() || stored.job.queues().any(has_queue))
     }
 
     /// Returns the cursor that it has without a name. A cursor of 0.7.0 has no document of its own yet.
@@ -143,6 +166,7 @@ impl<'a> User<'a> {
             self.spec.export().map(|_| table.as_ref().map_or_else(|| "a query".to_owned(), |names| names.join(".")));
         Cursor {
             definition: self.definition.clone(),
+            defined_at: Some(self.defined_at.unwrap_or_default()),
             step: self.job.role().step().map(|step| step.name.clone()),
             queue: self.job.spec.queue.to_string(),
             source: in_words(&self.spec.from, rows),

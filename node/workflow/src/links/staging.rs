@@ -30,12 +30,13 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
     })
 }
 
-/// Warns if two workflows give the same name to the cursors of different copies. Returns the place in `own`, and the warning.
+/// Warns if two workflows give the same name to the cursors of different copies in one queue. Returns the place in `own`, and the warning.
 pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String, String)> {
     own.steps.iter().find_map(|step| {
         let copy = step.copy.as_ref()?;
         let name = copy.cursor_name().filter(|name| !name.contains(OPEN))?;
-        let mut theirs = other.steps.iter().filter_map(|step| step.copy.as_ref());
+        let mut theirs =
+            other.steps.iter().filter(|twin| twin.queue == step.queue).filter_map(|twin| twin.copy.as_ref());
         theirs.any(|twin| twin.cursor_name() == Some(name) && twin.ends != copy.ends).then(|| {
             let detail = format!(
                 "the workflow `{}` also has a cursor named `{name}`, so each would miss rows; choose another name",

@@ -83,6 +83,13 @@ impl Ledger {
         rows.filter_map(|row| Some((row, row.content.as_ref()?)))
     }
 
+    /// Like [`Ledger::documents`], for those whose name begins with that of `prefix`.
+    pub fn documents_with_prefix(&self, prefix: DocumentId) -> impl Iterator<Item = (&DocumentRow, &Document)> {
+        let rows = self.documents.rows.range(prefix.clone()..).map(|(_, row)| row);
+        let matching = rows.take_while(move |row| row.id.kind == prefix.kind && row.id.name.starts_with(&prefix.name));
+        matching.filter_map(|row| Some((row, row.content.as_ref()?)))
+    }
+
     /// Returns the version for the next change of a document.
     #[must_use]
     pub fn next_version(&self, id: &DocumentId) -> u64 {

@@ -273,3 +273,35 @@ async fn a_retry_reloads_rows_whose_cursor_still_waits_for_the_merge() {
     act(&server, &run, "retry").await;
     assert_eq!(work(&server, None), ["main.pull", "main.merge"]);
 }
+
+#[actix_web::test]
+async fn a_run_only_locks_tables_that_its_queue_can_reach() {
+    let server = with_database().await;
+    // A caller locks its child's table before the child's parameters have chosen the connection.
+    for (queue, caller) in [("shop", "stranger"), ("etl", "rival")] {
+        let database = json!({"type": "sqlite", "path": format!("/srv/{queue}.db"), "queues": [queue]});
+        send(&server, "PUT", &format!("connections/{queue}"), database).await;
+
+        let defaults = json!({"queue": queue});
+        let params = json!({"database": {"choices": [queue], "default": queue}});
+        let copy = json!({
+            "from": {"connection": queue, "table": "source"},
+            "to": {"connection": "${{ params.database }}", "table": "stage"},
+        });
+        let child = format!("{queue}-load");
+        put(&server, &child, json!({"defaults": defaults, "params": params, "steps": {"pull": {"copy": copy}}})).await;
+        let steps = json!({"load": {"workflow": child}, "merge": {"needs": ["load"], "command": ["true"]}});
+        put(&server, caller, json!({"defaults": defaults, "steps": steps})).await;
+    }
+
+    let copy = json!({"from": {"connection": "etl", "table": "source"}, "to": {"connection": "etl", "table": "stage"}});
+    let steps = json!({"pull": {"copy": copy}, "merge": {"needs": ["pull"], "command": ["true"]}});
+    put(&server, "main", json!({"defaults": {"queue": "etl"}, "steps": steps})).await;
+
+    for workflow in ["main", "stranger", "rival"] {
+        start(&server, workflow, "03-01T22:00").await;
+    }
+    let mut open = open_steps(&server);
+    open.sort();
+    assert_eq!(open, ["main.pull", "shop-load.pull"]);
+}

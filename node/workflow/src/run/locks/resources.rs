@@ -7,8 +7,11 @@ use crate::expression::{Expr, Fuel, Scope};
 use crate::run::clock;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
+use relais_core::ledger::Ledger;
+use relais_protocol::document::{Document, DocumentKind};
 use relais_protocol::job::Job;
 use relais_protocol::link::DEPTH_MAX;
+use relais_protocol::queue::selects;
 use relais_spec::json::Json;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +25,22 @@ const ITEMS_MAX: usize = 500;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Resource {
-    Table { connection: String, schema: String, name: String },
-    Cursor { queue: String, name: String },
-    Folder { connection: String, path: String },
+    Table {
+        connection: String,
+        schema: String,
+        name: String,
+        /// If the connection isn't known yet: those that the step's queue may use.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        among: Option<BTreeSet<String>>,
+    },
+    Cursor {
+        queue: String,
+        name: String,
+    },
+    Folder {
+        connection: String,
+        path: String,
+    },
 }
 
 impl Resource {
@@ -34,14 +50,42 @@ impl Resource {
         let name = parts.next().unwrap_or_default().to_owned();
         // The database decides which schema an unqualified name refers to.
         let schema = parts.next().filter(|schema| !schema.is_empty()).unwrap_or(ANY).to_owned();
-        Self::Table { connection: as_pattern(connection), schema, name }
+        Self::Table { connection: as_pattern(connection), schema, name, among: None }
+    }
+
+    /// Limits it to the connections that a queue may use. Otherwise a team could hold up another team's runs, or make their
+    /// retries reload, by naming a table that it can't even reach. Returns `None` if nothing is left.
+    fn within_reach(mut self, ledger: &Ledger, queue: &str) -> Option<Self> {
+        let is_open = |stored: &Document| selects(&stored.queues, queue);
+        match &mut self {
+            Self::Table { connection, among, .. } if connection.contains(ANY) => {
+                let usable = ledger.documents(DocumentKind::Connection).filter(|(_, stored)| is_open(stored));
+                let names = usable.map(|(row, _)| &row.id.name).filter(|name| could_match(connection, name));
+                let is_empty = among.insert(names.cloned().collect()).is_empty();
+                (!is_empty).then_some(self)
+            }
+            Self::Table { connection, .. } | Self::Folder { connection, .. } => {
+                let stored = ledger.document(&DocumentKind::Connection.named(connection));
+                stored.is_none_or(|(_, stored)| is_open(stored)).then_some(self)
+            }
+            Self::Cursor { .. } => Some(self),
+        }
     }
 
     /// Returns whether the two could be the same thing.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Table { connection, schema, name }, Self::Table { connection: c, schema: s, name: n }) => {
-                could_match(name, n) && could_match(schema, s) && could_match(connection, c)
+            (
+                Self::Table { connection, schema, name, among },
+                Self::Table { connection: c, schema: s, name: n, among: a },
+            ) => {
+                let could_share_connection = || match (among, a) {
+                    (Some(own), Some(other)) => !own.is_disjoint(other),
+                    (Some(own), None) => own.contains(c),
+                    (None, Some(other)) => other.contains(connection),
+                    (None, None) => could_match(connection, c),
+                };
+                could_match(name, n) && could_match(schema, s) && could_share_connection()
             }
             _ => self == other,
         }
@@ -99,12 +143,12 @@ impl Locks {
         let known = Known::of(workflow, run);
         // Two parents that shared a table would each block the other's children.
         let weakest = if calls_children { Mode::Exclusive } else { Mode::Shared };
-        locks.add_loads(workflow, run, &known, weakest);
+        locks.add_loads(source, workflow, run, &known, weakest);
 
         for (at, step) in workflow.steps.iter().enumerate() {
             if let Some(sql) = &step.sql {
                 for table in &sql.effects.deletes_from {
-                    locks.add_table(&known, step, [&sql.connection, table], weakest);
+                    locks.add_table(source, &known, step, [&sql.connection, table], weakest);
                 }
             }
             if let Some(Wait::Child(child)) = &step.wait
@@ -116,7 +160,7 @@ impl Locks {
         locks
     }
 
-    fn add_loads(&mut self, workflow: &Workflow, run: &Job, known: &Known, weakest: Mode) {
+    fn add_loads(&mut self, source: &impl Source, workflow: &Workflow, run: &Job, known: &Known, weakest: Mode) {
         let has_deferred_commit = workflow.loads().any(|load| load.copy.defers_commit());
         let is_restarted = run.rerun > 0 && super::undisturbed_since(run) == run.rerun;
 
@@ -133,14 +177,14 @@ impl Locks {
             };
 
             if load.copy.is_load() {
-                self.add_table(known, step, [&target.connection, &target.table], mode);
+                self.add_table(source, known, step, [&target.connection, &target.table], mode);
                 let name = table.rsplit('.').next().unwrap_or_default().to_lowercase();
                 self.legacy_names.extend(has_deferred_commit.then(|| format!("table {connection} {name}")));
             } else if !target.is_artifact {
                 let path = path.trim_end_matches('/').to_owned();
                 let legacy_connection = if connection.is_empty() { "null" } else { &connection };
                 self.legacy_names.insert(format!("folder {legacy_connection} {path}"));
-                self.add(Resource::Folder { connection, path }, mode);
+                self.add_reachable(source, step, Resource::Folder { connection, path }, mode);
             }
 
             if let Some(name) = load.copy.cursor_name().filter(|_| mode == Mode::ForCursor) {
@@ -164,7 +208,7 @@ impl Locks {
                 let known = Known { names: vec![("vars", workflow.vars.clone())] };
                 for load in workflow.loads().filter(|load| load.copy.is_load() && !load.has_consumers()) {
                     let target = &load.copy.target;
-                    self.add_table(&known, load.step, [&target.connection, &target.table], Mode::Exclusive);
+                    self.add_table(source, &known, load.step, [&target.connection, &target.table], Mode::Exclusive);
                 }
                 level.extend(spec.fields.links().into_iter().flat_map(|links| links.calls.clone()));
             }
@@ -178,9 +222,22 @@ impl Locks {
         locks
     }
 
-    fn add_table(&mut self, known: &Known, step: &Step, connection_and_table: [&str; 2], mode: Mode) {
+    fn add_table(
+        &mut self,
+        source: &impl Source,
+        known: &Known,
+        step: &Step,
+        connection_and_table: [&str; 2],
+        mode: Mode,
+    ) {
         for [connection, table] in known.for_each_item(step, connection_and_table) {
-            self.add(Resource::table(&connection, &table), mode);
+            self.add_reachable(source, step, Resource::table(&connection, &table), mode);
+        }
+    }
+
+    fn add_reachable(&mut self, source: &impl Source, step: &Step, resource: Resource, mode: Mode) {
+        if let Some(resource) = resource.within_reach(&source.ledger(), &step.queue) {
+            self.add(resource, mode);
         }
     }
 

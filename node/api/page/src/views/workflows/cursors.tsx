@@ -22,7 +22,8 @@ function positionOf({ value, problem, moved_at, set_by }: Cursor): string {
 }
 
 async function move(cursor: Cursor, action: "set" | "reset", body: object, onChange: () => void): Promise<string> {
-  const moved = await requestJson<Cursor>(`v1/cursors/${encodeURIComponent(cursor.name)}:${action}`, {
+  const query = new URLSearchParams({ queue: cursor.queue });
+  const moved = await requestJson<Cursor>(`v1/cursors/${encodeURIComponent(cursor.name)}:${action}?${query}`, {
     method: "POST",
     body,
   });
@@ -132,6 +133,7 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
             <small>schedule</small>
           </>
         )}
+        {cursor.queue !== "default" && <small>queue {cursor.queue}</small>}
       </td>
       <td>
         {may("submit", cursor.queue) && (
@@ -149,8 +151,11 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
   );
 }
 
-function matches({ name, workflow, schedule, source, target }: Cursor, search: string): boolean {
-  return [name, workflow, schedule, source, target].join(" ").toLowerCase().includes(search.trim().toLowerCase());
+function matches({ name, queue, workflow, schedule, source, target }: Cursor, search: string): boolean {
+  return [name, queue, workflow, schedule, source, target]
+    .join(" ")
+    .toLowerCase()
+    .includes(search.trim().toLowerCase());
 }
 
 export function CursorsView({ workflow }: { workflow?: string }) {
@@ -192,7 +197,7 @@ export function CursorsView({ workflow }: { workflow?: string }) {
           </thead>
           <tbody>
             {rows.slice(0, SHOWN).map((cursor) => (
-              <Row key={cursor.name} cursor={cursor} onChange={again} />
+              <Row key={`${cursor.queue}/${cursor.name}`} cursor={cursor} onChange={again} />
             ))}
           </tbody>
         </table>
