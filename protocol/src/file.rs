@@ -97,6 +97,11 @@ impl JobFile {
     /// The flag of a kept folder without files.
     pub const FOLDER: u32 = 0o40_000;
 
+    /// The flag of a kept file that was searched for the secrets of its attempt. Attempts without secrets don't set it.
+    pub const SEARCHED: u32 = 0o100_000;
+    /// The flag of a kept file in which that search found a secret.
+    pub const HAS_SECRET: u32 = 0o200_000;
+
     /// The path of an entry that stands for a set of files. No file can have it.
     pub const SET_PATH: &str = ".";
 
@@ -118,7 +123,25 @@ impl JobFile {
         self.mode & Self::FOLDER != 0
     }
 
-    /// Returns `mode` without those flags.
+    /// See [`Self::HAS_SECRET`].
+    #[must_use]
+    pub fn has_secret(&self) -> bool {
+        self.mode & Self::HAS_SECRET != 0
+    }
+
+    /// Returns whether it is known not to contain the secrets of the attempt that kept it.
+    #[must_use]
+    pub fn is_free_of_secrets(&self) -> bool {
+        self.size == 0 || self.mode & Self::SEARCHED != 0 && !self.has_secret()
+    }
+
+    /// Returns `mode` without the result of the search for secrets.
+    #[must_use]
+    pub fn unmarked_mode(&self) -> u32 {
+        self.mode & !(Self::SEARCHED | Self::HAS_SECRET)
+    }
+
+    /// Returns `mode` without any flags.
     #[must_use]
     pub fn permissions(&self) -> u32 {
         self.mode & 0o777

@@ -5,6 +5,7 @@
 //! begin, and a binary search checks them. The first [`HEAD_BYTES`] of a spelling are enough: from there the mask covers as
 //! many bytes as match, so a long secret is also masked if it breaks off.
 
+pub(crate) mod search;
 mod spellings;
 mod starts;
 pub mod traces;

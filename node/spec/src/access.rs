@@ -152,8 +152,23 @@ impl Access<'_> {
     /// # Errors
     /// If the connection is unknown, not allowed, or can't take files.
     pub fn require_store(&self, spec: &mut JobSpec, keep_in: &KeepIn) -> Result<(), SpecError> {
+        if self.ledger.settings().keep_in.as_ref() == Some(keep_in) {
+            return self.require_cluster_store(spec, keep_in);
+        }
         self.connection(spec, &keep_in.connection, "/keep_in")?;
         check_store(&self.find(&spec.queue, &DocumentKind::Connection.named(&keep_in.connection), "/keep_in")?)
+    }
+
+    /// Every queue may keep files in the cluster's store. Its connection can then stay closed to them, so that no team can copy
+    /// another team's artifacts out of it.
+    fn require_cluster_store(&self, spec: &mut JobSpec, keep_in: &KeepIn) -> Result<(), SpecError> {
+        let id = DocumentKind::Connection.named(&keep_in.connection);
+        let missing =
+            || SpecError::field(Cause::Missing, "/keep_in", missing_among(self.ledger, self.planned, &id, self.hints));
+        check_store(document(self.ledger, self.planned, &id).ok_or_else(missing)?)?;
+
+        let nodes = planned_labels(self.ledger, self.planned, &keep_in.connection);
+        Self::add_labels(spec, &id, &Document { nodes, ..Document::default() }, "/keep_in")
     }
 
     fn check_payload(&self, spec: &mut JobSpec) -> Result<(), SpecError> {

@@ -29,6 +29,9 @@ use std::sync::Arc;
 /// After so many ms, a deletion is tried again.
 const RETRY_MS: u64 = 600_000;
 
+/// The text of the document for a store that a run used as the cluster's.
+const CLUSTER_STORE: &str = "cluster";
+
 const NO_STORE: &str = "the files have more than 16 MiB, so they need a store; add `keep_in: CONNECTION` to the workflow, or set \
                         the cluster's setting `keep_in`";
 
@@ -48,6 +51,13 @@ impl Used {
 
     fn name(&self) -> String {
         format!("{} {}", self.run, self.store)
+    }
+
+    /// A run can still read its files after the cluster has switched to another store.
+    fn is_cluster_store(&self, ledger: &Ledger) -> bool {
+        let was_cluster_store =
+            || ledger.own_document(&DocumentKind::KeptStore.named(&self.name())) == Some(CLUSTER_STORE);
+        ledger.settings().keep_in.as_ref() == Some(&self.store) || was_cluster_store()
     }
 
     fn folder(&self) -> String {
@@ -108,7 +118,7 @@ impl KeptStores {
         Ok(vec![Used { run: id, store: store.ok_or(NO_STORE)? }])
     }
 
-    /// The step needs the same rights as a copy through the connection.
+    /// For a store that its workflow has chosen, the step needs the same rights as a copy through the connection.
     async fn of_attempt(
         &self,
         from: NodeId,
@@ -132,8 +142,11 @@ impl KeptStores {
                 )));
             }
 
-            let opened = access.connection(name).await?;
-            let change = DocumentChange::put(DocumentKind::KeptStore.named(&used.name()), String::new(), None);
+            let is_cluster_store = used.is_cluster_store(&self.node.ledger.read());
+            let opened =
+                if is_cluster_store { access.cluster_store(name).await? } else { access.connection(name).await? };
+            let text = if is_cluster_store { CLUSTER_STORE } else { "" };
+            let change = DocumentChange::put(DocumentKind::KeptStore.named(&used.name()), text.to_owned(), None);
             records.push(Record::DocumentChanged(Box::new(change)));
             stores.push(used.opened(opened));
         }

@@ -156,19 +156,35 @@ impl Access<'_> {
 
     /// Returns the value of a secret, if the job may use it.
     pub(crate) async fn secret(&mut self, name: &str) -> Result<Plaintext, InputError> {
-        let (secret, version) = self.document(DocumentKind::Secret.named(name))?;
+        let job = self.job;
+        self.secret_for(name, Some(&job.spec.queue)).await
+    }
+
+    async fn secret_for(&mut self, name: &str, queue: Option<&QueueName>) -> Result<Plaintext, InputError> {
+        let (secret, version) = self.document_for(DocumentKind::Secret.named(name), queue)?;
         self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
     }
 
     /// Returns a connection with its secrets, if the job may use them.
     pub(crate) async fn connection(&mut self, name: &str) -> Result<TestTask, InputError> {
-        let (stored, _) = self.document(DocumentKind::Connection.named(name))?;
+        let job = self.job;
+        self.connection_for(name, Some(&job.spec.queue)).await
+    }
+
+    /// Returns the connection of the cluster's store for artifacts, whatever its queues. Only the node uses it, and only for
+    /// the directory of the job's run.
+    pub(crate) async fn cluster_store(&mut self, name: &str) -> Result<TestTask, InputError> {
+        self.connection_for(name, None).await
+    }
+
+    async fn connection_for(&mut self, name: &str, queue: Option<&QueueName>) -> Result<TestTask, InputError> {
+        let (stored, _) = self.document_for(DocumentKind::Connection.named(name), queue)?;
         let connection = serde_json::from_str(&stored.text).unwrap_or_default();
         let parsed = Connection::parse(&connection).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
 
         let mut secrets = BTreeMap::new();
         for secret in parsed.secrets() {
-            secrets.insert(secret.to_owned(), self.secret(secret).await?.0);
+            secrets.insert(secret.to_owned(), self.secret_for(secret, queue).await?.0);
         }
         Ok(TestTask { connection, secrets })
     }
@@ -176,8 +192,7 @@ impl Access<'_> {
     /// Returns a secret of a channel that the job may use. As for alerts, the queues of the channel count, not those of the
     /// secret: no code of the job gets the value.
     pub(crate) async fn secret_of_channel(&mut self, name: &str) -> Result<Plaintext, InputError> {
-        let (secret, version) = self.document_for(DocumentKind::Secret.named(name), None)?;
-        self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
+        self.secret_for(name, None).await
     }
 
     /// Opens all values of the job's payload.

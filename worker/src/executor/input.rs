@@ -24,6 +24,8 @@ pub struct TaskInput {
     pub save_checkpoint: Option<ProgressSink>,
     /// The variables whose values go into files.
     pub file_variables: Vec<String>,
+    /// Finds the secrets of the attempt, if it has any.
+    pub mask: Option<Mask>,
 }
 
 /// Why an attempt has no input.
@@ -117,7 +119,7 @@ pub(super) async fn run(
             source.save(last.insert(NewCheckpoint::new(attempt, number, text, masked)).clone());
         })
     };
-    task.input = TaskInput { checkpoint, save_checkpoint: Some(save), file_variables };
+    task.input = TaskInput { checkpoint, save_checkpoint: Some(save), file_variables, mask: mask.clone() };
     if let Some((mask, sink)) = mask.clone().zip(task.progress.clone()) {
         task.progress = Some(Arc::new(move |text| sink(masked_progress(&mask, &text))));
     }

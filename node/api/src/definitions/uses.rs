@@ -7,6 +7,7 @@ use relais_core::ledger::{Ledger, ScheduleStatus};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::file::FileHash;
+use relais_protocol::kept::KeepIn;
 use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::secret::references;
@@ -92,7 +93,11 @@ pub(crate) fn in_words(users: &[User]) -> String {
 
 /// The documents that some work names, each with the queue of the job that needs it.
 #[derive(Clone, Default)]
-struct Needs(BTreeSet<(DocumentId, QueueName)>);
+struct Needs {
+    documents: BTreeSet<(DocumentId, QueueName)>,
+    /// The stores in `keep_in`. Whether a queue needs their connections depends on the cluster's settings.
+    stores: Vec<(QueueName, KeepIn)>,
+}
 
 impl Needs {
     /// Leaves out the steps and the starts of a workflow.
@@ -110,9 +115,7 @@ impl Needs {
         }
         needs.add(&schedule.job.queue, workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)));
 
-        for (queue, keep_in) in relais_workflow::files::store::store_uses(workflow) {
-            needs.add(&queue, [DocumentKind::Connection.named(&keep_in.connection)]);
-        }
+        needs.stores = relais_workflow::files::store::store_uses(workflow);
         if let Some(watch) = schedule.definition().watch() {
             // A scan that can't be read never runs, so it uses nothing.
             let _ = check_scan(watch, |scan| {
@@ -124,7 +127,7 @@ impl Needs {
     }
 
     fn add(&mut self, queue: &QueueName, ids: impl IntoIterator<Item = DocumentId>) {
-        self.0.extend(ids.into_iter().map(|id| (id, queue.clone())));
+        self.documents.extend(ids.into_iter().map(|id| (id, queue.clone())));
     }
 
     fn add_job(&mut self, first: &JobSpec) {
@@ -142,8 +145,14 @@ impl Needs {
     }
 
     fn with_secrets_of_connections(mut self, ledger: &Ledger) -> Self {
+        for (queue, store) in std::mem::take(&mut self.stores) {
+            if ledger.settings().keep_in.as_ref() != Some(&store) {
+                self.add(&queue, [DocumentKind::Connection.named(&store.connection)]);
+            }
+        }
+
         let connections: Vec<_> =
-            self.0.iter().filter(|(id, _)| id.kind == DocumentKind::Connection).cloned().collect();
+            self.documents.iter().filter(|(id, _)| id.kind == DocumentKind::Connection).cloned().collect();
         for (id, queue) in connections {
             if let Some((_, connection)) = ledger.document(&id) {
                 self.add(&queue, secrets_of(connection));
@@ -154,7 +163,7 @@ impl Needs {
 
     fn lacks(self, ledger: &Ledger) -> Vec<String> {
         let mut lacks = Vec::new();
-        for (id, queue) in self.with_secrets_of_connections(ledger).0 {
+        for (id, queue) in self.with_secrets_of_connections(ledger).documents {
             match ledger.document(&id) {
                 None => lacks.push(format!("the {id}")),
                 Some((_, stored)) if !stored.is_open_to(&queue) => {
@@ -172,7 +181,7 @@ impl Needs {
 pub(crate) fn named_by(job: &JobSpec) -> Vec<DocumentId> {
     let mut needs = Needs::default();
     needs.add_job(job);
-    needs.0.into_iter().map(|(id, _)| id).collect()
+    needs.documents.into_iter().map(|(id, _)| id).collect()
 }
 
 pub(crate) fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
@@ -232,7 +241,7 @@ impl Uses {
         let ledger = backend.ledger();
         let Some((_, definition)) = ledger.document(id) else { return false };
         let needs = needs.with_secrets_of_connections(&ledger);
-        needs.0.iter().any(|(needed, queue)| needed == id && !definition.is_open_to(queue))
+        needs.documents.iter().any(|(needed, queue)| needed == id && !definition.is_open_to(queue))
     }
 
     /// Finds all users. Whoever uses a connection also uses the secrets of that connection.
@@ -243,7 +252,7 @@ impl Uses {
         for (kind, name) in stored {
             let needs = self.needs(backend, &name).unwrap_or_default();
             let needs = needs.with_secrets_of_connections(&backend.ledger());
-            users.add(&kind.to_string(), name.as_str(), needs.0.into_iter().map(|(id, _)| id));
+            users.add(&kind.to_string(), name.as_str(), needs.documents.into_iter().map(|(id, _)| id));
         }
 
         let ledger = backend.ledger();

@@ -1,5 +1,7 @@
 //! Lists and downloads the files that the steps of a run have kept.
 
+mod secrets;
+
 use super::{conflict, definition, find};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -10,17 +12,11 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::CONTENT_DISPOSITION;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use relais_protocol::document::DocumentKind;
 use relais_protocol::file::{JobFile, pieces_of};
 use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::secret::SealedFor;
 use relais_protocol::state::JobState;
-use relais_worker::mask::traces;
-use relais_workflow::files::earlier_secrets::secrets_of;
 use relais_workflow::run::state::{item_of, last_jobs_of};
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::io;
 use utoipa::ToSchema;
 
@@ -103,10 +99,10 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
         return Err(Problem::new(ProblemKind::NotFound, detail));
     };
 
+    secrets::check_download(api, &request.caller, &run, &job, file).await?;
     let content = if file.is_outside() {
         api.backend.large_kept_file(run.id, file.clone()).await.map_err(conflict)?
     } else {
-        refuse_secrets(api, request, &run, file).await?;
         stream::iter(pieces(api, file)).boxed()
     };
     // A browser must never run a file as a part of the page.
@@ -119,39 +115,4 @@ fn pieces(api: &Api, file: &JobFile) -> impl Iterator<Item = io::Result<Bytes>> 
     let hash = file.sha256;
     let read = move |index| backend.ledger().file_piece(hash, index).ok_or_else(|| io::Error::other("it was deleted"));
     (0..pieces_of(file.size)).map(read)
-}
-
-/// A caller who may run programs in the run's queues can read their secrets anyway. One who only approves must not learn them.
-async fn refuse_secrets(api: &Api, request: &Request, run: &Job, file: &JobFile) -> Result<(), Problem> {
-    if run.spec.queues().all(|queue| request.caller.may_describe(JobKind::Exec.name(), queue)) {
-        return Ok(());
-    }
-
-    let workflow = definition(api, &run.spec)?;
-    let names: BTreeSet<String> =
-        workflow.steps.iter().flat_map(|step| secrets_of(&|| api.backend.ledger(), run, step)).collect();
-    let mut secrets = Vec::new();
-    for name in names {
-        let id = DocumentKind::Secret.named(&name);
-        let stored = api.backend.ledger().document(&id).map(|(row, secret)| (row.version, secret.text.clone()));
-        let Some((version, sealed)) = stored else { continue };
-
-        let opened = api.backend.open_sealed(SealedFor::Secret(name.clone(), version), sealed).await;
-        let no_keys =
-            || Problem::new(ProblemKind::NotReady, "only a voter can search a file for secrets; ask another node");
-        secrets.push((name, opened.ok_or_else(no_keys)?.map_err(conflict)?));
-    }
-
-    let pieces = pieces(api, file);
-    let search = move || {
-        let content = [pieces.collect::<io::Result<Vec<_>>>()?.concat()];
-        io::Result::Ok(secrets.into_iter().find(|(_, value)| !traces::of(value, &content).is_empty()))
-    };
-    match read::in_turn(api, search).await?.map_err(|error| conflict(format!("the file can't be read: {error}")))? {
-        Some((name, _)) => {
-            let detail = format!("the file has the secret `{name}`; ask somebody with the role `submit`");
-            Err(Problem::new(ProblemKind::Forbidden, detail))
-        }
-        None => Ok(()),
-    }
 }

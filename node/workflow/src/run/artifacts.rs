@@ -49,8 +49,9 @@ impl<'a> KeptFiles<'a> {
 
     /// Adds a job of the step at this position. The steps before that one must be added first.
     pub(crate) fn add(&mut self, step: usize, job: &Job) -> Result<(), String> {
-        for JobFile { path, mode, size, sha256 } in job.kept_files() {
-            self.note(step, path, Some(Content { mode: *mode, size: *size, sha256: *sha256 }))?;
+        // Marks depend on the secrets of each step, so a different mark must not count as a change.
+        for file @ JobFile { path, size, sha256, .. } in job.kept_files() {
+            self.note(step, path, Some(Content { mode: file.unmarked_mode(), size: *size, sha256: *sha256 }))?;
         }
 
         let keep = job.role().step().into_iter().flat_map(|step| &step.keep);

@@ -45,16 +45,19 @@ fn patterns_keep_and_remove_only_what_they_match() {
 }
 
 #[test]
-fn large_files_need_a_store_that_their_queue_may_use() {
+fn large_files_need_the_clusters_store_or_one_that_their_queue_may_use() {
     let cluster = one_node();
-    let definition = json!({"steps": {"a": large_step()}});
-    assert_fails(&cluster, &start(&cluster, &definition), "keep_in");
+    // The test would never end if the node read this file before rejecting it.
+    let huge = json!({"steps": {"a": {"run": "truncate -s 4T big", "keep": ["big"]}}});
+    assert_fails(&cluster, &start(&cluster, &huge), "keep_in");
 
     set_store(&cluster, &["science"]);
     cluster.nodes[0].set(&json!({"keep_in": "store"}));
-    assert_fails(&cluster, &start(&cluster, &definition), "may not use");
+    let definition = json!({"steps": {"a": large_step(), "b": {"needs": "a", "run": "test -s big"}}});
+    let run = ended(&cluster, &start(&cluster, &definition));
+    assert_eq!(run["state"], "succeeded", "{run}");
 
-    let named = json!({"keep_in": "store", "steps": {"a": large_step()}});
+    let named = json!({"keep_in": "store:other", "steps": {"a": large_step()}});
     let refused = cluster.nodes[0].ask("PUT", "/v1/workflows/w", &named.to_string()).expect("an answer");
     assert!(refused.status >= 400 && refused.text().contains("may not use"), "{}", refused.text());
 }

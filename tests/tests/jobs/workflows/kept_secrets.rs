@@ -1,6 +1,6 @@
 //! Secrets that reach later steps in kept files.
 
-use super::{ended, one_node, relais, send, start};
+use super::{await_step, ended, one_node, relais, send, start, write};
 use serde_json::json;
 
 #[test]
@@ -32,4 +32,39 @@ fn a_later_step_masks_the_secrets_in_its_files() {
     assert_eq!(run["steps"]["unpack"]["result"], "*** south", "the attempt gets no secret of another queue");
     let output = relais(&cluster, 0, &["run", "w", "--follow"]);
     assert!(output.contains("***") && !output.contains("Vt5") && !output.contains("Hn3"), "{output}");
+}
+
+#[test]
+fn rotating_a_secret_does_not_expose_the_artifacts_that_contain_it() {
+    let cluster = one_node();
+    write(&cluster, "store/other", "1");
+    send(&cluster, "PUT", "connections/store", &json!({"type": "file", "path": cluster.folder().join("store")}));
+    send(&cluster, "PUT", "secrets/key", &json!({"value": "Vt5-first-9Qw"}));
+
+    let env = json!({"KEY": {"secret": "key"}});
+    let gate = cluster.gate("rotated");
+    let definition = json!({"keep_in": "store", "steps": {
+        "small": {"env": env, "run": "echo $KEY > log; echo 42 > report", "keep": ["log", "report"]},
+        "large": {"env": env, "run": "head -c 17000000 /dev/zero > dump; echo $KEY >> dump; echo 1 > score", "keep": ["dump", "score"]},
+        "hold": {"needs": "small", "run": gate.wait()},
+        "later": {"needs": "hold", "run": "echo copy of $(cat log) > copied", "keep": ["copied"]},
+    }});
+    let id = start(&cluster, &definition);
+    await_step(&cluster, &id, "small", "succeeded");
+    await_step(&cluster, &id, "large", "succeeded");
+    send(&cluster, "PUT", "secrets/key", &json!({"value": "Hn3-second-7Lx"}));
+    gate.open();
+    let run = ended(&cluster, &id);
+    assert_eq!(run["state"], "succeeded", "{run}");
+
+    let on_call = send(&cluster, "POST", "tokens", &json!({"role": "run"}))["token"].take();
+    let token_file = write(&cluster, "on-call.token", on_call.as_str().expect("a token"));
+    let download = |step: &str, path: &str, code| {
+        relais(&cluster, code, &["files", &format!("{id}/{step}"), path, "--token-file", &token_file])
+    };
+    assert!(download("small", "report", 0).contains("42"));
+    assert!(download("large", "score", 0).contains('1'));
+    for (step, path) in [("small", "log"), ("large", "dump"), ("later", "copied")] {
+        assert!(download(step, path, 77).contains("secret"));
+    }
 }

@@ -34,6 +34,14 @@ pub trait FileStore: Send + Sync {
     /// Says why they are not stored.
     fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>>;
 
+    /// Checks that the run of an attempt has a store for large files.
+    ///
+    /// # Errors
+    /// Says why it has none.
+    fn check_store(&self, _attempt: (JobId, Fence)) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("this node has no store".to_owned()) })
+    }
+
     /// Puts large files of an attempt's folder into the store of its run.
     ///
     /// # Errors

@@ -2,6 +2,8 @@
 
 use super::files::AttemptFiles;
 use super::reach::path_of;
+use crate::mask::Mask;
+use crate::mask::search::Search;
 use bytes::Bytes;
 use relais_copy_spec::{KeepPattern, LargeFile};
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, FileHash, JobFile};
@@ -47,22 +49,59 @@ fn refusal(path: &str, why: impl Display) -> String {
     format!("can't keep `{path}`: {why}")
 }
 
-/// Reads these files, folders and patterns. `received` are the files with which the attempt has begun.
+/// The files and empty folders that a step keeps, before they are read.
+pub(super) struct Listing {
+    folder: PathBuf,
+    entries: BTreeMap<String, Metadata>,
+}
+
+impl Listing {
+    fn is_large(&self) -> bool {
+        let sizes = self.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
+        sizes.fold(0, u64::saturating_add) > FILES_BYTES_MAX
+    }
+
+    /// Returns the largest file that certainly has to go into a store. One that the attempt has received may be there already.
+    pub(super) fn largest_to_store(&self, received: &[JobFile]) -> Option<&str> {
+        let may_be_stored = |size: u64| received.iter().any(|file| file.is_outside() && file.size == size);
+        let files =
+            self.entries.iter().filter(|(_, entry)| entry.is_file() && entry.len() > 0 && !may_be_stored(entry.len()));
+        let (path, _) = files.max_by_key(|(_, entry)| entry.len())?;
+        self.is_large().then_some(path)
+    }
+}
+
+/// Finds these files, folders and patterns.
 ///
 /// # Errors
 /// Says which one can't be kept, and why.
-pub(super) fn read(files: &AttemptFiles, paths: &[String], received: &[JobFile]) -> Result<Kept, String> {
+pub(super) fn list(files: &AttemptFiles, paths: &[String]) -> Result<Listing, String> {
     let folder = files.folder.as_deref().ok_or("a job with `cwd` can't keep files")?;
     let owner = files.user().map(|user| user.run_as.uid);
     let mut found = Found { folder, owner, entries: BTreeMap::new(), keeps_inner_folders: paths == [KeepPattern::ALL] };
     paths.iter().try_for_each(|path| found.add_entry(path.trim_end_matches('/')))?;
+    Ok(Listing { folder: folder.to_owned(), entries: found.entries })
+}
 
-    let sizes = found.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
-    let is_large = sizes.fold(0, u64::saturating_add) > FILES_BYTES_MAX;
+/// Reads the listed files, and marks those in which `mask` finds a secret. `received` are the files with which the attempt began.
+///
+/// # Errors
+/// Says which one can't be kept, and why.
+pub(super) fn read(
+    files: &AttemptFiles,
+    listing: &Listing,
+    received: &[JobFile],
+    mask: Option<&Mask>,
+) -> Result<Kept, String> {
+    let is_large = listing.is_large();
     let mut kept = Kept::default();
-    for (path, metadata) in &found.entries {
-        let (file, content) =
-            read_one(files, folder, path, metadata, is_large).map_err(|error| refusal(path, error))?;
+    for (path, metadata) in &listing.entries {
+        let (mut file, content) =
+            read_one(files, &listing.folder, path, metadata, is_large, mask).map_err(|error| refusal(path, error))?;
+        // A copy delivers the files of its earlier attempts again, perhaps after the secret was rotated.
+        if received.iter().any(|other| other.has_secret() && other.sha256 == file.sha256) {
+            file.mode |= JobFile::HAS_SECRET;
+        }
 
         let mut stored = received.iter().chain(kept.large.iter().map(|large| &large.file));
         if file.is_outside() && !stored.any(|other| other.is_outside() && other.sha256 == file.sha256) {
@@ -74,7 +113,11 @@ pub(super) fn read(files: &AttemptFiles, paths: &[String], received: &[JobFile])
 }
 
 /// Reads as much as a failed command has left, and as the ledger takes. Also says why anything else is left out.
-pub(super) fn read_after_failure(files: &AttemptFiles, paths: &[String]) -> (KeptFiles, Vec<String>) {
+pub(super) fn read_after_failure(
+    files: &AttemptFiles,
+    paths: &[String],
+    mask: Option<&Mask>,
+) -> (KeptFiles, Vec<String>) {
     let Some(folder) = files.folder.as_deref() else { return Default::default() };
     let owner = files.user().map(|user| user.run_as.uid);
     let mut found = Found { folder, owner, entries: BTreeMap::new(), keeps_inner_folders: false };
@@ -95,7 +138,7 @@ pub(super) fn read_after_failure(files: &AttemptFiles, paths: &[String]) -> (Kep
             refusals.push(refusal(path, "a failed step keeps only its smallest files, up to 16 MiB and 1000 files"));
             break;
         }
-        match read_one(files, folder, path, entry, false) {
+        match read_one(files, folder, path, entry, false, mask) {
             Ok(file) => kept.push(file),
             Err(error) => refusals.push(refusal(path, error)),
         }
@@ -111,6 +154,7 @@ fn read_one(
     path: &str,
     listed: &Metadata,
     is_large: bool,
+    mask: Option<&Mask>,
 ) -> io::Result<(JobFile, Bytes)> {
     let file = |mode, size, sha256| JobFile { path: path.to_owned(), mode, size, sha256 };
     if listed.is_dir() {
@@ -124,15 +168,24 @@ fn read_one(
         return Err(io::Error::other("it is still being written"));
     }
 
-    let mode = listed.mode() & 0o777;
-    let mut opened = opened.take(listed.len());
-    if is_large && listed.len() > 0 {
-        return Ok((file(mode | JobFile::OUTSIDE, listed.len(), hash_of(opened)?), Bytes::new()));
-    }
-
+    let mut search = Search::new(opened.take(listed.len()), mask);
     let mut content = Vec::new();
-    opened.read_to_end(&mut content)?;
-    Ok((file(mode, content.len() as u64, hash_of(&content[..])?), content.into()))
+    let mut kept = if is_large && listed.len() > 0 {
+        file(JobFile::OUTSIDE, listed.len(), hash_of(&mut search)?)
+    } else {
+        search.read_to_end(&mut content)?;
+        file(0, content.len() as u64, hash_of(&content[..])?)
+    };
+
+    kept.mode |= listed.mode() & 0o777;
+    // Only this attempt knows the values that it was given. They may be rotated before anybody asks for the file.
+    if mask.is_some() {
+        kept.mode |= JobFile::SEARCHED;
+    }
+    if search.has_found() {
+        kept.mode |= JobFile::HAS_SECRET;
+    }
+    Ok((kept, content.into()))
 }
 
 /// The files and empty folders to keep, by path.

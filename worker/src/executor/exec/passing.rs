@@ -40,14 +40,26 @@ pub(super) async fn keep(
         return Ok(());
     }
 
-    let folder = files.folder.clone().unwrap_or_default();
-    let files = Arc::clone(files);
-    let received = task.fields.files().cloned().unwrap_or_default();
-    let reading = blocking::call(move || kept::read(&files, &paths, &received));
-    let kept = blocking::after_end(reading, task.timeout_ms, stop.clone()).await?;
-    let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
+    let failed = |why| AttemptStatus::failed(ErrorKind::Worker, why);
+    let listing = blocking::call({
+        let files = Arc::clone(files);
+        move || kept::list(&files, &paths)
+    });
+    let listing = blocking::after_end(listing, task.timeout_ms, stop.clone()).await?.map_err(failed)?;
 
+    // Hashing a huge file takes minutes, which would be wasted if there is nowhere to put it.
     let store = required(store).map_err(AttemptStatus::node_fault)?;
+    let received = task.fields.files().cloned().unwrap_or_default();
+    if let Some(path) = listing.largest_to_store(&received) {
+        transfer(store.check_store((task.job, task.fence)), &format!("can't keep `{path}`"), task, stop.clone())
+            .await?;
+    }
+
+    let folder = files.folder.clone().unwrap_or_default();
+    let (files, mask) = (Arc::clone(files), task.input.mask.clone());
+    let reading = blocking::call(move || kept::read(&files, &listing, &received, mask.as_ref()));
+    let kept = blocking::after_end(reading, task.timeout_ms, stop.clone()).await?.map_err(failed)?;
+
     if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
         let failure = format!("can't keep `{}`", largest.file.path);
         transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop).await?;
@@ -70,8 +82,8 @@ pub(super) async fn keep_after_failure(
         return;
     }
 
-    let files = Arc::clone(files);
-    let reading = blocking::call(move || kept::read_after_failure(&files, &paths));
+    let (files, mask) = (Arc::clone(files), task.input.mask.clone());
+    let reading = blocking::call(move || kept::read_after_failure(&files, &paths, mask.as_ref()));
     let Ok((kept, mut refusals)) = blocking::after_end(reading, task.timeout_ms, stop).await else { return };
 
     if !kept.is_empty()
