@@ -1,15 +1,19 @@
 //! `POST /v1/apply`: makes the cluster match the documents of a project. It checks everything first, and then changes all
 //! or nothing. [`export`] returns such documents.
 
+mod ceilings;
 mod differences;
 mod documents;
 pub(crate) mod environment;
 pub(crate) mod export;
 mod file_lists;
+mod kinds;
 mod objects;
 pub(crate) mod offline;
 mod owners;
+mod project_names;
 mod pruned;
+mod scopes;
 
 use crate::commit::wait_until_applied;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
@@ -19,12 +23,14 @@ use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{NotRestored, ask_dispatcher};
 use crate::jobs::stored_files::foreign_files;
 use crate::workflows::links::{self, NewDefinition};
-use crate::{Api, audit, premises, read, schema};
+use crate::{Api, audit, definitions, premises, read, schema};
 use differences::Difference;
 use documents::Document;
 use environment::Environments;
-use objects::{Kind, Object, Planner};
-use owners::StoredProject;
+use kinds::Kind;
+use objects::{Object, Planner};
+use owners::Ownership;
+use project_names::StoredProject;
 use relais_protocol::codec;
 use relais_protocol::document::check_name;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
@@ -52,6 +58,10 @@ pub(crate) struct ApplyBody {
     /// The environment whose variables the documents have, or `default`. Once a project has one, each change must name one.
     #[schema(value_type = Option<schema::DefinitionName>)]
     environment: Option<String>,
+    /// The queues of the team that owns the project, or an empty list if it belongs to the whole cluster. Connections and channels
+    /// without `queues` get these, and a single queue is the default for the project's work.
+    #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
+    queues: Option<Vec<String>>,
     /// Each has its name under one of the keys `workflow`, `service`, `schedule`, `queue`, `connection` and `channel`. Its other fields are
     /// those of a `PUT` for that object.
     #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
@@ -117,6 +127,10 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         }
         _ => {}
     }
+    if body.queues.is_some() && body.project.is_none() {
+        return Err(Problem::invalid_field("/queues", "needs a project, because it says who owns the project"));
+    }
+    let declared = body.queues.map(definitions::parse_queues).transpose()?;
     read::refresh(api, false).await.require_current()?;
     if let Some(name) = &body.environment {
         check_name(name).map_err(|why| Problem::invalid_field("/environment", why))?;
@@ -126,9 +140,13 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     stored.iter().try_for_each(StoredProject::check_name)?;
 
     let mut problems = Vec::new();
-    let documents = documents::read_all(body.documents.iter().map(|text| text.get()), &mut problems);
+    let ownership = Ownership { caller: &request.caller, project: body.project.as_deref(), declared };
+    let texts = ownership.with_default_queue(&body.documents)?;
+    let documents = documents::read_all(texts.iter().map(AsRef::as_ref), &mut problems);
     let named: BTreeSet<_> = documents.iter().map(|document| (document.kind.names(), document.name.clone())).collect();
-    let mut planner = Planner::new(api, request, body.project.clone()).await?;
+    let owner = ownership.resolve(api, &documents, prunes)?;
+    let of_owner = ownership.record(&api.backend.ledger(), &owner)?;
+    let mut planner = Planner::new(api, request, body.project.clone(), owner).await?;
     let (mut pruned, has_hidden) =
         if prunes && problems.is_empty() { planner.prune(&named)? } else { Default::default() };
     let (mut objects, mut warnings, mut notes) = (Vec::new(), Vec::new(), Vec::new());
@@ -159,7 +177,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     Problem::first_or_all(problems)?;
     warnings.extend(check_links(api, request, &workflows, &pruned)?);
     if let Some(project) = body.project.as_deref().filter(|_| !pruned.is_empty()) {
-        owners::check_replacement(&api.backend.ledger(), &request.caller, project, &objects)?;
+        project_names::check_replacement(&api.backend.ledger(), &request.caller, project, &objects)?;
     }
     objects.extend(pruned);
     planner.check_totals(&objects)?;
@@ -185,7 +203,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
 
     warnings.extend(notes);
     let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
-    commit_objects(api, objects, of_environment, dry_run).await?;
+    commit_objects(api, objects, of_environment.into_iter().chain(of_owner).collect(), dry_run).await?;
     Response::json(&applied)
 }
 
@@ -206,7 +224,7 @@ fn check_links(
 async fn commit_objects(
     api: &Api,
     mut objects: Vec<Object>,
-    further: Option<Record>,
+    further: Vec<Record>,
     dry_run: bool,
 ) -> Result<(), Problem> {
     objects.retain(|object| object.record.is_some());

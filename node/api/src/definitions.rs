@@ -100,7 +100,10 @@ impl SettingsView {
         let definition = DefinitionView {
             used_by: users.visible_to(ledger, caller, &row.id),
             lacks: uses::lacks_of_settings(ledger, stored),
-            warnings: open_secrets(ledger, caller, &row.id, stored),
+            warnings: open_secrets(ledger, caller, &row.id, stored)
+                .into_iter()
+                .chain(open_store(ledger, caller, &row.id, stored))
+                .collect(),
             ..DefinitionView::of(found, caller)
         };
         Self { definition, settings }
@@ -127,6 +130,21 @@ pub(crate) fn open_secrets(ledger: &Ledger, caller: &Caller, id: &DocumentId, de
 
     let is_open = |secret: &DocumentId| ledger.document(secret).is_some_and(|(_, secret)| secret.queues.is_empty());
     uses::secrets_of(definition).into_iter().filter(is_open).map(warning).collect()
+}
+
+/// Warns the cluster admin if a team can copy from the connection that holds the large artifacts of all teams.
+fn open_store(ledger: &Ledger, caller: &Caller, id: &DocumentId, definition: &Document) -> Option<Warning> {
+    let store = DocumentKind::Connection.named(&ledger.settings().keep_in.as_ref()?.connection);
+    if store != *id || !caller.is_cluster_admin() {
+        return None;
+    }
+
+    let teams = ledger.team_queues();
+    let detail = format!(
+        "the {id} stores the large artifacts of all teams, and teams can copy them out of it. Limit it to a queue that no team \
+         has; `keep_in` will keep working"
+    );
+    (!teams.is_empty() && definition.is_visible_to(&teams)).then(|| Warning::new("/queues", detail))
 }
 
 /// Returns the definitions of a kind that the caller's queues may use.
@@ -229,10 +247,15 @@ impl RawSettings {
     }
 }
 
-/// Checks the body for a connection or a channel like a `PUT`, and returns its content. A limit that the stored one has must
-/// be named, so that no file opens it to everybody by leaving a field out. A limited token can't do that, so it need not name
-/// its queues.
-pub(crate) fn plan(api: &Api, caller: &Caller, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
+/// Checks the body for a connection or a channel like a `PUT`, and returns its content. If the body has no `queues`,
+/// `implied_queues` chooses them, given the stored definition.
+pub(crate) fn plan(
+    api: &Api,
+    caller: &Caller,
+    id: &DocumentId,
+    body: &[u8],
+    implied_queues: impl FnOnce(Option<&Document>) -> Result<Vec<QueuePattern>, Problem>,
+) -> Result<Document, Problem> {
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (mut raw, nodes) = match id.kind {
         DocumentKind::Channel => (channels::read(body, &id.name)?, None),
@@ -244,22 +267,19 @@ pub(crate) fn plan(api: &Api, caller: &Caller, id: &DocumentId, body: &[u8]) -> 
     }
     raw.check_secrets(api, caller)?;
 
-    let is_team = caller.is_limited() || caller.admin_queues().is_some_and(|queues| !queues.is_empty());
-    if is_team && raw.queues.is_none() {
-        raw.queues = Some(queues_if_left_out(caller, before.as_ref()));
+    if raw.queues.is_none() {
+        raw.queues = Some(implied_queues(before.as_ref())?);
     }
-    let before = before.unwrap_or_default();
-    let limits = [
-        ("queues", "[]", raw.queues.is_none() && !before.queues.is_empty()),
-        ("nodes", "{}", nodes.is_none() && !before.nodes.is_empty()),
-    ];
-    if let Some((field, none, _)) = limits.into_iter().find(|(.., is_left_out)| *is_left_out) {
-        return Err(Problem::invalid_field(
-            "",
-            format!("the stored {id} has `{field}`; name them, or write `{field}: {none}` to open it to all"),
-        ));
+    if nodes.is_none() && before.is_some_and(|before| !before.nodes.is_empty()) {
+        return Err(must_name_limit(id, "nodes", "{}"));
     }
     Ok(raw.into_document(nodes))
+}
+
+/// A file must not open a definition to everybody just by leaving a field out.
+pub(crate) fn must_name_limit(id: &DocumentId, field: &str, none: &str) -> Problem {
+    let detail = format!("the stored {id} has `{field}`; name them, or write `{field}: {none}` to open it to all");
+    Problem::invalid_field("", detail)
 }
 
 /// The part of [`plan`] that needs no cluster.
@@ -281,11 +301,11 @@ pub(crate) fn shown(document: &Document) -> Value {
 }
 
 /// A new password or address must not open a definition to everybody. A new one gets the queues of its admin.
-fn queues_if_left_out(caller: &Caller, before: Option<&Document>) -> Vec<QueuePattern> {
+pub(crate) fn queues_if_left_out(caller: &Caller, before: Option<&Document>) -> Vec<QueuePattern> {
     before.map_or_else(|| caller.admin_queues().unwrap_or_default(), |before| before.queues.clone())
 }
 
-fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
+pub(crate) fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
     if queues.len() > QUEUES_MAX {
         return Err(Problem::invalid_field(
             "/queues",
@@ -355,7 +375,8 @@ impl<'a> Change<'a> {
 
         let Self { caller, id, version, before } = self;
         let ledger = api.backend.ledger();
-        let warnings = open_secrets(&ledger, caller, &id, &content);
+        let mut warnings = open_secrets(&ledger, caller, &id, &content);
+        warnings.extend(open_store(&ledger, caller, &id, &content));
         let row = DocumentRow {
             last_use: ledger.document(&id).and_then(|(row, _)| row.last_use),
             id,

@@ -13,7 +13,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, isolation, premises, read};
-use change::Form;
+use change::{Author, Form};
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::queue::{Purged, QueueChange, QueueCommand, QueueConfig};
@@ -227,7 +227,7 @@ pub(crate) async fn set(api: &Api, request: &Request, form: Form) -> HandlerResu
     let (config, warnings, allowed_if) = {
         let ledger = api.backend.ledger();
         let before = ledger.queue_config(&name);
-        let (mut config, mut warnings) = change::plan(caller, &before, &request.body, form)?;
+        let (mut config, mut warnings) = change::plan(Author::of(caller), &before, &request.body, form)?;
         config.fields.extend(before.fields.project().cloned().map(field::Project));
         if let Some(rule) = config.fields.alert() {
             authorize_alert(&ledger, rule, &name, caller.hints())?;

@@ -26,10 +26,10 @@ use relais_protocol::fields::field;
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
-use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
+use relais_spec::{Warning, default_queue};
 use relais_workflow::files::store;
 use relais_workflow::{ValidWorkflow, Workflow, check_scan, cursors, possible_jobs};
 use view::{WorkflowPage, WorkflowView};
@@ -171,6 +171,7 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
 pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     let body = view::without_read_only(&request.body);
+    let body = request.caller.with_default_queue(&body, default_queue::in_workflow);
     let mut workflow = check(api, &request.caller, &body, Some(&request.object), &Planned::new())?;
     let name = workflow.schedule.name.clone();
     let before = replaced(api, &request.caller, &name)?;

@@ -8,6 +8,7 @@
 pub mod access;
 pub mod alert;
 pub mod channel;
+pub mod default_queue;
 pub mod description;
 pub mod fields;
 pub mod job;

@@ -2,11 +2,21 @@
 
 use crate::{FieldError, Warning};
 use relais_protocol::document::DocumentId;
+use relais_protocol::queue::QueuePattern;
+use relais_protocol::spec::QueueName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 
 /// The name for the values of a project without those of any environment.
 pub const DEFAULT_ENVIRONMENT: &str = "default";
+
+/// Returns the queue for work that names none, if these are the queues of its token or its project.
+#[must_use]
+pub fn only_queue(queues: &[QueuePattern]) -> Option<QueueName> {
+    let (first, others) = queues.split_first()?;
+    let is_alone = others.iter().all(|other| other == first);
+    first.queue().filter(|queue| is_alone && queue.as_str() != QueueName::DEFAULT)
+}
 
 /// A function that checks the JSON texts of a project's documents without a cluster.
 pub type CheckDocuments = fn(texts: &[&str], now: UnixMs) -> Findings;

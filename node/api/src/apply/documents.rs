@@ -1,9 +1,10 @@
 //! Tells what each document of a project is.
 
-use super::objects::Kind;
+use super::kinds::Kind;
 use crate::http::problem::Problem;
 use relais_protocol::json_text::members::{self, Members};
 use relais_spec::json;
+use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The document of one object.
@@ -65,4 +66,18 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
     let name =
         name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be the name, as a string"))?;
     Ok((kind, name, fields))
+}
+
+/// Returns the fields of a document as the body of a `PUT`.
+pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<String, Problem> {
+    if fields.contains_key("paused") {
+        let detail =
+            "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
+        return Err(Problem::invalid_field("/paused", detail));
+    }
+
+    let quoted = json!(name).to_string();
+    let mut fields: Members<'_> = fields;
+    fields.extend((kind == Kind::Workflow).then(|| (kind.as_str().to_owned(), quoted.as_str())));
+    Ok(members::write(&fields))
 }

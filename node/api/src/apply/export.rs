@@ -1,6 +1,6 @@
 //! `GET /v1/export`: the objects of the cluster, as documents for `apply`.
 
-use super::objects::{DOCUMENTS, Kind};
+use super::kinds::{DOCUMENTS, Kind};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};

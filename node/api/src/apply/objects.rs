@@ -1,13 +1,16 @@
 //! Compares the document of one object with what is stored, and makes the record that changes it.
 
-use super::file_lists;
+use super::documents::body_of;
+use super::kinds::{DOCUMENTS, Kind};
+use super::owners::Owner;
+use super::{ceilings, file_lists, scopes};
 use crate::definitions;
 use crate::definitions::rights::Rights;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::jobs::files::keep_list_if_same;
 use crate::jobs::hidden::{self, NotRestored};
-use crate::queues::change::Form;
+use crate::queues::change::Author;
 use crate::schedules::edit;
 use crate::schedules::view::{SettingsView, warnings_of};
 use crate::{Api, isolation, queue_access, queues, services, workflows};
@@ -16,7 +19,7 @@ use relais_protocol::definition::Definition;
 use relais_protocol::document::{DOCUMENTS_MAX, DocumentChange, DocumentKind};
 use relais_protocol::fields::{FieldOf, Fields, Holder, field, of};
 use relais_protocol::guard::Premise;
-use relais_protocol::json_text::members::{self, Members};
+use relais_protocol::json_text::members::Members;
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, QueueRow};
 use relais_protocol::record::{Record, Refusal};
 use relais_protocol::schedule::{DefinitionKind, SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
@@ -27,54 +30,8 @@ use relais_spec::job::NewFile;
 use relais_spec::json::Json;
 use relais_spec::schedule::ValidSchedule;
 use relais_workflow::{ValidWorkflow, Workflow};
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-
-/// The kinds of objects. Each can name those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
-    Channel,
-    Connection,
-    Queue,
-    Schedule,
-    Workflow,
-    Service,
-}
-
-impl Kind {
-    /// In the order in which a document is recognized: a workflow with a misplaced `schedule` or `queue` is still a workflow.
-    pub(super) const ALL: [Self; 6] =
-        [Self::Workflow, Self::Service, Self::Schedule, Self::Connection, Self::Channel, Self::Queue];
-
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Channel => "channel",
-            Self::Connection => "connection",
-            Self::Queue => "queue",
-            Self::Schedule => "schedule",
-            Self::Workflow => "workflow",
-            Self::Service => "service",
-        }
-    }
-
-    /// Returns the kind with which it shares its names.
-    pub(super) fn names(self) -> Self {
-        self.min(Self::Schedule)
-    }
-
-    pub(super) fn of(schedule: &Schedule) -> Self {
-        match schedule.kind() {
-            DefinitionKind::Schedule => Self::Schedule,
-            DefinitionKind::Workflow => Self::Workflow,
-            DefinitionKind::Service => Self::Service,
-        }
-    }
-}
-
-/// The kinds that the ledger keeps as documents.
-pub(super) const DOCUMENTS: [(Kind, DocumentKind); 2] =
-    [(Kind::Channel, DocumentKind::Channel), (Kind::Connection, DocumentKind::Connection)];
 
 /// An object, as it is and as it will be.
 pub(super) struct Object {
@@ -141,6 +98,7 @@ pub(super) struct Planner<'a> {
     request: &'a Request,
     rights: Rights<'a>,
     project: Option<String>,
+    owner: Owner,
     planned: Planned,
 }
 
@@ -164,24 +122,15 @@ fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> J
     shown(&value, &schedule.fields)
 }
 
-/// Returns the fields of a document as the body of a `PUT`.
-pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<String, Problem> {
-    if fields.contains_key("paused") {
-        let detail =
-            "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
-        return Err(Problem::invalid_field("/paused", detail));
-    }
-
-    let quoted = json!(name).to_string();
-    let mut fields: Members<'_> = fields;
-    fields.extend((kind == Kind::Workflow).then(|| (kind.as_str().to_owned(), quoted.as_str())));
-    Ok(members::write(&fields))
-}
-
 impl<'a> Planner<'a> {
-    pub(super) async fn new(api: &'a Api, request: &'a Request, project: Option<String>) -> Result<Self, Problem> {
+    pub(super) async fn new(
+        api: &'a Api,
+        request: &'a Request,
+        project: Option<String>,
+        owner: Owner,
+    ) -> Result<Self, Problem> {
         let rights = definitions::rights(api, &request.caller).await?;
-        Ok(Self { api, request, rights, project, planned: Planned::new() })
+        Ok(Self { api, request, rights, project, owner, planned: Planned::new() })
     }
 
     /// Returns the field with the project that an object gets. Without a project, it keeps the one that it has.
@@ -246,7 +195,12 @@ impl<'a> Planner<'a> {
 
     fn document(&mut self, kind: Kind, of: DocumentKind, name: &str, body: &str) -> Result<Object, Problem> {
         let id = of.named(name);
-        let after = definitions::plan(self.api, &self.request.caller, &id, body.as_bytes())?;
+        let caller = &self.request.caller;
+        let mut names_queues = true;
+        let after = definitions::plan(self.api, caller, &id, body.as_bytes(), |stored| {
+            names_queues = false;
+            scopes::implied(&self.owner, caller, &id, stored)
+        })?;
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);
         let fields: Fields<of::DocumentChange> =
@@ -263,6 +217,10 @@ impl<'a> Planner<'a> {
                 self.rights.check(&ledger, &id, Some(&after)).map_err(|problem| object.refused(problem))?;
             object.warnings = definitions::open_secrets(&ledger, &self.request.caller, &id, &after);
         }
+        // Nobody else could act on this note.
+        if !names_queues && caller.is_cluster_admin() {
+            object.notes.extend(scopes::note_if_open(&self.owner, &id, &after));
+        }
         self.planned.insert(id, Some(after));
         Ok(object)
     }
@@ -276,8 +234,7 @@ impl<'a> Planner<'a> {
 
         let ledger = self.api.backend.ledger();
         let before = ledger.queue_row(&queue).map(|row| &row.config).filter(|config| !config.is_deleted());
-        let (mut config, notes) =
-            queues::change::plan(caller, &ledger.queue_config(&queue), body.as_bytes(), Form::Whole)?;
+        let (mut config, notes) = ceilings::plan(&ledger, caller, &self.owner, &queue, body.as_bytes())?;
         config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
         config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
 
@@ -416,7 +373,9 @@ impl<'a> Planner<'a> {
         for QueueRow { name, config, .. } in ledger.queue_rows() {
             let is_visible = caller.may_use(name.as_str());
             if let Some(mut object) = pruned(Kind::Queue, name.as_str(), config.fields.project(), is_visible) {
-                let rest = if caller.is_cluster_admin() { QueueConfig::default() } else { config.of_cluster_admin() };
+                let removes_ceiling =
+                    ceilings::author(&ledger, caller, &self.owner, name) == Some(Author::ClusterAdmin);
+                let rest = if removes_ceiling { QueueConfig::default() } else { config.of_cluster_admin() };
                 if rest != QueueConfig::default() {
                     let view =
                         |config: &QueueConfig| shown(&Json::of(&queues::settings::shown(config)), &config.fields);

@@ -2,8 +2,8 @@
 //!
 //! They run against an empty ledger. What the documents name but don't define is taken to exist, and is listed.
 
-use super::documents::{self, Document};
-use super::objects::{Kind, body_of};
+use super::documents::{self, Document, body_of};
+use super::kinds::Kind;
 use crate::definitions::{self, uses};
 use crate::http::problem::Problem;
 use crate::schedules::view::warnings_of;

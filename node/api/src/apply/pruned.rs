@@ -1,6 +1,7 @@
 //! Finds who still uses the connections and channels that an `apply` prunes.
 
-use super::objects::{DOCUMENTS, Kind, Object};
+use super::kinds::{DOCUMENTS, Kind};
+use super::objects::Object;
 use crate::Api;
 use crate::definitions::{self, uses};
 use crate::http::problem::{Problem, ProblemKind};

@@ -10,12 +10,15 @@ use relais_protocol::ids::{AuditId, JobId};
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::secret::Plaintext;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::token::{Grant, Person, TokenRole};
 use relais_protocol::trace::Trace;
 use relais_spec::access::Hints;
+use relais_spec::default_queue::{self, Fill};
+use relais_spec::project::only_queue;
 use relais_workflow::Hook;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -162,6 +165,16 @@ impl Caller {
     /// Returns whether the caller may use the jobs of a queue.
     pub(crate) fn may_use(&self, queue: &str) -> bool {
         selects(&self.details.queues, queue)
+    }
+
+    /// Returns the queue for work that names none, if the token is limited to a single queue.
+    pub(crate) fn default_queue(&self) -> Option<QueueName> {
+        only_queue(&self.details.queues)
+    }
+
+    /// Writes that queue into the definition of some work.
+    pub(crate) fn with_default_queue<'a>(&self, body: &'a [u8], fill: Fill) -> Cow<'a, [u8]> {
+        default_queue::in_body(body, self.default_queue().as_ref(), fill)
     }
 
     /// Returns what an error may suggest to the caller.

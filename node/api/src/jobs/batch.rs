@@ -22,6 +22,7 @@ use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_spec::Warning;
 use relais_spec::access;
+use relais_spec::default_queue;
 use relais_spec::job::{self as spec, BatchReferences, NewFile, ValidSpec};
 use relais_spec::json;
 use std::collections::HashMap;
@@ -117,7 +118,8 @@ async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<B
     let mut batch = Batch { records, items: indexes, ..Batch::default() };
     let (mut authorizer, has_ledger) = (Authorizer::default(), api.backend.has_ledger());
     for item in items {
-        let valid = spec::check(item, item_key(request, batch.items.len())).map_err(Problem::from);
+        let item = request.caller.with_default_queue(item, default_queue::in_job);
+        let valid = spec::check(&item, item_key(request, batch.items.len())).map_err(Problem::from);
         let valid = valid.and_then(|valid| queue_access::check_spec(api, &request.caller, &valid.spec).map(|()| valid));
         let valid = match valid {
             Ok(mut valid) if has_ledger => {

@@ -19,8 +19,8 @@ use relais_protocol::ids::{Index, JobId};
 use relais_protocol::record::{Committed, Outcome, Record, Submit};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
-use relais_spec::Warning;
 use relais_spec::job::{self as spec, ValidSpec};
+use relais_spec::{Warning, default_queue};
 use serde::Serialize;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -69,7 +69,8 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
 /// Submits a spec in place of the request's body. The response has `warning` among its own.
 pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warning: Option<Warning>) -> HandlerResult {
     let wait = request.query.wait()?;
-    let mut valid = spec::check_single(body, request.key.clone())?;
+    let mut valid =
+        spec::check_single(&request.caller.with_default_queue(body, default_queue::in_job), request.key.clone())?;
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
     Authorizer::default().check(api, &request.caller, &mut valid.spec).await?;
     trace::store(&mut valid.spec, request.trace.as_ref());

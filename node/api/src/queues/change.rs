@@ -23,15 +23,30 @@ pub(crate) enum Form {
     Changes,
 }
 
+/// In whose name a queue is changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Author {
+    /// The limits become the ceiling.
+    ClusterAdmin,
+    /// The ceiling stays as it is.
+    Team,
+}
+
+impl Author {
+    pub(crate) fn of(caller: &Caller) -> Self {
+        if caller.is_cluster_admin() { Self::ClusterAdmin } else { Self::Team }
+    }
+}
+
 /// Returns the new configuration, without a project.
 pub(crate) fn plan(
-    caller: &Caller,
+    author: Author,
     before: &QueueConfig,
     body: &[u8],
     form: Form,
 ) -> Result<(QueueConfig, Vec<Warning>), Problem> {
     let given = settings::config(json::read::<RawQueue>(body)?);
-    if form == Form::Whole && caller.is_cluster_admin() {
+    if form == Form::Whole && author == Author::ClusterAdmin {
         return Ok((given?, Vec::new()));
     }
 
@@ -42,7 +57,7 @@ pub(crate) fn plan(
     let mut config = settings::config(json::read(whole.as_bytes())?)?;
 
     let named = members::of(&body).unwrap_or_default();
-    if caller.is_cluster_admin() {
+    if author == Author::ClusterAdmin {
         config.set_ceiling(with_named(before.ceiling(), config.limits(), &named));
         return Ok((config, Vec::new()));
     }

@@ -27,10 +27,12 @@ pub(crate) fn check(
 
     let before = ledger.queue_config(queue);
     check_fixed_settings(&before, after)?;
-    check_limits(before.ceiling(), after.limits())?;
-    if after.retention != before.retention {
-        check_retention(ledger, before.ceiling(), after.limits())?;
-    }
+    check_ceiling(ledger, &before, after).map_err(|Excess { pointer, most }| {
+        forbidden(
+            pointer,
+            format!("the cluster's admin allows at most {most}; set it to that or less, or ask for more"),
+        )
+    })?;
     Ok(vec![Premise::SameQueueSettings(queue.clone(), Box::new(before.of_cluster_admin()))])
 }
 
@@ -50,7 +52,21 @@ fn check_fixed_settings(before: &QueueConfig, after: &QueueConfig) -> Result<(),
     }
 }
 
-fn check_limits(ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Problem> {
+/// A limit that goes beyond the ceiling.
+pub(crate) struct Excess {
+    pub(crate) pointer: &'static str,
+    pub(crate) most: String,
+}
+
+pub(crate) fn check_ceiling(ledger: &Ledger, before: &QueueConfig, after: &QueueConfig) -> Result<(), Excess> {
+    check_limits(before.ceiling(), after.limits())?;
+    if after.retention != before.retention {
+        check_retention(ledger, before.ceiling(), after.limits())?;
+    }
+    Ok(())
+}
+
+fn check_limits(ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Excess> {
     check_count("/concurrency", ceiling.concurrency, wanted.concurrency)?;
     check_rate("/rate", ceiling.rate, wanted.rate)?;
     check_count("/per_share/concurrency", ceiling.per_share.concurrency, wanted.per_share.concurrency)?;
@@ -58,7 +74,7 @@ fn check_limits(ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Problem
 }
 
 /// The retention of a queue replaces that of the cluster, and fills the disks of all teams.
-fn check_retention(ledger: &Ledger, ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Problem> {
+fn check_retention(ledger: &Ledger, ceiling: QueueLimits, wanted: QueueLimits) -> Result<(), Excess> {
     if (wanted.retention_ms, wanted.retention_count) == (ceiling.retention_ms, ceiling.retention_count) {
         return Ok(());
     }
@@ -66,7 +82,7 @@ fn check_retention(ledger: &Ledger, ceiling: QueueLimits, wanted: QueueLimits) -
     let of_cluster = ledger.settings();
     let longest_ms = ceiling.retention_ms.unwrap_or(of_cluster.retention_ms);
     if wanted.retention_ms.unwrap_or(of_cluster.retention_ms) > longest_ms {
-        return Err(beyond("/retention/age", &duration_text(longest_ms)));
+        return Err(Excess { pointer: "/retention/age", most: duration_text(longest_ms) });
     }
 
     // Only a queue with an age of its own and no count keeps any number of jobs.
@@ -77,18 +93,19 @@ fn check_retention(ledger: &Ledger, ceiling: QueueLimits, wanted: QueueLimits) -
     check_count("/retention/count", count_of(ceiling), count_of(wanted))
 }
 
-fn check_count<T: Copy + Ord + ToString>(pointer: &str, ceiling: Option<T>, wanted: Option<T>) -> Result<(), Problem> {
+fn check_count<T: Copy + Ord + ToString>(
+    pointer: &'static str,
+    ceiling: Option<T>,
+    wanted: Option<T>,
+) -> Result<(), Excess> {
     let exceeded = ceiling.filter(|most| wanted.is_none_or(|wanted| wanted > *most));
-    exceeded.map_or(Ok(()), |most| Err(beyond(pointer, &most.to_string())))
+    exceeded.map_or(Ok(()), |most| Err(Excess { pointer, most: most.to_string() }))
 }
 
-fn check_rate(pointer: &str, ceiling: Option<Rate>, wanted: Option<Rate>) -> Result<(), Problem> {
+fn check_rate(pointer: &'static str, ceiling: Option<Rate>, wanted: Option<Rate>) -> Result<(), Excess> {
     let exceeded = ceiling.filter(|most| wanted.is_none_or(|wanted| !wanted.is_within(*most)));
-    exceeded.map_or(Ok(()), |most| Err(beyond(pointer, &format!("{}/{}", most.count, duration_text(most.per_ms)))))
-}
-
-fn beyond(pointer: &str, most: &str) -> Problem {
-    forbidden(pointer, format!("the cluster's admin allows at most {most}; set it to that or less, or ask for more"))
+    exceeded
+        .map_or(Ok(()), |most| Err(Excess { pointer, most: format!("{}/{}", most.count, duration_text(most.per_ms)) }))
 }
 
 fn forbidden(pointer: &str, detail: String) -> Problem {

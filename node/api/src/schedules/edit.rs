@@ -32,7 +32,7 @@ use relais_spec::access::authorize_alert;
 use relais_spec::description::{self, Change};
 use relais_spec::json::Json;
 use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
-use relais_spec::{Warning, json};
+use relais_spec::{Warning, default_queue, json};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
@@ -48,7 +48,8 @@ async fn stored(api: &Api, name: &str) -> Result<Option<Schedule>, Problem> {
 /// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
-    store(api, request, name, &String::from_utf8_lossy(&request.body), stored(api, name).await?).await
+    let body = request.caller.with_default_queue(&request.body, default_queue::in_schedule);
+    store(api, request, name, &String::from_utf8_lossy(&body), stored(api, name).await?).await
 }
 
 /// `PATCH /v1/schedules/{name}`.

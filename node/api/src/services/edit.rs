@@ -21,6 +21,7 @@ use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::service::{Probe, Service};
 use relais_protocol::settings::TakeoverPolicy;
 use relais_spec::access::{Access, Planned};
+use relais_spec::default_queue;
 use relais_spec::description::{Change, documents};
 use relais_spec::json::Json;
 use relais_spec::schedule::ValidSchedule;
@@ -164,7 +165,8 @@ pub(crate) async fn check(
 /// `PUT /v1/services/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let fields = json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
-    let mut body = String::from_utf8_lossy(&request.body).into_owned();
+    let body = request.caller.with_default_queue(&request.body, default_queue::in_service);
+    let mut body = String::from_utf8_lossy(&body).into_owned();
     if READ_ONLY.iter().any(|field| fields.contains_key(*field)) {
         let mut given = members::of(&body).unwrap_or_default();
         given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));

@@ -3,6 +3,7 @@
 mod approvals;
 mod expected;
 mod grants;
+mod projects;
 mod queue_admins;
 mod random_admin;
 mod routes;

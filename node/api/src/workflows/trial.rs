@@ -16,6 +16,7 @@ use relais_protocol::record::{Record, Submit};
 use relais_protocol::role::WorkflowRun;
 use relais_protocol::spec::JobSpec;
 use relais_spec::access::Planned;
+use relais_spec::default_queue;
 use relais_spec::json::{self, Json, Object};
 use relais_spec::project::DEFAULT_ENVIRONMENT;
 use relais_workflow::definition::params;
@@ -115,7 +116,8 @@ impl TryBody {
 
         let mut all: Vec<ValidWorkflow> = Vec::new();
         for (at, text) in std::iter::once(&self.definition).chain(self.children.iter().flatten()).enumerate() {
-            let checked = check(api, &request.caller, text.get().as_bytes(), None, &Planned::new());
+            let text = request.caller.with_default_queue(text.get().as_bytes(), default_queue::in_workflow);
+            let checked = check(api, &request.caller, &text, None, &Planned::new());
             let workflow = checked.map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
             if all.iter().any(|other| other.definition.name == workflow.definition.name) {
                 return Err(Problem::invalid_field(pointer_of(at), "has the name of another workflow of this trial"));

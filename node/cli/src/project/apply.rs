@@ -159,25 +159,44 @@ impl Files {
     }
 
     async fn post(&self, documents: &Documents, dry_run: bool) -> Result<Response, Failure> {
-        let project = json!(documents.project.as_ref().map(|project| &project.name));
-        let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
         // The server catches a warning that has come up since the dry run.
-        let strict = if self.strict && !dry_run { r#""strict":true,"# } else { "" };
-        let environment =
-            self.env.as_ref().map(|name| format!(r#""environment":{},"#, json!(name))).unwrap_or_default();
-        let unsent = if self.has_unsent_files { r#""files_unsent":true,"# } else { "" };
-        let body = format!(
-            r#"{{"project":{project},{environment}"prune":{},{strict}{unsent}"documents":[{list}]}}"#,
-            self.prune
-        );
-
-        let request = Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body);
+        let request = self.request(documents, dry_run, self.strict && !dry_run);
         let response = self.options.client()?.send(&request).await;
         response.map_err(|error| documents::refused(error, |pointer| documents.place(pointer)))
     }
 
+    fn request(&self, documents: &Documents, dry_run: bool, is_strict: bool) -> Request {
+        let project = json!(documents.project.as_ref().map(|project| &project.name));
+        let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
+        let strict = if is_strict { r#""strict":true,"# } else { "" };
+        let owner = documents.project.as_ref().and_then(|project| project.queues.as_ref());
+        let queues = owner.map(|queues| format!(r#""queues":{},"#, json!(queues))).unwrap_or_default();
+        let environment =
+            self.env.as_ref().map(|name| format!(r#""environment":{},"#, json!(name))).unwrap_or_default();
+        let unsent = if self.has_unsent_files { r#""files_unsent":true,"# } else { "" };
+        let body = format!(
+            r#"{{"project":{project},{queues}{environment}"prune":{},{strict}{unsent}"documents":[{list}]}}"#,
+            self.prune
+        );
+
+        Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body)
+    }
+
+    /// Some warnings are about the cluster rather than the files, such as a queue's ceiling. The server knows which ones, and
+    /// lets them pass.
+    async fn breaks_strict(&self, documents: &Documents, plan: &Applied) -> Result<bool, Failure> {
+        if !documents.warnings.is_empty() || plan.warnings.is_empty() {
+            return Ok(!documents.warnings.is_empty());
+        }
+        match self.options.client()?.send(&self.request(documents, true, true)).await {
+            Ok(_) => Ok(false),
+            Err(relais_client::Error::Refused(problem)) if problem.status == 400 => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Refuses what a dry run has planned if it prunes an object that still has a document, or breaks `--strict`.
-    fn check_plan(&self, documents: &Documents, plan: &Applied) -> Result<(), Failure> {
+    async fn check_plan(&self, documents: &Documents, plan: &Applied) -> Result<(), Failure> {
         for Lookalike { path, kind, name } in &documents.lookalikes {
             if plan.objects.iter().any(|one| one.action == "delete" && one.kind == *kind && one.name == *name) {
                 return Err(Failure::Usage(format!(
@@ -187,10 +206,9 @@ impl Files {
             }
         }
 
-        let warnings = documents.warnings.len() + plan.warnings.len();
-        if self.strict && warnings > 0 {
+        if self.strict && self.breaks_strict(documents, plan).await? {
             print_warnings(documents, plan);
-            let count = plural(warnings, "warning");
+            let count = plural(documents.warnings.len() + plan.warnings.len(), "warning");
             return Err(Failure::Usage(format!("{count}, and --strict allows none; nothing was changed")));
         }
         Ok(())
@@ -210,7 +228,7 @@ impl Files {
     async fn send(&self, documents: &Documents, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
         if self.strict || self.prune && !documents.lookalikes.is_empty() {
             let plan: Applied = self.post(documents, true).await?.json()?;
-            self.check_plan(documents, &plan)?;
+            self.check_plan(documents, &plan).await?;
         }
 
         let response = self.post(documents, dry_run).await?;

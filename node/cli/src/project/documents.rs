@@ -13,7 +13,9 @@ use crate::output::Printer;
 use crate::submit::input::tree::Node;
 use crate::submit::input::{pitfalls, yaml};
 use relais_client::Client;
-use relais_spec::project::DEFAULT_ENVIRONMENT;
+use relais_protocol::queue::QueuePattern;
+use relais_spec::default_queue;
+use relais_spec::project::{DEFAULT_ENVIRONMENT, only_queue};
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -50,6 +52,8 @@ pub(crate) struct Documents {
 /// The project that a path belongs to.
 pub(super) struct Project {
     pub(super) name: String,
+    /// The queues that own it, if its file says so.
+    pub(super) queues: Option<Vec<QueuePattern>>,
     /// That path, from the folder of the project.
     part: PathBuf,
     ignored: Ignored,
@@ -182,7 +186,7 @@ impl Documents {
         let mut finder =
             project.as_ref().map(|project| Finder::of_project(&project.root, project.git_ignored)).unwrap_or_default();
         let read: Vec<_> = paths.iter().map(|path| read_file(path, &mut sent, &mut finder, &mut values)).collect();
-        let mut all = Vec::new();
+        let mut all: Vec<Document> = Vec::new();
         let mut lookalikes = Vec::new();
         let mut mistakes = Vec::new();
         for (path, content) in paths.iter().zip(read) {
@@ -195,6 +199,15 @@ impl Documents {
                     }
                     Err(failure) => mistakes.push(failure.to_string()),
                 },
+            }
+        }
+
+        // The cluster does the same for `apply`, but `check` and `run FILE` must see the queue too.
+        if let Some(queue) = project.as_ref().and_then(|project| only_queue(project.queues.as_ref()?)) {
+            for document in &mut all {
+                if let Some(filled) = default_queue::in_document(&document.json, &queue) {
+                    document.json = filled;
+                }
             }
         }
 
@@ -310,12 +323,12 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let Some(root) = whole.ancestors().find(|folder| folder.join(PROJECT_FILE).is_file()) else { return Ok(None) };
     let (file, nodes) = File::read(&root.join(PROJECT_FILE))?;
     let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(0, pointer, why));
-    let usage =
-        "must have `project: NAME`, and may have `vars`, `environments`, `gitignore: true` and `ignore: [PATTERN, …]`";
+    let usage = "must have `project: NAME`, and may have `queues: [NAME, …]`, `vars`, `environments`, `gitignore: true` and `ignore: [PATTERN, …]`";
     let [settings] = &nodes[..] else { return Err(wrong("", usage)) };
     let Node::Map(entries) = &**settings else { return Err(wrong("", usage)) };
     let name = settings.get("project").ok_or_else(|| wrong("", usage))?.as_text().to_owned();
 
+    let mut queues = None;
     let mut ignored = Ignored::default();
     let mut git_ignored = IgnoredFiles::default();
     for (key, value) in entries {
@@ -323,6 +336,12 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
             ("project" | "vars" | "environments", _) => {}
             ("gitignore", Node::Plain { json, .. }) if json == "true" => git_ignored = IgnoredFiles::LeftOut,
             ("gitignore", Node::Plain { json, .. }) if json == "false" => git_ignored = IgnoredFiles::Sent,
+            ("queues", Node::List(names)) => {
+                let parse = |(at, name): (usize, &Rc<Node>)| {
+                    QueuePattern::parse(name.as_text()).map_err(|why| wrong(&format!("/queues/{at}"), &why))
+                };
+                queues = Some(names.iter().enumerate().map(parse).collect::<Result<_, _>>()?);
+            }
             ("ignore", Node::List(patterns)) => {
                 for (at, pattern) in patterns.iter().enumerate() {
                     ignored.add(pattern.as_text()).map_err(|why| wrong(&format!("/ignore/{at}"), &why))?;
@@ -334,6 +353,7 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let variables = Variables::read(settings).map_err(|(pointer, why)| wrong(&pointer, &why))?;
     Ok(Some(Project {
         name,
+        queues,
         part: whole.strip_prefix(root).unwrap_or(&whole).to_owned(),
         ignored,
         root: root.to_owned(),

@@ -62,6 +62,8 @@ pub(super) fn schema() -> Value {
 pub(crate) fn project_file() -> Value {
     json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
         "project": {"type": "string", "description": "In relais.yaml: the name of the project."},
+        "queues": {"type": "array", "items": {"type": "string"},
+            "description": "The queues of the team that owns the project. An empty list stands for the whole cluster."},
         "vars": {"type": "object", "description": "The values of `vars.NAME` in all documents."},
         "environments": {"type": "object", "description": "Other values, which `--env NAME` chooses.",
             "additionalProperties": {"type": ["object", "null"], "properties": {

@@ -130,7 +130,7 @@ fn a_limited_token_reaches_only_the_services_of_its_queues() {
         ("GET", "services/foreign/deploys", &Value::Null),
         ("POST", "services/foreign:rollback", &json!({})),
         ("DELETE", "services/foreign", &Value::Null),
-        ("PUT", "services/new", &json!({"command": ["true"]})),
+        ("PUT", "services/new", &json!({"command": ["true"], "queue": "default"})),
     ] {
         assert_eq!(ask(token, method, path, body).status, 403, "{method} {path}");
     }

@@ -95,6 +95,20 @@ impl Ledger {
         self.isolation.trusted.iter()
     }
 
+    /// Returns the queues of all teams: those to which a token or a sign-on rule that can start work is or was limited.
+    #[must_use]
+    pub fn team_queues(&self) -> Vec<QueuePattern> {
+        let mut queues: BTreeSet<QueuePattern> = self.isolation.limited_names.iter().cloned().map(Into::into).collect();
+        // Among the remembered patterns, a star also stands for tokens without any limit.
+        queues.extend(self.isolation.limited_patterns.iter().filter(|pattern| pattern.as_str() != "*").cloned());
+
+        let starts_work = |grant: &&Grant| matches!(grant.role, TokenRole::Admin | TokenRole::Submit | TokenRole::Run);
+        for token in self.tokens() {
+            queues.extend(token.grants().iter().filter(starts_work).flat_map(|grant| grant.queues.clone()));
+        }
+        queues.into_iter().collect()
+    }
+
     /// Returns the users that the jobs of a queue may run as.
     #[must_use]
     pub fn users_of_queue(&self, queue: &QueueName) -> UserRule {
