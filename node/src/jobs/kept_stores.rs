@@ -143,8 +143,13 @@ impl KeptStores {
             }
 
             let is_cluster_store = used.is_cluster_store(&self.node.ledger.read());
-            let opened =
-                if is_cluster_store { access.cluster_store(name).await? } else { access.connection(name).await? };
+            // The credentials open the artifacts of all teams, so a node with limits only gets what its job could use anyway.
+            let has_limits = self.node.ledger.read().node(from).is_some_and(|row| row.limits().is_some());
+            let opened = match (is_cluster_store, has_limits) {
+                (true, false) => access.cluster_store(name).await?,
+                (true, true) => access.connection(name).await.map_err(for_limited_node)?,
+                (false, _) => access.connection(name).await?,
+            };
             let text = if is_cluster_store { CLUSTER_STORE } else { "" };
             let change = DocumentChange::put(DocumentKind::KeptStore.named(&used.name()), text.to_owned(), None);
             records.push(Record::DocumentChanged(Box::new(change)));
@@ -226,6 +231,14 @@ impl KeptStores {
 
 fn sees(ledger: &Ledger, node: NodeId, connection: &str) -> bool {
     ledger.node(node).is_some_and(|row| !row.facts.witness && row.has_labels(&labels_for(ledger, connection)))
+}
+
+fn for_limited_node(error: InputError) -> InputError {
+    let InputError::Refused(why) = error else { return error };
+    InputError::Refused(format!(
+        "a worker with limits isn't given the cluster's store ({why}); add `keep_in: CONNECTION` to the workflow, with a \
+         connection that its queue may use"
+    ))
 }
 
 /// A node with limits only gets the credentials of a store that the work it runs could use anyway.

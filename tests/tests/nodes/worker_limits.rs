@@ -87,10 +87,25 @@ fn a_limited_worker_scans_copies_keeps_files_and_leaves() {
         assert_eq!(cluster.nodes[0].relais(&["files", &step, "listed"]).stdout, format!("{name}\n").as_bytes());
     }
 
+    let office = format!("path={}", cluster.folder().display());
+    assert!(
+        cluster.nodes[0].relais(&["connections", "set", "store", "file", &office, "--queue", "ops"]).status.success()
+    );
+    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"keep_in": "store"}));
+    let large =
+        json!({"run": "truncate -s 17M big", "keep": ["big"], "queue": "etl", "requires": cluster.requires_node(1)});
+    cluster.retry_until_accepted("PUT", "/v1/workflows/large", &json!({"steps": {"make": large}}));
+    let run = cluster.nodes[0].relais(&["run", "large", "--follow"]);
+    assert!(format!("{run:?}").contains("given the cluster"), "{run:?}");
+
     let waiting = cluster.nodes[0].relais(&["submit", "--require", "node=n2", "--", "true"]);
     assert!(String::from_utf8_lossy(&waiting.stderr).contains("limits it to other queues"), "{waiting:?}");
-    let office = format!("path={}", cluster.folder().display());
-    cluster.nodes[0].relais(&["connections", "set", "office", "file", &office, "--node", "node=n1"]);
+    assert!(
+        cluster.nodes[0]
+            .relais(&["connections", "set", "office", "file", &office, "--node", "node=n1"])
+            .status
+            .success()
+    );
     let copy = cluster.nodes[0].relais(&["copy", "plant:in/", "office:out/"]);
     assert!(String::from_utf8_lossy(&copy.stderr).contains("doesn't allow work from the queue `default`"), "{copy:?}");
 
