@@ -18,7 +18,6 @@ use crate::fitness::Unfitness;
 use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
-use crate::spec::Labels;
 use crate::time::UnixMs;
 use crate::{
     deploy, failure_streak, grant, limits, link, pace, probation, run, service, step, trial, units, usage, watch,
@@ -26,6 +25,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
+use std::collections::BTreeMap;
 
 macro_rules! fields {
     ($(
@@ -330,7 +330,7 @@ fields! {
     /// Of a worker-only node: the work that it may receive. Of a join token: the same for the nodes that it admits.
     pub WorkerLimits(worker_limits::WorkerLimits) as worker_limits, since UntrustedWorkers, of [NodeRow Token];
     /// Of a reserved node: the labels of its first start. They replace those that it reports later.
-    pub JoinedLabels(Labels) as joined_labels, since UntrustedWorkers, of [NodeRow];
+    pub JoinedLabels(BTreeMap<String, String>) as joined_labels, since UntrustedWorkers, of [NodeRow];
     /// Of requirements during placement: the nodes that are limited to other queues.
     pub ClosedNodes(Vec<NodeId>) as closed_nodes, since UntrustedWorkers, of [Requires];
 }
