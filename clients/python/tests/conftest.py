@@ -132,6 +132,7 @@ def celery_client(cluster, monkeypatch):
     from relais_jobs.celery.client import client_for
 
     monkeypatch.setenv("FOLDER", str(cluster.folder))
+    monkeypatch.setenv("RELAIS_ADDR", ",".join(cluster.addresses))
     app.set_current()
     app.set_default()
     client = client_for({})

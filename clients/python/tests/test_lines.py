@@ -13,9 +13,9 @@ from relais_jobs import Relais
 from relais_jobs.execution import order_of
 from relais_jobs.worker import line
 from relais_jobs.worker.attempt import Attempt
-from relais_jobs.worker.config import Config
 from relais_jobs.worker.guard import Guard
 from relais_jobs.worker.pool import Pool
+from relais_jobs.worker_config import Config
 
 app = Relais()
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import argparse
 import os
 import re
-import socket
 import sys
 from collections.abc import Callable
 
-from .application import load_application
+from . import celery_flags
+from .application_loader import load_application
 from .errors import RelaisError
+from .worker_config import Config
 
 
 def _number(low: int, high: int) -> Callable[[str], int]:
@@ -41,29 +42,42 @@ def _size(text: str) -> int:
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="relais-jobs", description="Background tasks for Python on Relais.")
+    # Celery takes this flag before or after the command.
+    parser.add_argument("-A", "--app", dest="celery_app", help=argparse.SUPPRESS)
     commands = parser.add_subparsers(required=True, dest="command")
 
     def command(name: str, run: Callable[[argparse.Namespace], None], about: str) -> Callable[..., object]:
         own = commands.add_parser(name, help=about, description=about)
         own.set_defaults(run=run)
         own.add_argument(
-            "app", metavar="MODULE:APP", help="where the object of the class Relais is, like shop.tasks:app"
+            "app", nargs="?", metavar="MODULE:APP", help="where the object of the class Relais is, like shop.tasks:app"
         )
         own.add_argument("--celery", action="store_true", help="MODULE:APP is a Celery application")
+        own.add_argument(
+            "-A", "--app", dest="celery_app", default=argparse.SUPPRESS, metavar="APP", help="short for --celery APP"
+        )
         return own.add_argument
 
     add = command(
         "worker", _work, "Run the tasks of an app. SIGTERM lets running tasks finish; a second one stops them."
     )
     add(
+        "-c",
         "--concurrency",
         type=_number(1, 10_000),
         metavar="N",
         help="run so many plain functions at a time, and so many coroutines (default: one for each core, and 100)",
     )
-    add("--queue", action="append", default=[], help="take only tasks of this queue; can be repeated (default: all)")
+    add(
+        "-Q",
+        "--queue",
+        "--queues",
+        action="append",
+        default=[],
+        help="take only tasks of this queue; can be repeated (default: all, or those that a Celery app declares)",
+    )
     add("--label", action="append", default=[], type=_label, metavar="KEY=VALUE", help="a label that jobs can require")
-    add("--name", default=f"{socket.gethostname()}:{os.getpid()}", help="its name in the cluster (default: HOST:PID)")
+    add("--name", help="its name in the cluster (default: HOST:PID)")
     add(
         "--lease",
         type=_number(3, 3600),
@@ -78,13 +92,21 @@ def _arguments() -> argparse.Namespace:
         metavar="SECONDS",
         help="the time that a cancelled task has to end by itself (default: 5)",
     )
-    add("--max-tasks", type=_number(1, 10**9), metavar="N", help="replace a process after so many tasks")
+    add(
+        "--max-tasks",
+        "--max-tasks-per-child",
+        type=_number(1, 10**9),
+        metavar="N",
+        help="replace a process after so many tasks",
+    )
     add("--max-memory", type=_size, metavar="SIZE", help="replace a process that has more after a task, like 500MiB")
     add(
         "--preload",
         action=argparse.BooleanOptionalAction,
         help="import the app once and fork the processes for tasks (default: only with --celery)",
     )
+
+    celery_flags.add_to(commands.choices["worker"])
 
     add = command("apply", _apply, "Store the schedules that an app declares, and remove those that it no longer does.")
     add(
@@ -95,6 +117,10 @@ def _arguments() -> argparse.Namespace:
     add("--dry-run", action="store_true", help="only show what would change")
 
     given = parser.parse_args()
+    if bool(given.app) == bool(given.celery_app):
+        commands.choices[given.command].error("name the application once, as MODULE:APP or with -A")
+    if given.celery_app:
+        given.app, given.celery = given.celery_app, True
     if given.command == "apply" and not (given.project or given.celery):
         commands.choices["apply"].error("the following arguments are required: --project")
     return given
@@ -104,20 +130,24 @@ def _work(given: argparse.Namespace) -> None:
     if os.name != "posix":
         raise RelaisError("a worker needs Linux; other systems can only submit")
     from .worker import Worker
-    from .worker.config import Config
 
+    celery_flags.check(given)
     config = Config(
         app=given.app,
         concurrency=given.concurrency,
         queues=[name for names in given.queue for name in names.split(",")],
         labels=dict(given.label),
-        name=given.name,
+        name=given.name or celery_flags.worker_name(given.hostname),
         lease=given.lease,
         grace=given.grace,
         max_tasks=given.max_tasks,
-        max_memory=given.max_memory,
+        max_memory=given.max_memory or (given.max_memory_per_child or 0) << 10 or None,
         preload=given.celery if given.preload is None else given.preload,
         is_celery=given.celery,
+        excluded_queues=[name for name in given.exclude_queues.split(",") if name],
+        log_level=given.loglevel or "INFO",
+        time_limit=given.time_limit,
+        soft_time_limit=given.soft_time_limit,
     )
     Worker(config).run()
 

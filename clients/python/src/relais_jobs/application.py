@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from . import execution, schedules
 from .app import Relais
 from .current import CurrentJob
-from .errors import RelaisError, SoftTimeout
+from .errors import SoftTimeout
 from .execution import End
-from .loading import load_app
 from .tasks import CoroutineTask
 from .values import Json
-
-if TYPE_CHECKING:
-    from .worker.config import Config
+from .worker_config import Config
 
 
 class Application:
@@ -30,6 +25,8 @@ class Application:
         # The starts a second that one worker may give a task.
         self.rate_limits: dict[str, float] = {}
         self.may_prefetch = True
+        # A queue that the worker gives up if its token doesn't allow it.
+        self.optional_queue: str | None = None
 
     def configure(self, config: Config) -> Config:
         """Is called once in each import, before the processes for tasks start. Returns the worker's settings."""
@@ -72,16 +69,3 @@ class Application:
     def apply(self, project: str | None, *, dry_run: bool) -> list[str]:
         assert project, "only a Celery application has a name of its own"
         return schedules.apply(self.client, project, dry_run)
-
-
-def load_application(place: str, *, is_celery: bool) -> Application:
-    if not is_celery:
-        return Application(place, load_app(place))
-
-    try:
-        from .celery.application import CeleryApplication
-    except ModuleNotFoundError as error:
-        if error.name not in ("celery", "kombu", "amqp"):
-            raise
-        raise RelaisError("Celery is not installed; run `pip install 'relais-jobs[celery]'`") from None
-    return CeleryApplication(place)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 import os
 import socket
 import sys
+import time
+from datetime import datetime, timedelta
 from typing import Any
 
 import celery
@@ -17,18 +20,18 @@ from celery.backends.rpc import RPCBackend
 from celery.exceptions import SecurityError, SoftTimeLimitExceeded
 from celery.utils.time import rate
 
-from .. import execution, schedules
+from .. import execution
 from ..application import Application
 from ..current import CurrentJob
 from ..errors import RelaisError
 from ..execution import End
 from ..loading import import_module
 from ..values import Json
-from ..worker.config import Config
-from . import beat, messages, routing, scheduled
+from ..worker_config import Config, usable_cores
+from . import applying, beat, inspection, messages, routing, scheduled
 from .backend import Backend
 from .chords import CHORD_TASK
-from .client import client_for
+from .client import NAMESPACE_LABEL, client_of
 from .execution import Execution
 from .history import history_of
 from .records import RECORD_TASK
@@ -40,6 +43,15 @@ SETTINGS = (
     'broker_transport = "relais_jobs.celery:Transport" and result_backend = "relais_jobs.celery:Backend" '
     "(in Django's settings usually CELERY_BROKER_TRANSPORT and CELERY_RESULT_BACKEND)"
 )
+CLUSTER_QUEUE = "default"
+# Only an application without a broker URL sends jobs that a worker of another namespace can receive.
+FOREIGN_JOB = (
+    "job %s belongs to the default namespace, not to `%s`, so this worker gives it back; give its application a "
+    "broker_url like relais://NODE/NAMESPACE"
+)
+FOREIGN_DELAY = "200ms"
+
+log = logging.getLogger("relais_jobs")
 
 
 @dataclasses.dataclass(eq=False)
@@ -61,15 +73,27 @@ class CeleryApplication(Application):
 
     def __init__(self, place: str) -> None:
         self.celery = _load(place)
-        super().__init__(place, client_for(self.celery.conf.broker_transport_options))
+        client = client_of(self.celery)
+        super().__init__(place, client)
+        self.cluster = client
         self.sender = Sender(self.celery, f"celery@{socket.gethostname()}")
 
-        main = self.celery.main
-        self.name = main if main and main != "__main__" else place.partition(":")[0].partition(".")[0]
+        self.name = inspection.name_of(self.celery) or place.partition(":")[0].partition(".")[0]
+        self.lease_seconds = 0.0
+        self.queues: list[str] = []
+        # Whether nobody has chosen its queues.
+        self.is_general = False
+        # Celery's name of each task, by its name in the cluster.
+        self.task_names: dict[str, str] = {}
 
     def configure(self, config: Config) -> Config:
         """Sends the signals of a starting worker, in Celery's order. Their receivers may still change the settings."""
         conf = self.celery.conf
+        conf.task_time_limit = config.time_limit or conf.task_time_limit
+        conf.task_soft_time_limit = config.soft_time_limit or conf.task_soft_time_limit
+        self.lease_seconds = config.lease
+        if "@" in config.name:
+            self.sender.hostname = inspection.hostname_of(config.name)
         self.sender.concurrency = config.concurrency or conf.worker_concurrency
         trace.setup_worker_optimizations(self.celery, self.sender.hostname)
         options = {"queues": config.queues, "concurrency": self.sender.concurrency}
@@ -77,42 +101,88 @@ class CeleryApplication(Application):
         _check_pickle(conf.accept_content)
 
         signals.worker_init.send(sender=self.sender)
-        _set_up_log(self.celery)
+        _set_up_log(self.celery, config.log_level)
         signals.celeryd_after_setup.send(sender=self.sender.hostname, instance=self.sender, conf=conf)
         self._read_tasks()
 
+        self.is_general = not (config.queues or config.excluded_queues)
+        self.queues = self._queues_to_consume(config)
+        concurrency = config.concurrency or conf.worker_concurrency
+        labels = {
+            NAMESPACE_LABEL: self.cluster.namespace,
+            inspection.APP_LABEL: inspection.name_of(self.celery) or "",
+            inspection.CONCURRENCY_LABEL: str(concurrency or usable_cores()),
+            inspection.STARTED_LABEL: str(int(time.time())),
+        }
         kibibytes = conf.worker_max_memory_per_child
         return dataclasses.replace(
             config,
-            queues=[routing.plain_name(queue) for queue in config.queues],
-            concurrency=config.concurrency or conf.worker_concurrency,
+            queues=self.queues,
+            labels=config.labels | {key: value for key, value in labels.items() if value},
+            concurrency=concurrency,
             max_tasks=config.max_tasks or conf.worker_max_tasks_per_child,
             max_memory=config.max_memory or (kibibytes and int(kibibytes) << 10),
         )
+
+    def _queues_to_consume(self, config: Config) -> list[str]:
+        """As in Celery, a queue that is only named in a route is left to the workers that ask for it."""
+        excluded = {routing.plain_name(queue) for queue in config.excluded_queues}
+        chosen = map(routing.plain_name, config.queues or list(self.celery.amqp.queues.consume_from))
+        queues = [queue for queue in dict.fromkeys(chosen) if queue not in excluded]
+        if not queues:
+            raise RelaisError("--exclude-queues leaves this worker no queue; name one with -Q")
+
+        # Workflows and other clients use the cluster's default queue, which means nothing to the application.
+        if not config.queues and CLUSTER_QUEUE not in (*queues, *excluded, *self._routed_queues()):
+            self.optional_queue = CLUSTER_QUEUE
+            queues.append(CLUSTER_QUEUE)
+        return queues
+
+    def _routed_queues(self) -> set[str]:
+        """Returns the queues that tasks go to unless a call names another."""
+        queues = set()
+        for name, task in self.celery.tasks.items():
+            # A router of the application may need the arguments of a call.
+            with contextlib.suppress(Exception):
+                options = {key: value for key, value in task._get_exec_options().items() if value is not None}
+                queues.add(routing.plain_name(self.celery.amqp.router.route(options, name, (), {})["queue"].name))
+        return queues
 
     def _read_tasks(self) -> None:
         own = {name: task for name, task in self.celery.tasks.items() if not routing.is_built_in(name)}
         if not own:
             raise RelaisError(f"{self.place} has no tasks; name their modules in `imports`, or use autodiscover_tasks")
 
-        self.functions = [*self.celery.tasks, RECORD_TASK]
+        self.task_names = {routing.job_task(name): name for name in self.celery.tasks}
+        self.functions = [*self.task_names, RECORD_TASK]
         if not self.celery.conf.worker_disable_rate_limits:
-            self.rate_limits = {name: rate(task.rate_limit) for name, task in own.items() if rate(task.rate_limit)}
+            rates = {routing.job_task(name): rate(task.rate_limit) for name, task in own.items()}
+            self.rate_limits = {name: limit for name, limit in rates.items() if limit}
         # If this worker dies, nobody can tell a task that has only waited here from one that has begun.
         self.may_prefetch = not self.rate_limits and all(task.acks_late for task in own.values())
 
     def warnings(self) -> list[str]:
         unused = unused_settings(self.celery, is_backend=isinstance(self.celery.backend, Backend))
-        return [f"the setting {name} has no effect: {reason}" for name, reason in unused]
+        warnings = [f"the setting {name} has no effect: {reason}" for name, reason in unused]
+
+        if self.is_general and (others := sorted(self._routed_queues().difference(self.queues))):
+            warnings.append(
+                f"some tasks are routed to queues that this worker doesn't consume; make sure that a worker runs with "
+                f"`-Q {','.join(others)}`"
+            )
+        return warnings
 
     def order_of(self, job: Json) -> Json:
         order = execution.order_of({**job, "payload": {}})
         if order["task"] == RECORD_TASK:
             return order
+        if not self.cluster.owns(job):
+            log.error(FOREIGN_JOB, job["id"], self.cluster.namespace)
+            return order | {"is_foreign": True}
 
         payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
         order["secrets"] = payload.pop("env", {})
-        headers = messages.headers_of(job["id"], order["task"], payload)
+        headers = messages.headers_of(job["id"], self.task_names[order["task"]], payload)
         history = history_of(job, order["retries"])
         headers["retries"] += history.retries
         headers["expires"] = scheduled.expiry_of(job, payload) or headers["expires"]
@@ -120,6 +190,8 @@ class CeleryApplication(Application):
 
         task = self.celery.tasks.get(headers["task"])
         time_limit, soft_time_limit = self._limits(task, headers)
+        lease_end = datetime.fromisoformat(job["lease_expires_at"].replace("Z", "+00:00"))
+        leased_at = lease_end - timedelta(seconds=self.lease_seconds)
         return order | {
             "payload": payload,
             "headers": headers,
@@ -127,7 +199,9 @@ class CeleryApplication(Application):
             "mishaps": history.mishaps,
             "is_redelivered": history.is_redelivered,
             "is_unpublished": is_scheduled and not (history.retries or history.mishap),
-            "rated_as": headers["task"],
+            "has_failed_before": any(ending["state"] == "failed" for ending in job.get("endings") or ()),
+            "clock_offset": leased_at.timestamp() - time.monotonic(),
+            "rated_as": routing.job_task(headers["task"]),
             "time_limit": time_limit,
             "metadata": order["metadata"] | {"soft_timeout": soft_time_limit or 0},
             "at_most_once": task is not None and not task.acks_late and task.name != CHORD_TASK,
@@ -144,7 +218,9 @@ class CeleryApplication(Application):
     def call(self, order: Json, job: CurrentJob) -> End:
         if job.task == RECORD_TASK:
             return End("complete", {})
-        return Execution(self.celery, self.client, self.sender.hostname, order, job).run()
+        if order.get("is_foreign"):
+            return End("release", {"delay": FOREIGN_DELAY})
+        return Execution(self.celery, self.cluster, self.sender.hostname, order, job).run()
 
     def soft_timeout_error(self, seconds: float) -> Exception:
         error: Exception = SoftTimeLimitExceeded()
@@ -173,7 +249,7 @@ class CeleryApplication(Application):
 
     def missing_schedules(self) -> str | None:
         declared = set(beat.tasks_of(self.celery))
-        stored = scheduled.stored(self.client) if declared else []
+        stored = scheduled.in_namespace(self.cluster) if declared else []
         if missing := declared - set(map(scheduled.task_of, stored)):
             return (
                 f"the cluster has no schedule for {', '.join(sorted(missing))}; unless `celery beat` runs, "
@@ -182,28 +258,7 @@ class CeleryApplication(Application):
         return None
 
     def apply(self, project: str | None, *, dry_run: bool) -> list[str]:
-        is_named = project is not None
-        project = project or routing.plain_name(self.name)
-        prefix = f"{project.lower()}."
-        stored = [schedule for schedule in scheduled.stored(self.client) if schedule["name"].startswith(prefix)]
-        if not is_named:
-            self._check_owner(project, stored)
-
-        documents = beat.documents(self.celery, self.client, project)
-        if documents or stored or is_named:
-            lines = schedules.store(self.client, project, documents, dry_run)
-        else:
-            lines = ["beat_schedule has no entries"]
-        return lines + [f"warning: {warning}" for warning in beat.warnings(self.celery)]
-
-    def _check_owner(self, project: str, stored: list[Json]) -> None:
-        """Many applications are named `tasks` or `config`. One must not delete the schedules of another."""
-        tasks = set(map(scheduled.task_of, stored))
-        if tasks and tasks.isdisjoint([*self.celery.tasks, *beat.tasks_of(self.celery)]):
-            raise RelaisError(
-                f"the project {project} has only schedules of other tasks, such as {min(tasks)}; choose another name "
-                f"with --project, or replace them with --project {project}"
-            )
+        return applying.apply(self.celery, self.cluster, self.name, project, dry_run=dry_run)
 
 
 def _load(place: str) -> Any:
@@ -245,8 +300,8 @@ def _check_pickle(accepted: list[str]) -> None:
             ) from None
 
 
-def _set_up_log(app: Any) -> None:
-    app.log.setup(logging.INFO, colorize=False)
+def _set_up_log(app: Any, level: str) -> None:
+    app.log.setup(getattr(logging, level), colorize=False)
     # The job shows the success, and the end of its output has the traceback.
     trace.logger.setLevel(logging.WARNING)
     for handler in logging.getLogger().handlers:

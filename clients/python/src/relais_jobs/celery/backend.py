@@ -18,10 +18,20 @@ from ..errors import RequestRefused
 from ..values import Json, duration, encode
 from . import delivery, publishing, records, routing
 from .chords import ADDED_PREFIX, PAUSE_MIN
-from .client import client_for
+from .client import client_of
 from .delivery import Delivery
 from .messages import ID_LABEL, JSON_TYPE
-from .task_states import State, is_envelope, is_open, is_record, jobs_of, state_of_job, state_of_task
+from .task_states import (
+    STORED_AT,
+    State,
+    is_envelope,
+    is_open,
+    is_record,
+    is_revocation,
+    jobs_of,
+    state_of_job,
+    state_of_task,
+)
 
 # A result and the metadata of a record both have 64 KiB.
 STORED_BYTES_MAX = 60 << 10
@@ -40,7 +50,7 @@ class Backend(BaseBackend):
 
     def __init__(self, app: Any, **options: Any) -> None:
         super().__init__(app, **options)
-        self.client = client_for(app.conf.broker_transport_options)
+        self.client = client_of(app)
 
         scheme = str(app.conf.broker_write_url).partition("://")[0]
         if "+" in scheme and "relais_jobs" in str(app.conf.broker_transport):
@@ -62,6 +72,8 @@ class Backend(BaseBackend):
             return result
 
         stored = self._to_stored(meta)
+        if state not in states.READY_STATES:
+            stored[STORED_AT] = own.cluster_time()
         own.status = state
         own.result = stored["result"] if _is_plain_value(stored, own) else {"celery": stored}
         if state not in states.READY_STATES and state != states.RETRY:
@@ -104,7 +116,14 @@ class Backend(BaseBackend):
         own = delivery.current
         if own and own.message.id == task_id and own.status:
             stored = own.result["celery"] if is_envelope(own.result) else {"status": own.status, "result": own.result}
-            return State(stored, self.app.now().isoformat())
+            state = State(stored, stored.get(STORED_AT) or own.cluster_time())
+            if own.status in states.READY_STATES:
+                return state
+            # Another process may have stored a state since, for example to abort this task.
+            records_of_others = [
+                job for job in jobs_of(self.client, task_id) if is_record(job) and not is_revocation(job)
+            ]
+            return max([state, *map(state_of_job, records_of_others)], key=lambda state: state.rank)
         if own and task_id in own.successes:
             return state_of_job(own.successes[task_id])
         return state_of_task(self.client, jobs_of(self.client, task_id))
@@ -113,7 +132,8 @@ class Backend(BaseBackend):
         meta: Json = {"task_id": task_id, "traceback": None, "children": [], "date_done": None}
         if state.stored["status"] in states.READY_STATES:
             meta["date_done"] = state.time.replace("Z", "+00:00")
-        return dict(self.meta_from_decoded(meta | self._decode_stored(state.stored)))
+        stored = {name: value for name, value in state.stored.items() if name != STORED_AT}
+        return dict(self.meta_from_decoded(meta | self._decode_stored(stored)))
 
     def _decode_stored(self, stored: Json) -> Json:
         if records.is_packed(stored):
@@ -148,7 +168,7 @@ class Backend(BaseBackend):
         self._ensure_not_eager()
         task_id = str(task_id)
         deadline = math.inf if timeout is None else time.monotonic() + timeout
-        awaited = publishing.recent_jobs.get(task_id)
+        awaited = publishing.recent_jobs.get((self.client.namespace, task_id))
         pause = 0.0
         told = None
 
@@ -194,7 +214,7 @@ class Backend(BaseBackend):
         return state_of_task(self.client, jobs), next(iter(open_jobs), None)
 
     def _forget(self, task_id: str) -> None:
-        publishing.recent_jobs.pop(str(task_id), None)
+        publishing.recent_jobs.pop((self.client.namespace, str(task_id)), None)
         for job in jobs_of(self.client, str(task_id)):
             if is_record(job) or not is_open(job):
                 for id in (*state_of_job(job).stored.get("parts", ()), job["id"]):

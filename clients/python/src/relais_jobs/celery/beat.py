@@ -8,30 +8,36 @@ from collections.abc import Collection, Iterator
 from typing import Any
 
 from celery import schedules
+from celery.backends.base import DisabledBackend
 from celery.beat import BeatLazyFunc
 
-from ..app import Relais
 from ..errors import RelaisError
 from ..values import Json, duration
 from . import messages, publishing, routing, scheduled
+from .client import Client
 
 # Each run has its own.
 HEADERS_OF_ONE_RUN = ("id", "root_id", "origin", "expires")
+CLEANUP_TASK = "celery.backend_cleanup"
 KEEP_BEAT = "change the entry, or leave it to `celery beat`"
 
 
-def documents(app: Any, client: Relais, project: str) -> list[Json]:
-    found = []
+def documents(app: Any, client: Client, project: str) -> list[Json]:
+    found, problems = [], []
     for name, entry in app.conf.beat_schedule.items():
         try:
             times = _times_of(schedules.maybe_schedule(entry["schedule"], entry.get("relative", False), app=app))
             work = _work_of(app, client, entry)
         except (KeyError, TypeError, ValueError) as error:
             cause = f"it lacks {error}" if isinstance(error, KeyError) else error
-            raise RelaisError(f"the entry {name!r} of beat_schedule can't become a schedule: {cause}") from None
+            problems.append(f"the entry {name!r} of beat_schedule can't become a schedule: {cause}")
+            continue
 
         # Like beat, the cluster runs an entry once when it has been away.
         found.append({"schedule": routing.plain_name(f"{project}.{name}"), **times, "missed": "once", **work})
+
+    if problems:
+        raise RelaisError("\n".join(problems))
     return found
 
 
@@ -88,7 +94,7 @@ def _field(values: Collection[int], possible: range) -> str:
     return ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
 
 
-def _work_of(app: Any, client: Relais, entry: Json) -> Json:
+def _work_of(app: Any, client: Client, entry: Json) -> Json:
     args = entry.get("args") or ()
     kwargs = entry.get("kwargs") or {}
     if any(isinstance(value, BeatLazyFunc) for value in (*args, *kwargs.values())):
@@ -120,6 +126,14 @@ def _work_of(app: Any, client: Relais, entry: Json) -> Json:
 
 def warnings(app: Any) -> Iterator[str]:
     """Names what only `celery beat` itself does."""
+    keeps_results = not (app.backend.supports_autoexpire or isinstance(app.backend, DisabledBackend))
+    if keeps_results and app.conf.result_expires and CLEANUP_TASK not in tasks_of(app):
+        yield (
+            f"beat's own entry {CLEANUP_TASK} is not applied, so results will outlive result_expires; add that task to "
+            "beat_schedule, or keep `celery beat`"
+        )
+
+    yield from _entries_in_database(app)
     if app.conf.beat_scheduler != "celery.beat:PersistentScheduler":
         yield (
             f"entries that only {app.conf.beat_scheduler} has are not applied; if you keep `celery beat` for them, it "
@@ -132,6 +146,29 @@ def warnings(app: Any) -> Iterator[str]:
             "Sentry's monitor_beat_tasks gets no check-ins from schedules; put @sentry_sdk.monitor on these tasks, or "
             "use the cluster's alerts"
         )
+
+
+def _entries_in_database(app: Any) -> Iterator[str]:
+    """django-celery-beat is usually chosen on beat's command line, so only INSTALLED_APPS gives it away."""
+    models = sys.modules.get("django_celery_beat.models")
+    if models is None:
+        return
+
+    try:
+        entries = list(models.PeriodicTask.objects.values_list("name", "task", "enabled"))
+    except Exception as error:  # noqa: BLE001 - each database driver has its own errors
+        yield f"the entries in django-celery-beat's database are not applied, and can't be listed: {error}"
+        return
+
+    for name, task, is_enabled in entries:
+        if name in app.conf.beat_schedule:
+            state = "any changes made to it in the admin are" if is_enabled else "it is disabled there, which is"
+            yield f"the entry {name!r} is also in django-celery-beat's database; {state} ignored"
+        elif is_enabled and task != CLEANUP_TASK:
+            yield (
+                f"the entry {name!r} ({task}) is only in django-celery-beat's database, so it is not applied; keep "
+                "`celery beat` instead of `apply`, or add it to beat_schedule"
+            )
 
 
 def tasks_of(app: Any) -> list[str]:

@@ -14,9 +14,8 @@ from celery.exceptions import ChordError
 from celery.result import result_from_tuple
 from celery.utils.time import maybe_timedelta
 
-from ..app import Relais
 from ..values import Json
-from .client import label_filter, list_jobs
+from .client import Client, label_filter, list_jobs
 from .delivery import Delivery
 from .messages import GROUP_LABEL, ID_LABEL
 from .task_states import FIELDS, WAITING, jobs_of, state_of_job
@@ -31,7 +30,7 @@ PAUSE_MAX = 5.0
 
 
 class Chord:
-    def __init__(self, celery: Any, client: Relais, own: Delivery, request: Any) -> None:
+    def __init__(self, celery: Any, client: Client, own: Delivery, request: Any) -> None:
         self.celery = celery
         self.client = client
         self.own = own

@@ -2,26 +2,74 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import functools
+import os
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from urllib.parse import quote
 
 from ..app import Relais
+from ..errors import RelaisError
+from ..settings import TEST_ADDR
+from ..transport import HttpTransport
 from ..values import Json
+from . import broker_url
+from .broker_url import BrokerUrl
 
 # These keys of `broker_transport_options` are arguments of the client.
 CLIENT_OPTIONS = ("addr", "token", "ca", "retry_for")
 PAGE_JOBS = 500
+NAMESPACE_LABEL = "celery_namespace"
 
-_clients: dict[str, Relais] = {}
+
+class Client(Relais):
+    """A client for the jobs of one namespace."""
+
+    def __init__(self, url: BrokerUrl, options: Json) -> None:
+        arguments: Json = {"addr": url.addresses or None, **options}
+        super().__init__(**arguments)
+        self.url = url
+        self.namespace = url.namespace
+        if url.is_for_tests:
+            self.connect = functools.partial(_connect_in_tests, self.connect)
+
+    def owns(self, job: Json) -> bool:
+        """Jobs without a namespace come from an earlier version or from another client, and belong to everybody."""
+        return namespace_of(job) in (None, self.namespace)
 
 
-def client_for(options: Mapping[str, Any] | None) -> Relais:
+def namespace_of(job: Json) -> str | None:
+    namespace: str | None = (job.get("labels") or {}).get(NAMESPACE_LABEL)
+    return namespace
+
+
+def has_test_node() -> bool:
+    return bool(os.environ.get(TEST_ADDR))
+
+
+def _connect_in_tests(connect: Callable[[], HttpTransport]) -> HttpTransport:
+    """A developer's shell or login may well point at production."""
+    if not has_test_node():
+        raise RelaisError(
+            "broker_url is memory://, so this application must not reach a cluster; in tests, set result_backend to "
+            '"cache+memory://", or use the fixture relais_node'
+        )
+    return connect()
+
+
+_clients: dict[tuple[BrokerUrl, str], Client] = {}
+
+
+def client_for(options: Mapping[str, Any] | None, url: str | list[str] | None = None) -> Client:
     own = {name: options[name] for name in CLIENT_OPTIONS if options and name in options}
-    key = repr(own)
+    key = broker_url.read(url), repr(own)
     if key not in _clients:
-        _clients.setdefault(key, Relais(**own))
+        _clients.setdefault(key, Client(key[0], own))
     return _clients[key]
+
+
+def client_of(app: Any) -> Client:
+    return client_for(app.conf.broker_transport_options, app.conf.broker_write_url)
 
 
 def label_filter(key: str, value: str) -> str:

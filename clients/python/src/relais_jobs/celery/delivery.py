@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from typing import Any
 
 from ..current import CurrentJob
@@ -16,6 +18,8 @@ class Delivery:
     message: Message
     # Whether Celery has sent the message, and not a workflow or another client.
     is_from_celery: bool
+    # The cluster's time, in seconds since 1970, minus this machine's monotonic clock.
+    clock_offset: float
 
     # The last state that the task has stored, and the result of the job that stands for it.
     status: str | None = None
@@ -29,6 +33,11 @@ class Delivery:
     # For a chord: the jobs of its header that have succeeded, by their task's id, and why its body does not run.
     successes: dict[str, Json] = field(default_factory=dict)
     chord_error: BaseException | None = None
+
+    def cluster_time(self) -> str:
+        """The states that other processes store are dated by the cluster, and this machine's clock may differ."""
+        now = datetime.fromtimestamp(time.monotonic() + self.clock_offset, timezone.utc)
+        return now.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
     def is_retry(self, other: Message) -> bool:
         is_same_task = (other.id, other.task) == (self.message.id, self.message.task)

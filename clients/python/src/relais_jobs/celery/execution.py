@@ -14,12 +14,12 @@ import kombu
 from billiard.einfo import ExceptionInfo
 from celery import signals, states
 from celery.app import trace
+from celery.backends.base import BaseBackend
 from celery.exceptions import ChordError, Reject, TimeLimitExceeded, WorkerLostError
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 from kombu.utils.imports import symbol_by_name
 
-from ..app import Relais
 from ..current import CurrentJob, running
 from ..errors import Cancelled, RelaisError, Unreachable
 from ..execution import RELEASE, End, failure
@@ -27,6 +27,7 @@ from ..values import Json, duration, encode
 from . import delivery, messages, outcomes, publishing, records, scheduled, task_states
 from .backend import STORED_BYTES_MAX
 from .chords import CHORD_TASK, Chord
+from .client import Client
 from .delivery import Delivery
 from .history import Mishap
 from .messages import ATTEMPTS_MAX, Message
@@ -36,12 +37,16 @@ from .messages import ATTEMPTS_MAX, Message
 MISHAPS_MAX = 4
 # These differ between a message and its retry.
 RETRY_HEADERS = ("retries", "eta", "origin", "parent_id", "argsrepr", "kwargsrepr", "ignore_result", "timelimit")
+ALREADY_COUNTED = (
+    "this task is part of a chord, and the result backend has already counted its failure; a second result would keep the "
+    "chord from ever finishing, so the task was not run. Start the chord again instead"
+)
 
 
 class Execution:
     """One attempt."""
 
-    def __init__(self, celery: Any, client: Relais, hostname: str, order: Json, job: CurrentJob) -> None:
+    def __init__(self, celery: Any, client: Client, hostname: str, order: Json, job: CurrentJob) -> None:
         self.celery = celery
         self.client = client
         self.hostname = hostname
@@ -75,11 +80,13 @@ class Execution:
     def _run(self) -> End:
         order = self.order
         message = messages.message_of(self.client, order["headers"], self.job.queue, order["payload"])
-        own = delivery.current = Delivery(self.job, message, is_from_celery="celery" in order["payload"])
+        own = delivery.current = Delivery(self.job, message, "celery" in order["payload"], order["clock_offset"])
         if order["is_unpublished"]:
             scheduled.send_publish_signals(message, self._request_for(message).message.payload)
         request = self._request_for(message)
 
+        if order["has_failed_before"] and _is_counted_in_chord(request):
+            return failure("ChordError", ALREADY_COUNTED, retryable=False)
         if order["mishap"] and (end := self._tell_of_mishap(own, request)):
             return end
         if request.expires and request.revoked():
@@ -251,6 +258,17 @@ class Execution:
         self.client.transport.send("POST", f"jobs/{self.job.id}:cancel", encode({"reason": reason}))
         # With a delay, the worker does not take this for a task that it has interrupted.
         return End("release", {"delay": "0s"})
+
+
+def _is_counted_in_chord(request: Any) -> bool:
+    """Redis and django-celery-results count the ends of a chord's tasks. A failure also ends the rest of its chain."""
+    canvas = request.message.payload[2] or {}
+    chords = [canvas.get("chord"), *(later.get("options", {}).get("chord") for later in canvas.get("chain") or ())]
+
+    backend = request.task.backend
+    has_counter = type(backend).on_chord_part_return is not BaseBackend.on_chord_part_return
+    counts = has_counter and getattr(backend, "implements_incr", True) and not getattr(backend, "reads_jobs", False)
+    return any(chords) and counts
 
 
 def _filled(headers: Json) -> Json:

@@ -13,9 +13,9 @@ from typing import Any
 from celery import current_app
 from kombu.utils import json as kombu_json
 
-from ..app import Relais
 from ..values import Json, encode, moment, printable
 from . import records, routing
+from .client import NAMESPACE_LABEL, Client
 
 ID_LABEL = "celery_id"
 GROUP_LABEL = "celery_group"
@@ -77,7 +77,7 @@ class Message:
         return {name: value for name, value in kept.items() if not name.startswith(TRACE_HEADERS)}
 
 
-def job_of(client: Relais, message: Message, task: str) -> Json:
+def job_of(client: Client, message: Message, task: str) -> Json:
     """Returns the job for a message. Only workers that have `task` take it."""
     queue = routing.plain_name(message.queue)
     payload = _payload_of(client, message, queue)
@@ -89,10 +89,14 @@ def job_of(client: Relais, message: Message, task: str) -> Json:
         "priority": message.priority,
         "retry": RETRY_POLICY,
         "payload": payload,
+        "labels": {NAMESPACE_LABEL: client.namespace},
     }
 
+    # Workers of version 0.8 have no namespace, and must keep serving an application that has no URL.
+    if client.url.scheme:
+        job["requires"]["labels"] = {NAMESPACE_LABEL: client.namespace}
     if "id" in message.headers:
-        job["labels"] = {ID_LABEL: message.id}
+        job["labels"][ID_LABEL] = message.id
         if group := message.headers.get("group"):
             job["labels"][GROUP_LABEL] = str(group)
     if (eta := message.eta) and eta > datetime.now(timezone.utc):
@@ -103,7 +107,7 @@ def job_of(client: Relais, message: Message, task: str) -> Json:
     return job
 
 
-def _payload_of(client: Relais, message: Message, queue: str) -> Json:
+def _payload_of(client: Client, message: Message, queue: str) -> Json:
     headers = {name: value for name, value in message.headers.items() if USUAL_HEADERS.get(name, ...) != value}
     for name in headers.keys() & {"argsrepr", "kwargsrepr"}:
         headers[name] = printable(str(headers[name]))
@@ -148,7 +152,7 @@ def headers_of(job_id: str, task: str, payload: Json) -> Json:
     return {**USUAL_HEADERS, "stamps": {}, "task": task, "id": job_id, "root_id": job_id, **stored}
 
 
-def message_of(client: Relais, headers: Json, queue: str, payload: Json) -> Message:
+def message_of(client: Client, headers: Json, queue: str, payload: Json) -> Message:
     own = payload.get("celery", {})
     if records.is_packed(own):
         body = records.unpack(client, own)
@@ -162,5 +166,5 @@ def message_of(client: Relais, headers: Json, queue: str, payload: Json) -> Mess
         kombu_json.loads(encode(headers)),
         queue=own.get("queue", queue),
         level=own.get("level"),
-        properties=own.get("properties", {}),
+        properties=kombu_json.loads(encode(own["properties"])) if "properties" in own else {},
     )

@@ -13,12 +13,12 @@ from kombu.compression import decompress
 from kombu.serialization import loads
 from kombu.utils.functional import LRUCache
 
-from ..app import Relais
 from ..errors import RequestRefused
 from ..submits import new_key
 from ..values import encode
 from . import delivery, messages, records, routing
-from .client import label_filter
+from .broker_url import DEFAULT_NAMESPACE
+from .client import NAMESPACE_LABEL, Client, label_filter
 from .messages import ID_LABEL, Message
 from .task_states import REVOCATION, WAITING, is_open, is_record, is_revocation, jobs_of
 
@@ -40,7 +40,7 @@ def capture() -> Iterator[list[Message]]:
         _captured = None
 
 
-def publish(client: Relais, message: Message) -> None:
+def publish(client: Client, message: Message) -> None:
     own = delivery.current
     if _captured is not None:
         _captured.append(message)
@@ -50,7 +50,7 @@ def publish(client: Relais, message: Message) -> None:
         submit(client, message)
 
 
-def submit(client: Relais, message: Message) -> str:
+def submit(client: Client, message: Message) -> str:
     """Returns the id of the job."""
     own = delivery.current
     if own and own.successes and message.headers.get("parent_id") == own.message.id:
@@ -64,7 +64,8 @@ def submit(client: Relais, message: Message) -> str:
         # An error callback reads the failure, which is stored at the end of this attempt.
         job["depends_on"] = [*job.get("depends_on", []), {"id": own.job.id, "on": "finished"}]
 
-    key = _key_of(message.id, message.headers.get("retries", 0), message.headers.get("replaced_task_nesting", 0))
+    retries, replacements = message.headers.get("retries", 0), message.headers.get("replaced_task_nesting", 0)
+    key = _key_of(client, message.id, retries, replacements)
     if own:
         key = new_key() if key in own.used_keys else key
         own.used_keys.add(key)
@@ -77,26 +78,28 @@ def submit(client: Relais, message: Message) -> str:
         # Otherwise the application has used one id for two tasks, which Celery allows.
         id = _stands_for(client, refused, sender) or client.submit(job).id
 
-    recent_jobs[message.id] = id
+    recent_jobs[client.namespace, message.id] = id
     return id
 
 
 def required_task(message: Message) -> str:
     if not routing.is_built_in(message.task):
-        return message.task
+        return routing.job_task(message.task)
 
     compression = message.headers.get("compression")
     body = decompress(message.body, compression) if compression else message.body
     call = loads(body, message.content_type, message.content_encoding, accept=[message.content_type])
     own = delivery.current
-    return routing.first_own_task(call) or (own.job.task if own else message.task)
+    return routing.job_task(routing.first_own_task(call) or (own.job.task if own else message.task))
 
 
-def _key_of(task_id: str, retries: int, replacements: int) -> str:
-    return hashlib.blake2b(encode(["celery", task_id, retries, replacements]), digest_size=16).hexdigest()
+def _key_of(client: Client, task_id: str, retries: int, replacements: int) -> str:
+    # The default namespace keeps the keys of version 0.8, so that its revocations still apply.
+    scope = "celery" if client.namespace == DEFAULT_NAMESPACE else f"celery/{client.namespace}"
+    return hashlib.blake2b(encode([scope, task_id, retries, replacements]), digest_size=16).hexdigest()
 
 
-def _stands_for(client: Relais, refused: RequestRefused, sender: str) -> str | None:
+def _stands_for(client: Client, refused: RequestRefused, sender: str) -> str | None:
     """Returns the job that has taken the key, if that is a revocation or the same message from an earlier attempt."""
     found = _JOB_ID.search(refused.problem.get("detail", ""))
     try:
@@ -111,16 +114,16 @@ def _stands_for(client: Relais, refused: RequestRefused, sender: str) -> str | N
     return None
 
 
-def is_revoked(client: Relais, task_id: str) -> bool:
+def is_revoked(client: Client, task_id: str) -> bool:
     return any(map(is_revocation, jobs_of(client, task_id)))
 
 
-def revoke(client: Relais, task_id: str, *, terminate: bool) -> None:
+def revoke(client: Client, task_id: str, *, terminate: bool) -> None:
     """Keeps a task from starting, also if it is not sent yet. With `terminate`, a running task is stopped."""
     jobs = [job for job in jobs_of(client, task_id) if not is_record(job)]
     if not jobs:
         # The record takes the key that the task's job would need.
-        _note_revocation(client, task_id, _default_queue(), _key_of(task_id, 0, 0))
+        _note_revocation(client, task_id, _default_queue(), _key_of(client, task_id, 0, 0))
         jobs = [job for job in jobs_of(client, task_id) if not is_record(job)]
 
     reason = encode({"reason": "revoked"})
@@ -130,7 +133,9 @@ def revoke(client: Relais, task_id: str, *, terminate: bool) -> None:
             continue
 
         # The task may start at any moment. The filter spares it then, and the record stops its retries.
-        chosen = label_filter(ID_LABEL, task_id) if job["labels"].get(ID_LABEL) else f"search={job['id']}"
+        labels = {key: value for key, value in job["labels"].items() if key in (ID_LABEL, NAMESPACE_LABEL)}
+        by_labels = "&".join(label_filter(key, value) for key, value in labels.items())
+        chosen = by_labels if ID_LABEL in labels else f"search={job['id']}"
         task = quote(job["requires"]["task"], safe="")
         client.transport.send("POST", f"jobs:cancel?{chosen}&task={task}&state={WAITING}", reason)
         if is_open(client.job(job["id"]).info()):
@@ -144,7 +149,7 @@ def _default_queue() -> str:
     return routing.plain_name(current_app.conf.task_default_queue)
 
 
-def _note_revocation(client: Relais, task_id: str, queue: str, key: str) -> None:
+def _note_revocation(client: Client, task_id: str, queue: str, key: str) -> None:
     try:
         records.store(client, queue, {"labels": {ID_LABEL: task_id}, "metadata": REVOCATION, "idempotency_key": key})
     except RequestRefused as refused:

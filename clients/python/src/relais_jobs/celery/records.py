@@ -14,9 +14,9 @@ from typing import Any, NoReturn
 
 from kombu.exceptions import EncodeError
 
-from ..app import Relais
 from ..errors import RelaisError, RequestRefused
 from ..values import DEPTH_MAX, Json, check, duration, encode
+from .client import NAMESPACE_LABEL, Client
 
 RECORD_TASK = "celery.record"
 # In base64, a part still fits into a payload.
@@ -26,13 +26,14 @@ PARTS_MAX = 100
 END_WAIT = 10
 
 
-def store(client: Relais, queue: str, fields: Json) -> str:
+def store(client: Client, queue: str, fields: Json) -> str:
     """Returns the id of a new record with these fields of a job."""
     job = {"kind": "external", "name": RECORD_TASK, "requires": {"task": RECORD_TASK}, "queue": queue, "payload": {}}
-    return client.submit(job | fields).id
+    labels = {**fields.get("labels", {}), NAMESPACE_LABEL: client.namespace}
+    return client.submit(job | fields | {"labels": labels}).id
 
 
-def delete(client: Relais, id: str) -> None:
+def delete(client: Client, id: str) -> None:
     """Deletes a record or an ended job."""
     try:
         client.job(id).cancel()
@@ -66,7 +67,7 @@ def parse_json(data: str | bytes) -> Any:
 _decoder = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
-def pack(client: Relais, queue: str, data: str | bytes, room: int) -> Json:
+def pack(client: Client, queue: str, data: str | bytes, room: int) -> Json:
     """Returns JSON of less than `room` bytes, from which `unpack` gets the data."""
     compressed = zlib.compress(data.encode() if isinstance(data, str) else data)
     if len(compressed) * 4 // 3 < room - 100:
@@ -85,7 +86,7 @@ def is_packed(fields: Json) -> bool:
     return "packed" in fields or "parts" in fields
 
 
-def unpack(client: Relais, fields: Json) -> bytes:
+def unpack(client: Client, fields: Json) -> bytes:
     if "packed" in fields:
         return zlib.decompress(base64.b64decode(fields["packed"]))
 
@@ -98,7 +99,7 @@ def unpack(client: Relais, fields: Json) -> bytes:
     return zlib.decompress(b"".join(map(base64.b64decode, parts)))
 
 
-def discard(client: Relais, id: str, fields: Json) -> None:
+def discard(client: Client, id: str, fields: Json) -> None:
     """Deletes a record that a newer one has replaced, with its parts. If that fails, retention does it later."""
     with contextlib.suppress(RelaisError):
         for own in (id, *fields.get("parts", ())):

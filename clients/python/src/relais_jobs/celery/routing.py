@@ -6,10 +6,12 @@ import functools
 import hashlib
 import re
 from typing import Any
+from urllib.parse import quote
 
 from celery import current_app
 
 NAME_CHARS_MAX = 64
+TASK_BYTES_MAX = 200
 USUAL_PRIORITY = 50
 # Celery's usual ten levels fill one half of the range. Levels that are close would differ only by minutes of waiting.
 LEVEL_STEP = 5
@@ -25,6 +27,15 @@ def plain_name(name: str) -> str:
 
     digest = hashlib.sha256(name.encode()).hexdigest()[:6]
     return f"{plain[: NAME_CHARS_MAX - len(digest) - 1].rstrip('-')}-{digest}".lstrip("-")
+
+
+@functools.lru_cache
+def job_task(name: str) -> str:
+    """Returns the name under which the cluster knows a task. Celery allows any text, but the cluster doesn't."""
+    escaped = "".join(quote(char) if char.isspace() or not char.isprintable() else char for char in name)
+    if len(escaped.encode()) <= TASK_BYTES_MAX:
+        return escaped
+    return f"{escaped[:40]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
 
 def zero_is_highest(broker_url: str | None, options: dict[str, Any]) -> bool:

@@ -10,11 +10,10 @@ from typing import Any
 
 from celery import signals
 
-from ..app import Relais
 from ..errors import RelaisError
 from ..values import Json
 from . import messages
-from .client import client_for
+from .client import Client, client_of
 from .messages import Message
 
 # A key under `celery` in the payload: the seconds after which a run expires.
@@ -24,8 +23,12 @@ BEAT_HEADER = "celery_beat_task"
 log = logging.getLogger("relais_jobs")
 
 
-def stored(client: Relais) -> list[Json]:
+def stored(client: Client) -> list[Json]:
     return list(client.transport.send("GET", "schedules")["schedules"])
+
+
+def in_namespace(client: Client) -> list[Json]:
+    return [schedule for schedule in stored(client) if client.owns(schedule["job"])]
 
 
 def task_of(schedule: Json) -> str:
@@ -73,7 +76,7 @@ def send_publish_signals(message: Message, body: Any) -> None:
 def warn_of_double_runs(sender: Any, **_: Any) -> None:
     sent_by_beat = {entry.task for entry in sender.scheduler.schedule.values()}
     try:
-        schedules = stored(client_for(sender.app.conf.broker_transport_options))
+        schedules = in_namespace(client_of(sender.app))
     except RelaisError as error:
         log.warning("can't check whether the cluster runs these entries, too: %s", error)
         return

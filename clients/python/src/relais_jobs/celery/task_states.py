@@ -12,11 +12,10 @@ from typing import Any, NamedTuple
 
 from celery import states
 
-from ..app import Relais
 from ..errors import RequestRefused
 from ..jobs import ENDED
 from ..values import Json
-from .client import label_filter, list_jobs
+from .client import Client, label_filter, list_jobs
 from .messages import ID_LABEL
 from .records import RECORD_TASK
 
@@ -24,6 +23,8 @@ FIELDS = "fields=state,queue,requires,labels,metadata,result,error,cancel_reques
 WAITING = "blocked,scheduled,queued,retrying"
 # The reason for which a job cancels itself when its retry needs another job.
 HANDED_OVER = "its retry is the job"
+# The key under which an intermediate state has the time at which its task stored it, by the cluster's clock.
+STORED_AT = "stored_at"
 PENDING: Json = {"status": states.PENDING, "result": None}
 
 # Celery draws ids of version 4. The task of a schedule has the id of its job, which has version 7.
@@ -46,10 +47,10 @@ class State(NamedTuple):
     time: str
 
     @property
-    def rank(self) -> tuple[bool, bool, bool, str]:
-        """As in Celery's own backends, nothing replaces a success."""
+    def rank(self) -> tuple[bool, bool, str]:
+        """As in Celery's own backends, the last state that was stored wins, but nothing replaces a success."""
         status = self.stored["status"]
-        return status == states.SUCCESS, status in states.READY_STATES, status != states.PENDING, self.time
+        return status == states.SUCCESS, status != states.PENDING, self.time
 
 
 def is_record(job: Json) -> bool:
@@ -68,8 +69,8 @@ def is_envelope(result: Any) -> bool:
     return isinstance(result, dict) and "celery" in result
 
 
-def jobs_of(client: Relais, task_id: str) -> list[Json]:
-    jobs = list(list_jobs(client, f"{label_filter(ID_LABEL, task_id)}&{FIELDS}"))
+def jobs_of(client: Client, task_id: str) -> list[Json]:
+    jobs = list(filter(client.owns, list_jobs(client, f"{label_filter(ID_LABEL, task_id)}&{FIELDS}")))
     if _JOB_ID.fullmatch(task_id):
         try:
             jobs.append(client.job(task_id).info())
@@ -79,14 +80,16 @@ def jobs_of(client: Relais, task_id: str) -> list[Json]:
     return jobs
 
 
-def state_of_task(client: Relais, jobs: list[Json]) -> State:
+def state_of_task(client: Client, jobs: list[Json]) -> State:
     others = [job for job in jobs if not is_revocation(job)]
     # Only the read of a single job has its progress.
     read = [client.job(job["id"]).info() if _is_running(job) and "progress" not in job else job for job in others]
     state = max(map(state_of_job, read), key=lambda state: state.rank, default=State(PENDING, ""))
 
     # A revocation changes nothing for a task that has begun.
-    has_begun = state.stored["status"] != states.PENDING or any(map(_is_running, others))
+    own_states = [state_of_job(job).stored["status"] for job in read if not is_record(job)]
+    has_begun = any(status != states.PENDING for status in own_states) or any(map(_is_running, others))
+    has_begun |= state.stored["status"] in states.READY_STATES
     revocation = next(filter(is_revocation, jobs), None)
     return state_of_job(revocation) if revocation and not has_begun else state
 
@@ -98,7 +101,12 @@ def _is_running(job: Json) -> bool:
 def state_of_job(job: Json) -> State:
     if is_record(job):
         return State(job["metadata"]["celery"], job["created_at"])
-    return State(_stored_in(job), job["finished_at"] or job["created_at"])
+
+    stored = _stored_in(job)
+    if stored["status"] in states.READY_STATES:
+        return State(stored, job["finished_at"] or job["created_at"])
+    # A job that has handed its task over can end after its successor, so its own end doesn't date the state.
+    return State(stored, stored.get(STORED_AT) or job["created_at"])
 
 
 def _stored_in(job: Json) -> Json:

@@ -11,30 +11,35 @@ from amqp.protocol import queue_declare_ok_t
 from celery import current_app
 from kombu.exceptions import OperationalError
 from kombu.serialization import loads
-from kombu.transport import base
+from kombu.transport import base, memory
 from kombu.utils.functional import maybe_list
 
 from ..errors import Unreachable
 from ..values import Json, encode
-from . import publishing, routing
-from .client import client_for
+from . import broker_url, publishing, routing
+from .client import NAMESPACE_LABEL, client_for, has_test_node, label_filter
+from .inspection import Inspection
 from .messages import JSON_TYPE, Message
-from .records import RECORD_TASK
 from .task_states import WAITING
 
 CONTROL_SUFFIX = ".pidbox"
-# The properties of a message that are the application's to set.
-OWN_PROPERTIES = ("app_id", "message_id", "timestamp", "type", "user_id")
+# These properties are for a broker. All others, including extra options of `apply_async`, reach the task's request.
+BROKER_PROPERTIES = ("correlation_id", "reply_to", "delivery_mode", "expiration", "priority")
 NO_CONSUMER = "Relais has its own worker; in place of `celery worker`, run `relais-jobs worker --celery MODULE:APP`"
 
 # Celery sends a command over one connection, and reads the answers from another.
 _replies: ContextVar[list[Json]] = ContextVar("replies")
 
 
+def _urls_of(connection: Any) -> list[str]:
+    """kombu keeps a list of URLs as alternatives, and tries them in turn."""
+    return list(connection.alt or [connection.hostname or ""])
+
+
 class Connection:
     def __init__(self, client: Any) -> None:
         self.client = client
-        self.relais = client_for(client.transport_options)
+        self.relais = client_for(client.transport_options, _urls_of(client))
         self.zero_is_highest = routing.zero_is_highest(client.hostname, client.transport_options)
         # It takes the answers to a command of `app.control`.
         self.on_reply: Callable[[Any], object] | None = None
@@ -50,7 +55,7 @@ class Channel(base.StdChannel):
         self, body: Any, priority: int | None, content_type: str, content_encoding: str, headers: Json, properties: Json
     ) -> Message:
         job_priority = routing.job_priority(priority, is_reversed=self.connection.zero_is_highest)
-        kept = {name: properties[name] for name in OWN_PROPERTIES if name in properties}
+        kept = {name: value for name, value in properties.items() if name not in BROKER_PROPERTIES}
         return Message(body, content_type, content_encoding, headers, "", priority, job_priority, kept)
 
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
@@ -70,36 +75,34 @@ class Channel(base.StdChannel):
             raise OperationalError(str(error)) from error
 
     def _obey(self, command: Json) -> None:
-        arguments = command["arguments"]
-        if command["method"] == "revoke":
+        method, arguments = command["method"], command["arguments"]
+        inspection = Inspection(current_app, self.relais, command)
+        if method == "revoke":
             for task_id in maybe_list(arguments["task_id"]) or ():
                 publishing.revoke(self.relais, str(task_id), terminate=bool(arguments.get("terminate")))
-            reply = {"ok": f"tasks {arguments['task_id']} flagged as revoked"}
-        elif command["method"] == "ping":
-            reply = {"ok": "pong"}
+            if command.get("ticket"):
+                reply = {"ok": f"tasks {arguments['task_id']} flagged as revoked"}
+                _replies.set([{name: reply} for name in inspection.workers()])
+        elif answer := inspection.answer_for(method):
+            _replies.set([{name: answer(name, worker)} for name, worker in inspection.workers().items()])
         else:
             raise NotImplementedError(
-                f"Relais has no remote control, so `{command['method']}` is not available; use `relais workers`, "
+                f"Relais has no remote control, so `{method}` is not available; use `relais workers`, "
                 "`relais jobs` and `relais queues`, or their routes of the API"
             )
 
-        if command.get("ticket"):
-            names = [name for name in self._workers() if name in (command["destination"] or [name])]
-            _replies.set([{name: reply} for name in names])
-
-    def _workers(self) -> list[str]:
-        """Returns the workers of this application. Without tasks of its own, a client gets all Celery workers."""
-        own_tasks = {name for name in current_app.tasks if not routing.is_built_in(name)} or {RECORD_TASK}
-        workers = self.relais.transport.send("GET", "workers")["workers"]
-        return [worker["name"] for worker in workers if own_tasks.intersection(worker["tasks"])]
+    def _waiting_in(self, queue: str) -> str:
+        namespace = label_filter(NAMESPACE_LABEL, self.relais.namespace)
+        return f"queue={quote(routing.plain_name(queue))}&{namespace}&state={WAITING}"
 
     def queue_declare(self, queue: str = "", passive: bool = False, **_: Any) -> Any:
         """Applications ask passively to learn the length of a queue."""
-        count = self.relais.transport.send("GET", f"jobs:count?{_waiting_in(queue)}")["total"] if passive else 0
+        count = self.relais.transport.send("GET", f"jobs:count?{self._waiting_in(queue)}")["total"] if passive else 0
         return queue_declare_ok_t(queue, count, 0)
 
     def queue_purge(self, queue: str, **_: Any) -> int:
-        answer = self.relais.transport.send("POST", f"jobs:cancel?{_waiting_in(queue)}", encode({"reason": "purged"}))
+        reason = encode({"reason": "purged"})
+        answer = self.relais.transport.send("POST", f"jobs:cancel?{self._waiting_in(queue)}", reason)
         return int(answer["changed"])
 
     def basic_consume(self, queue: str, callback: Callable[[Any], object], **_: Any) -> None:
@@ -116,14 +119,15 @@ class Channel(base.StdChannel):
     exchange_declare = queue_bind = basic_qos = basic_cancel = close = do_nothing
 
 
-def _waiting_in(queue: str) -> str:
-    return f"queue={quote(routing.plain_name(queue))}&state={WAITING}"
-
-
 class Transport(base.Transport):
     driver_type = driver_name = "relais"
-    # The URL of the former broker may stay in the settings. It only says in which order priorities count.
     can_parse_url = True
+
+    def __new__(cls, client: Any, **options: Any) -> Any:
+        # Test settings usually override only the URL. They expect that nothing leaves the process.
+        if broker_url.read(_urls_of(client)).is_for_tests and not has_test_node():
+            return memory.Transport(client, **options)
+        return super().__new__(cls)
 
     def establish_connection(self) -> Connection:
         return Connection(self.client)

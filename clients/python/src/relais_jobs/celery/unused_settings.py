@@ -8,12 +8,13 @@ from typing import Any
 
 from celery.app import defaults
 
+from . import broker_url
 from .client import CLIENT_OPTIONS
 
-NO_BROKER = "there is no broker; RELAIS_ADDR, RELAIS_TOKEN or `relais login` name the cluster"
+NO_BROKER = "there is no broker; a relais:// URL, RELAIS_ADDR or `relais login` names the cluster"
 NO_EVENTS = "there are no events; the web page and `relais events` show the tasks"
 NO_POOL = "each task has a process of its own; see `relais-jobs worker --help`"
-NO_CONTROL = "there is no remote control, except for `revoke` and `ping`"
+NO_CONTROL = "there is no remote control, except for `revoke` and the usual inspections"
 RETENTION = "results stay for the retention of their queue; see `relais queues set NAME retention_age=…`"
 PREFETCH = "a worker takes only the tasks that it can start at once"
 OTHER_BACKENDS = ("cache", "cassandra", "database", "elasticsearch", "gcs", "mongodb", "redis", "s3")
@@ -78,8 +79,13 @@ def unused_settings(app: Any, *, is_backend: bool) -> Iterator[tuple[str, str]]:
         if reason and app.conf.get(name, option.default) != option.default:
             yield name, reason
 
-    if app.conf.broker_url:
-        yield "broker_url", NO_BROKER
+    url = broker_url.read(app.conf.broker_write_url)
+    if url.scheme and url.scheme not in broker_url.SCHEMES:
+        yield (
+            "broker_url's host",
+            f"only its database or virtual host counts, which selects the namespace `{url.namespace}`; if another "
+            "deployment uses the same one, separate them with relais://NODE/NAMESPACE",
+        )
     for name in app.conf.broker_transport_options:
         if name not in (*CLIENT_OPTIONS, "zero_is_highest"):
             yield f"broker_transport_options[{name!r}]", NO_BROKER

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import queue
 import selectors
 import signal
@@ -21,9 +20,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from ..application import load_application
+from ..application_loader import load_application
 from ..errors import RelaisError
-from .config import Config
+from ..worker_config import Config, usable_cores
 from .feed import Feed
 from .guard import Guard
 from .pool import Pool
@@ -67,7 +66,7 @@ class Worker:
         self.farewell = threading.Thread(target=self.app.worker_is_stopping, daemon=True)
 
         self.feeds: list[Feed] = []
-        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+        cores = usable_cores()
         kinds = (("functions", self.app.functions, cores), ("coroutines", self.app.coroutines, COROUTINES_AT_ONCE))
         for kind, names, usual in kinds:
             if names:

@@ -11,10 +11,11 @@ import sys
 from collections.abc import Callable
 
 from .. import execution
-from ..application import Application, load_application
+from ..application import Application
+from ..application_loader import load_application
+from ..worker_config import Config
 from . import keeper, signals, work
 from .channel import Channel
-from .config import Config
 from .coroutines import Coroutines, SharedStream
 from .functions import Functions, flush_output
 from .line import ChildLine

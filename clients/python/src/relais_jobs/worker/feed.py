@@ -19,8 +19,8 @@ from ..errors import RelaisError, RequestRefused, Unreachable
 from ..execution import failure
 from ..transport import ForeignAnswer, HttpTransport
 from ..values import Json, duration, encode
+from ..worker_config import Config
 from .attempt import Attempt, Report
-from .config import Config
 from .pool import Pool
 from .rates import Rates
 
@@ -207,6 +207,7 @@ class Feed:
         for lease in answer["leases"]:
             # Counted from the request, a lease is never taken for younger than it is, also if this process was frozen.
             leased_at = sent_at + answer["waited_ms"] / 1000
+            lease["job"]["lease_expires_at"] = lease["expires_at"]
             self._accept(Attempt(lease, self.app.order_of(lease["job"]), leased_at, self.config.lease))
 
     def _note_nodes(self) -> None:
@@ -227,6 +228,11 @@ class Feed:
             self.has_backlog = False
 
     def _failed(self, error: Exception, reports: list[Report], size: int) -> None:
+        queues = self.ask.get("queues", ())
+        if isinstance(error, RequestRefused) and error.status == 403 and self.app.optional_queue in queues:
+            self.ask["queues"] = [queue for queue in queues if queue != self.app.optional_queue]
+            return
+
         if isinstance(error, RelaisError) and self._is_final(error):
             self.error = error
         elif not self.is_cut_off:

@@ -13,9 +13,9 @@ from typing import Any
 
 from ..errors import RelaisError
 from ..execution import RELEASE, End, fails_for_good, failure
+from ..worker_config import Config
 from . import line, signals, tree
 from .attempt import TIMED_OUT, Attempt, earliest_deadlines
-from .config import Config
 from .guard import Deadlines, Guard
 from .preload import Template
 from .process import Process

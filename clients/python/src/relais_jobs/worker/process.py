@@ -19,9 +19,9 @@ from collections.abc import Callable
 from typing import IO, Any
 
 from ..values import encode
+from ..worker_config import Config
 from . import tree
 from .attempt import Attempt, earliest_deadlines
-from .config import Config
 from .guard import MANAGED_BY_WORKER, Deadlines
 from .line import Line
 from .preload import Fork, Template

@@ -24,3 +24,12 @@ class Config:
     # Whether the processes for tasks are forks of the loaded app. Otherwise each imports it.
     preload: bool = False
     is_celery: bool = False
+    # The flags of `celery worker`.
+    excluded_queues: list[str] = field(default_factory=list)
+    log_level: str = "INFO"
+    time_limit: float | None = None
+    soft_time_limit: float | None = None
+
+
+def usable_cores() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

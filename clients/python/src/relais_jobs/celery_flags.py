@@ -1,0 +1,61 @@
+"""The flags of `celery worker`, so that an existing command line only needs a new first word."""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import os
+import socket
+from typing import Any
+
+from .errors import RelaisError
+
+LOG_LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL", "FATAL")
+# These only tune the broker or the events, so a worker behaves the same without them.
+IGNORED_SWITCHES = ("-E", "--task-events", "--events", "--without-gossip", "--without-mingle", "--without-heartbeat")
+IGNORED_OPTIONS = ("-O", "--optimization", "--prefetch-multiplier", "--heartbeat-interval")
+
+log = logging.getLogger("relais_jobs")
+
+
+class _Ignored(argparse.Action):
+    def __call__(self, parser: Any, namespace: Any, values: Any, option_string: str | None = None) -> None:
+        log.warning("%s has no effect on Relais", option_string)
+
+
+def add_to(worker: argparse.ArgumentParser) -> None:
+    add = worker.add_argument_group("flags of `celery worker`").add_argument
+    add("-n", "--hostname", help="its name for Celery, like ledger@%%h (default: celery@HOST)")
+    add("-l", "--loglevel", type=str.upper, choices=LOG_LEVELS, help="the level at which tasks log (default: INFO)")
+    add("-X", "--exclude-queues", default="", metavar="QUEUES", help="don't consume these queues")
+    add("--max-memory-per-child", type=int, metavar="KIB", help="like --max-memory, in KiB")
+    add("--time-limit", type=float, metavar="SECONDS", help="the time limit for tasks that have none")
+    add("--soft-time-limit", type=float, metavar="SECONDS", help="the soft time limit for tasks that have none")
+    add("-P", "--pool", choices=("prefork", "processes"), help="only prefork is available")
+    add("-B", "--beat", action="store_true", help=argparse.SUPPRESS)
+    add(*IGNORED_SWITCHES, nargs=0, action=_Ignored, help=argparse.SUPPRESS)
+    add(*IGNORED_OPTIONS, action=_Ignored, help=argparse.SUPPRESS)
+
+
+def check(given: argparse.Namespace) -> None:
+    if given.beat:
+        raise RelaisError("a worker can't embed beat; remove -B, and run `celery beat` as a separate service")
+
+    for_celery = (given.hostname, given.loglevel, given.exclude_queues, given.time_limit, given.soft_time_limit)
+    if any(for_celery) and not given.celery:
+        raise RelaisError(
+            "the flags of `celery worker` only apply to a Celery application; add --celery, or remove them"
+        )
+
+
+def worker_name(hostname: str | None) -> str:
+    """Returns the worker's name in the cluster. The process id keeps it unique."""
+    host = socket.gethostname()
+    if not hostname:
+        return f"{host}:{os.getpid()}"
+
+    short, _, domain = host.partition(".")
+    for placeholder, value in (("%h", host), ("%n", short), ("%d", domain)):
+        hostname = hostname.replace(placeholder, value)
+    name, _, chosen_host = hostname.rpartition("@")
+    return f"{name or 'celery'}@{chosen_host or host}:{os.getpid()}"
