@@ -91,7 +91,7 @@ class Relais:
 
     def start_process(self) -> None:
         if "django.db" in sys.modules:
-            from .django import adopt
+            from .django_middleware import adopt
 
             adopt(self)
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from ._connections import Django
-from ._startup import adopt, app_of_backend, prepare
+from ..django_middleware import Django, adopt
+from ._startup import app_of_backend, prepare
 from ._submits import as_task, enqueue_on_commit, on_commit, task_options
 
 if TYPE_CHECKING:

@@ -17,15 +17,14 @@ from django.utils.module_loading import import_string
 
 from .. import options as job_options
 from ..app import Relais
+from ..django_middleware import Django, adopt
 from ..errors import RequestRefused
 from ..options import Options
 from ..tasks import Task
 from ..values import Json
-from ._connections import Django
 from ._framework import BaseBackend, backends, base, exceptions, normalized, signals
 from ._results import new_result, stored_fields, update
 from ._signals import Signals, running_result
-from ._startup import adopt
 
 # A task that `using` sends to another backend has the name PATH:ALIAS. Under its plain name, the workers of that backend
 # would take all jobs of the task.

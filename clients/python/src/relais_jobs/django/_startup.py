@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import os
 
 import django
 from django.apps import apps
@@ -11,19 +10,13 @@ from django.conf import settings
 from django.utils.module_loading import autodiscover_modules
 
 from ..app import Relais
+from ..django_middleware import has_middleware, has_settings
 from ..errors import RelaisError
-from ._connections import Django
-
-
-def adopt(app: Relais) -> None:
-    """Adds the middleware to an app that uses Django without having said so."""
-    if _has_settings() and not _has_middleware(app):
-        app.middleware.insert(0, Django())
 
 
 def prepare(app: Relais) -> None:
     """Imports the tasks of the project, if the app has the middleware."""
-    if _has_middleware(app):
+    if has_middleware(app):
         _import_project()
 
 
@@ -57,14 +50,6 @@ def _import_project() -> None:
         register_for_other_backends()
 
 
-def _has_middleware(app: Relais) -> bool:
-    return any(isinstance(middleware, Django) for middleware in app.middleware)
-
-
-def _has_settings() -> bool:
-    return settings.configured or bool(os.environ.get("DJANGO_SETTINGS_MODULE"))
-
-
 def _require_settings() -> None:
-    if not _has_settings():
+    if not has_settings():
         raise RelaisError("Django has no settings; set DJANGO_SETTINGS_MODULE to their module, like mysite.settings")

@@ -1,24 +1,30 @@
-"""Looks after Django's connections between tasks, as Django does between requests."""
+"""Looks after Django's connections between tasks, as Django does between requests.
+
+This module is outside `relais_jobs.django` because `Relais` installs the middleware, and that package depends on
+`Relais`. It imports Django, so import it only once Django is known to be in use.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 import warnings
 import weakref
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import Context
-from typing import Any
+from typing import Any, Protocol
 
 from asgiref.sync import SyncToAsync
 from django import db
+from django.conf import settings
 from django.core.cache import close_caches
 from django.db.backends.signals import connection_created
 
-from ..current import CurrentJob
-from ..errors import Fail
-from ..middleware import Middleware
+from .current import CurrentJob
+from .errors import Fail
+from .middleware import Middleware
 
 
 class Django(Middleware):
@@ -81,6 +87,26 @@ class Django(Middleware):
             close = _close_broken if self._coroutines else _close_old
             # In the task's context, the worker would stop this call together with the task.
             Context().run(SyncToAsync.single_thread_executor.submit, close)
+
+
+class App(Protocol):
+    """The part of `Relais` that this module needs."""
+
+    middleware: list[Middleware]
+
+
+def adopt(app: App) -> None:
+    """Adds the middleware to an app that uses Django without having said so."""
+    if has_settings() and not has_middleware(app):
+        app.middleware.insert(0, Django())
+
+
+def has_middleware(app: App) -> bool:
+    return any(isinstance(middleware, Django) for middleware in app.middleware)
+
+
+def has_settings() -> bool:
+    return settings.configured or bool(os.environ.get("DJANGO_SETTINGS_MODULE"))
 
 
 def _check_transactions() -> None:
