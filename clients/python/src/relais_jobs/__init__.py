@@ -19,7 +19,7 @@ from .errors import (
 from .jobs import Group, Job, Run
 from .middleware import Middleware
 from .options import Options
-from .schedules import Schedule
+from .schedule_types import Schedule
 from .tasks import Task
 
 __all__ = [

@@ -20,7 +20,7 @@ from .conversion import to_json
 from .jobs import Job, Run
 from .middleware import Middleware
 from .options import Options
-from .schedules import Schedules, declared
+from .schedule_types import Schedules, declared
 from .settings import Settings
 from .submits import new_key, submit_one
 from .tasks import CoroutineTask, PlainTask, Task, name_of

@@ -4,52 +4,16 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from datetime import timedelta
-from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from .app import Relais
 from .errors import RelaisError, RequestRefused
-from .values import Duration, Json, duration, encode
+from .schedule_types import Schedule, Schedules, declared
+from .values import Json, duration, encode
 
-if TYPE_CHECKING:
-    from .app import Relais
+__all__ = ["Schedule", "Schedules", "apply", "declared", "missing", "store", "stored"]
 
 NAME_CHARS_MAX = 64
-
-
-@dataclass(frozen=True)
-class Schedule:
-    """When a task runs by itself: by a `cron` expression or `every` so often. `fields` are other fields of a schedule."""
-
-    cron: str | None = None
-    every: Duration | None = None
-    time_zone: str = "UTC"
-    args: Sequence[Any] = ()
-    kwargs: Mapping[str, Any] = field(default_factory=dict)
-    name: str | None = None
-    fields: Mapping[str, Any] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
-        if (self.cron is None) == (self.every is None):
-            raise TypeError("a schedule needs either `cron` or `every`")
-
-
-Schedules = str | timedelta | Schedule | Sequence[str | timedelta | Schedule]
-
-
-def declared(given: Schedules) -> list[Schedule]:
-    match given:
-        case Schedule():
-            return [given]
-        case str():
-            return [Schedule(cron=given)]
-        case timedelta():
-            return [Schedule(every=given)]
-        case Sequence():
-            return [schedule for one in given for schedule in declared(one)]
-    raise TypeError("`schedule` takes a cron expression, a timedelta, a Schedule, or a list of those")
 
 
 def _default_name(task: str, index: int) -> str:

@@ -16,7 +16,7 @@ from .conversion import Annotations, to_json
 from .jobs import EmptyGroup, Group, Job
 from .lazy import snapshot
 from .options import Options
-from .schedules import Schedule
+from .schedule_types import Schedule
 from .submits import submit_one
 from .threads import in_thread
 from .values import Json, seconds

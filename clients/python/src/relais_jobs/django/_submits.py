@@ -12,7 +12,7 @@ from .. import options as job_options
 from ..chains import Call, Chain
 from ..lazy import snapshot
 from ..options import Options
-from ..schedules import Schedules, declared
+from ..schedule_types import Schedules, declared
 from ..tasks import Task
 
 if TYPE_CHECKING:
