@@ -1,8 +1,8 @@
 """Runs Python functions as background tasks on a Relais cluster."""
 
 from . import fixture_databases
-from .app import Relais
-from .chains import Call, Chain, chain, chord
+from .app import Call, Relais, Task
+from .chains import Chain, chain, chord
 from .current import CurrentJob, current_job
 from .errors import (
     Cancelled,
@@ -20,7 +20,6 @@ from .jobs import Group, Job, Run
 from .middleware import Middleware
 from .options import Options
 from .schedule_types import Schedule
-from .tasks import Task
 
 __all__ = [
     "Call",

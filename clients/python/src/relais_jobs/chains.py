@@ -6,10 +6,11 @@ The payload of a later job says in `input` what it takes. Its worker reads that 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from dataclasses import dataclass
+from typing import Any
 
 from . import handover, pauses
+from .app import Call, Task
 from .conversion import Annotations
 from .errors import Fail, Postpone, RelaisError, RequestRefused, Unreachable
 from .handover import Input
@@ -18,38 +19,14 @@ from .submits import new_key, submit_all
 from .transport import Transport
 from .values import Json
 
-if TYPE_CHECKING:
-    from .tasks import Task
+__all__ = ["Call", "Chain", "Part", "SubmittedChain", "chain", "chord", "read_input"]
 
 MASK = "***"
-
-R = TypeVar("R")
 
 # So many jobs fit into one atomic batch.
 JOBS_MAX = 1000
 # The seconds after which a task tries again if it could not read its input.
 INPUT_RETRY = 5
-
-
-@dataclass(frozen=True)
-class Call(Generic[R]):
-    """A task with arguments that is not submitted yet. `task.bind` makes it."""
-
-    task: Task[..., R]
-    args: tuple[Any, ...]
-    kwargs: Json
-    takes_input: bool = True
-
-    def submit(self) -> Job[R]:
-        return self.task.submit(*self.args, **self.kwargs)
-
-    def check(self) -> None:
-        """Raises the errors of a submit that need no cluster."""
-        self.task.spec(self.args, self.kwargs)
-
-    def without_input(self) -> Call[R]:
-        """In a chain, the call then only waits for the part before it, and does not get its result."""
-        return replace(self, takes_input=False)
 
 
 @dataclass(frozen=True)
