@@ -39,6 +39,7 @@ fn tasks_run_and_end_as_they_should() {
                 "test_gathering.py",
                 "test_handover.py",
                 "test_waits.py",
+                "test_imports.py",
             ],
         );
     }
