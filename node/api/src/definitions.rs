@@ -2,6 +2,7 @@
 
 pub(crate) mod channels;
 pub(crate) mod connections;
+mod exposure;
 pub(crate) mod rights;
 pub(crate) mod secrets;
 pub(crate) mod uses;
@@ -13,6 +14,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, premises, queue_access, read};
 use actix_web::http::StatusCode;
+use exposure::{open_in_team_project, open_store};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{
     DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
@@ -103,6 +105,11 @@ impl SettingsView {
             warnings: open_secrets(ledger, caller, &row.id, stored)
                 .into_iter()
                 .chain(open_store(ledger, caller, &row.id, stored))
+                .chain(
+                    row.fields
+                        .project()
+                        .and_then(|project| open_in_team_project(ledger, caller, &row.id, project, stored)),
+                )
                 .collect(),
             ..DefinitionView::of(found, caller)
         };
@@ -130,21 +137,6 @@ pub(crate) fn open_secrets(ledger: &Ledger, caller: &Caller, id: &DocumentId, de
 
     let is_open = |secret: &DocumentId| ledger.document(secret).is_some_and(|(_, secret)| secret.queues.is_empty());
     uses::secrets_of(definition).into_iter().filter(is_open).map(warning).collect()
-}
-
-/// Warns the cluster admin if a team can copy from the connection that holds the large artifacts of all teams.
-fn open_store(ledger: &Ledger, caller: &Caller, id: &DocumentId, definition: &Document) -> Option<Warning> {
-    let store = DocumentKind::Connection.named(&ledger.settings().keep_in.as_ref()?.connection);
-    if store != *id || !caller.is_cluster_admin() {
-        return None;
-    }
-
-    let teams = ledger.team_queues();
-    let detail = format!(
-        "the {id} stores the large artifacts of all teams, and teams can copy them out of it. Limit it to a queue that no team \
-         has; `keep_in` will keep working"
-    );
-    (!teams.is_empty() && definition.is_visible_to(&teams)).then(|| Warning::new("/queues", detail))
 }
 
 /// Returns the definitions of a kind that the caller's queues may use.

@@ -3,7 +3,8 @@
 use crate::failure::{Failure, one_line};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_client::{Client, Request, Response};
+use relais_client::{Client, Request, Response, types};
+use relais_protocol::kept::KeepIn;
 use relais_protocol::settings::Settings;
 use serde_json::{Map, Value};
 
@@ -16,7 +17,22 @@ pub(super) async fn run(printer: Printer, client: &Client, given: &[String]) -> 
     } else {
         client.send(&Request::patch(PATH, merge_patch(given)?)).await?
     };
-    print(printer, &response)
+    print(printer, &response)?;
+
+    if let Some(store) = given.iter().find_map(|text| KeepIn::parse(text.trim().strip_prefix("keep_in=")?).ok()) {
+        warn_about_store(client, &store).await;
+    }
+    Ok(())
+}
+
+/// Teams that may use the store's connection can read each other's artifacts. The setting is stored already, so a failure here
+/// is no error.
+async fn warn_about_store(client: &Client, store: &KeepIn) {
+    let response = client.send(&Request::get(format!("/v1/connections/{}", store.connection))).await;
+    let Ok(connection) = response.and_then(|response| response.json::<types::Definition>()) else { return };
+    for warning in &connection.warnings {
+        tell!("relais: warning: {}", one_line(&warning.detail));
+    }
 }
 
 /// Returns a JSON merge patch. Unknown names are refused here, before any node is contacted.

@@ -146,6 +146,14 @@ async fn a_connection_from_before_there_were_teams_stays_open_and_is_pointed_out
     let applied = done(&server, "root", "POST apply", request).await;
     assert!(applied["warnings"].to_string().contains("every queue can use the connection `erp`"), "{applied}");
     assert_eq!(queues_of(&server, "connections/erp").await, json!([]));
+
+    // `relais doctor` shows these, so the admin hears of it even if only the team applies the project.
+    let warnings = async || done(&server, "root", "GET connections/erp", Value::Null).await["warnings"].to_string();
+    assert!(warnings().await.contains("Add `queues: [lab]`"));
+    let mut shared = connection();
+    shared["queues"] = json!(["*"]);
+    done(&server, "root", "POST apply", project(json!([shared]))).await;
+    assert!(!warnings().await.contains("every team"));
 }
 
 #[actix_web::test]
