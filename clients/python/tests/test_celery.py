@@ -23,7 +23,7 @@ pytestmark = pytest.mark.usefixtures("celery_client", "workers")
 
 @pytest.fixture(scope="module")
 def workers(cluster):
-    cluster.worker("--celery", "bakery:app", "--concurrency", "2", "--name", "oven")
+    cluster.worker("--celery", "bakery:app", "--concurrency", "2", "--name", "oven", "-Q", "celery,ovens,Vans:North,default")
     yield
     cluster.stop_workers()
 

@@ -183,8 +183,9 @@ def test_the_example_of_the_guide_runs(cluster, worker, tmp_path):
     guide = (HERE.parents[2] / "docs/guides/from-celery.md").read_text()
     [application] = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     [call] = re.findall(r"python -c '(.*)'", guide)
-    (tmp_path / "shop.py").write_text(application)
+    [flags] = re.findall(r"^relais-jobs worker (.*)", guide, re.MULTILINE)
+    (tmp_path / "shop.py").write_text(application.replace("127.0.0.1:7700", cluster.addresses[0]))
 
-    worker("--celery", "shop:app", cwd=tmp_path)
+    worker(*flags.split(), cwd=tmp_path)
     patient_call = call.replace("timeout=30", f"timeout={WAIT}")
     assert subprocess.check_output([sys.executable, "-c", patient_call], cwd=tmp_path, env=cluster.env, text=True) == "5\n"

@@ -73,6 +73,14 @@ fn a_celery_application_runs_unchanged() {
 
 #[test]
 #[ignore = "needs Python with pytest and Celery"]
+fn celery_applications_keep_their_boundaries() {
+    for python in tier::size(&[NEW][..], &[OLD, NEW]) {
+        pytest(python, &["test_celery_boundaries.py"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Python with pytest and Celery"]
 fn celery_hears_of_lost_processes_and_workers() {
     for python in tier::size(&[NEW][..], &[OLD, NEW]) {
         pytest(python, &["test_celery_faults.py"]);

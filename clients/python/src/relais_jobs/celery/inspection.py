@@ -83,7 +83,7 @@ class Inspection:
 
     @functools.cached_property
     def _running(self) -> list[Json]:
-        jobs = list_jobs(self.client, "kind=external&state=running")
+        jobs = list_jobs(self.client, "state=running&fields=requires,labels,attempts")
         return [job for job in jobs if job["requires"].get("task") and self.client.owns(job)]
 
     def _jobs_of(self, worker: Json) -> list[Json]:

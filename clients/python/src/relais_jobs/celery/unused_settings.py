@@ -81,11 +81,11 @@ def unused_settings(app: Any, *, is_backend: bool) -> Iterator[tuple[str, str]]:
 
     url = broker_url.read(app.conf.broker_write_url)
     if url.scheme and url.scheme not in broker_url.SCHEMES:
-        yield (
-            "broker_url's host",
-            f"only its database or virtual host counts, which selects the namespace `{url.namespace}`; if another "
-            "deployment uses the same one, separate them with relais://NODE/NAMESPACE",
+        reason = (
+            f"its database or virtual host only selects the namespace `{url.namespace}`; if another deployment has the "
+            "same one, separate them with relais://NODE/NAMESPACE"
         )
+        yield "broker_url's host", reason
     for name in app.conf.broker_transport_options:
         if name not in (*CLIENT_OPTIONS, "zero_is_highest"):
             yield f"broker_transport_options[{name!r}]", NO_BROKER
