@@ -91,3 +91,17 @@ def test_a_canvas_goes_through_the_death_of_the_dispatcher(cluster, oven, name):
     assert result.get(WAIT) == 1191
     assert len(notes(name)) == 1 and len(notes(f"{name}.stamps")) == 20
     cluster.start(dispatcher)
+
+
+def test_a_fully_busy_worker_passes_its_health_check_after_a_failover(cluster, oven, name):
+    dispatcher = cluster.await_whole()
+    oven("--lease", "60", "-c", "1", "-n", "busy@bakery", RELAIS_ADDR=",".join(cluster.addresses))
+    result = bakery.bake.delay(name)
+    noted(name)
+
+    cluster.kill(dispatcher)
+    cluster.start(dispatcher)
+    cluster.await_whole()
+    assert app.control.inspect(["busy@bakery"]).ping() == {"busy@bakery": {"ok": "pong"}}
+    note(f"{name}.go")
+    result.get(WAIT)
