@@ -1,5 +1,6 @@
 """Which worker gets a Celery task, who sees its state, and what health checks report."""
 
+import json
 import socket
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import pytest
 from celery import chord
 from celery_helpers import WAIT
 from conftest import HERE, until
+from kombu.serialization import register
 from till import make
 
 from relais_jobs import schedules
@@ -150,6 +152,13 @@ def test_health_checks_see_the_workers_of_this_application(deploy, name):
     assert "close the till" in inspect.registered()[hostname]
     assert inspect.stats()[hostname]["pool"]["max-concurrency"] == 1
     assert list(inspect.query_task(busy.id)[hostname]) == [busy.id]
+
+
+def test_replies_use_the_serializer_that_the_application_accepts(deploy):
+    app = deploy("production")
+    register("till", json.dumps, json.loads, "application/x-till", "utf-8")
+    app.conf.update(task_serializer="till", accept_content=["till"])
+    assert list(app.control.inspect().ping().values()) == [{"ok": "pong"}]
 
 
 def test_a_retry_by_hand_does_not_count_twice_in_a_chord(cluster, deploy, name):

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from amqp.protocol import queue_declare_ok_t
 from celery import current_app
 from kombu.exceptions import OperationalError
-from kombu.serialization import loads
+from kombu.serialization import dumps, loads
 from kombu.transport import base, memory
 from kombu.utils.functional import maybe_list
 
@@ -19,7 +19,7 @@ from ..values import Json, encode
 from . import broker_url, publishing, routing
 from .client import NAMESPACE_LABEL, client_for, has_test_node, label_filter
 from .inspection import Inspection
-from .messages import JSON_TYPE, Message
+from .messages import Message
 from .task_states import WAITING
 
 CONTROL_SUFFIX = ".pidbox"
@@ -145,7 +145,9 @@ class Transport(base.Transport):
         replies = _replies.get([])
         if not (replies and connection.on_reply):
             raise TimeoutError
-        connection.on_reply(base.Message(encode(replies.pop()), None, JSON_TYPE, "utf-8"))
+        # An application may accept nothing but its own serializer, which Celery's workers reply in, too.
+        content_type, encoding, body = dumps(replies.pop(), serializer=current_app.conf.task_serializer)
+        connection.on_reply(base.Message(body, None, content_type, encoding))
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         return "relais://"
