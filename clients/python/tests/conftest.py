@@ -129,7 +129,7 @@ def celery_client(cluster, monkeypatch):
     from bakery import app
 
     from relais_jobs import Relais
-    from relais_jobs.celery.client import client_for
+    from relais_jobs.celery.client import _clients, client_for
 
     monkeypatch.setenv("FOLDER", str(cluster.folder))
     monkeypatch.setenv("RELAIS_ADDR", ",".join(cluster.addresses))
@@ -137,6 +137,9 @@ def celery_client(cluster, monkeypatch):
     app.set_default()
     client = client_for({})
     client.transport = Relais(cluster.addresses, retry_for=60).transport
+    # Clients that were cached for other URLs may still point at the cluster of an earlier test file.
+    for key in [key for key, other in _clients.items() if other is not client]:
+        del _clients[key]
     return client
 
 

@@ -161,6 +161,21 @@ def test_replies_use_the_serializer_that_the_application_accepts(deploy):
     assert list(app.control.inspect().ping().values()) == [{"ok": "pong"}]
 
 
+def test_an_option_that_is_not_json_is_left_out_with_a_warning(deploy, caplog):
+    app = deploy("production")
+    result = app.tasks["till.options"].apply_async(clerk="Ada", drawer=object())
+    assert result.get(timeout=WAIT)[0] == "Ada"
+    assert "the option 'drawer' won't reach the task" in caplog.text
+
+
+def test_a_revocation_only_yields_to_a_state_that_was_stored_before_it(cluster, name):
+    app = make(f"relais://{cluster.addresses[0]}/{name}")
+    app.backend.store_result("started", None, "STARTED")
+    app.control.revoke(["started", "unsent"])
+    app.backend.store_result("unsent", None, "SENT")
+    assert [app.backend.get_state(id) for id in ("started", "unsent")] == ["STARTED", "REVOKED"]
+
+
 def test_a_retry_by_hand_does_not_count_twice_in_a_chord(cluster, deploy, name):
     app = deploy("production", BACKEND="till:CountingBackend")
     result = chord([app.tasks["till.jam"].s(name)] * 2, app=app)(app.tasks["till.site"].s())

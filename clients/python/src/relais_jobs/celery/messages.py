@@ -6,6 +6,7 @@ The payload has `args` and `kwargs` like that of any task, unless the serializer
 from __future__ import annotations
 
 import json
+import logging
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any
@@ -16,6 +17,8 @@ from kombu.utils import json as kombu_json
 from ..values import Json, encode, moment, printable
 from . import records, routing
 from .client import NAMESPACE_LABEL, Client
+
+log = logging.getLogger("relais_jobs")
 
 ID_LABEL = "celery_id"
 GROUP_LABEL = "celery_group"
@@ -118,7 +121,7 @@ def _payload_of(client: Client, message: Message, queue: str) -> Json:
     if message.level is not None:
         own["level"] = message.level
     if message.properties:
-        own["properties"] = _as_json(message.properties)
+        own["properties"] = _storable_options(message)
 
     if call := _readable_call(message):
         args, kwargs, canvas = call
@@ -128,6 +131,17 @@ def _payload_of(client: Client, message: Message, queue: str) -> Json:
 
     own |= {"content_type": message.content_type, "content_encoding": message.content_encoding}
     return {"celery": own | records.pack(client, queue, message.body, BODY_BYTES_MAX)}
+
+
+def _storable_options(message: Message) -> Json:
+    """An option that isn't JSON doesn't stop the task, because earlier versions accepted it."""
+    stored: Json = {}
+    for name, value in message.properties.items():
+        try:
+            stored |= _as_json({name: value})
+        except (TypeError, ValueError) as error:
+            log.warning("the option %r won't reach the task %s: %s", name, message.task, error)
+    return stored
 
 
 def _as_json(fields: Json) -> Any:

@@ -86,12 +86,15 @@ def state_of_task(client: Client, jobs: list[Json]) -> State:
     read = [client.job(job["id"]).info() if _is_running(job) and "progress" not in job else job for job in others]
     state = max(map(state_of_job, read), key=lambda state: state.rank, default=State(PENDING, ""))
 
-    # A revocation changes nothing for a task that has begun.
-    own_states = [state_of_job(job).stored["status"] for job in read if not is_record(job)]
-    has_begun = any(status != states.PENDING for status in own_states) or any(map(_is_running, others))
-    has_begun |= state.stored["status"] in states.READY_STATES
     revocation = next(filter(is_revocation, jobs), None)
-    return state_of_job(revocation) if revocation and not has_begun else state
+    if revocation is None:
+        return state
+
+    # A revocation changes nothing for a task that has begun. A state that the sender stores afterwards, such as SENT,
+    # doesn't mean that it has.
+    evidence = [job for job in read if not is_record(job) or job["created_at"] <= revocation["created_at"]]
+    has_begun = any(_is_running(job) or state_of_job(job).stored["status"] != states.PENDING for job in evidence)
+    return state if has_begun or state.stored["status"] in states.READY_STATES else state_of_job(revocation)
 
 
 def _is_running(job: Json) -> bool:
