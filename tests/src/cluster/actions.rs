@@ -92,7 +92,12 @@ impl Cluster {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         self.until(&format!("{method} {target}"), |cluster| {
             cluster.running().into_iter().find_map(|number| {
-                let answer = cluster.nodes[number].ask(method, target, &text)?;
+                let node = &cluster.nodes[number];
+                let answer = node.ask(method, target, &text)?;
+                // A worker gets its turn while the voters elect a dispatcher, but it can't manage the cluster without a token.
+                if answer.status == 401 && node.is_worker_only() {
+                    return None;
+                }
                 assert!(answer.status < 400 || answer.status >= 500, "{method} {target}: {}", answer.text());
                 (answer.status < 300).then(|| answer.json())
             })

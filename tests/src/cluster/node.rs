@@ -63,6 +63,10 @@ impl Node {
         self.env.push(("RELAIS_WORKER_ONLY".to_owned(), "true".to_owned()));
     }
 
+    pub(crate) fn is_worker_only(&self) -> bool {
+        self.env.iter().any(|(name, _)| name == "RELAIS_WORKER_ONLY")
+    }
+
     /// Returns a copy of the node with other ports and another data directory. The copy is not started.
     #[must_use]
     pub fn copy_with(&self, data_dir: PathBuf) -> Self {
