@@ -83,7 +83,7 @@ impl Row {
             Self::W2 => "submit to succeeded, many at once",
             Self::W3 => "submit to succeeded, one at a time",
             Self::W4 => "memory of a node, idle and with jobs queued",
-            Self::W5 => "processes `true`, output captured",
+            Self::W5 => "processes `echo done`, output captured",
             Self::W6 => "failover when the dispatcher is killed, stopped, or hands over",
             Self::W7 => "growth with what is queued",
             Self::W8 => "three voters and many workers",

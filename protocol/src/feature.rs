@@ -167,6 +167,8 @@ pub enum Feature {
     UntrustedWorkers,
     /// Several queues can have a cursor with the same name, and artifacts are marked if they contain a secret.
     Ownership,
+    /// Short output is stored whole in its job's row, with its streams and times.
+    InlineOutput,
 }
 
 impl Feature {
@@ -247,7 +249,8 @@ impl Feature {
             | Self::MissingWork
             | Self::TableLocks
             | Self::UntrustedWorkers
-            | Self::Ownership => 9,
+            | Self::Ownership
+            | Self::InlineOutput => 9,
         }
     }
 

@@ -32,6 +32,7 @@ pub mod guard;
 pub mod history;
 pub mod idempotency;
 pub mod ids;
+pub mod inline_output;
 pub mod job;
 pub mod job_checkpoint;
 pub mod json_text;

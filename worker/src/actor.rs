@@ -192,6 +192,9 @@ impl WorkerActor {
         let boot_ms = crate::spawner::boot_ms();
         let now = self.parts.context.now();
         let may_change_lease = matches!(input, Input::Answered(..) | Input::Alone(_));
+        if let Input::Answered(_, answer) = &input {
+            self.note_committed_output(answer);
+        }
         let effects = self.parts.core.handle(now, input);
         // The effects come first: attempts that were reassigned must be killed before a new lease resumes the others.
         for effect in effects {
@@ -212,6 +215,17 @@ impl WorkerActor {
                 actor.is_gathering = false;
                 actor.step(Input::Tick, ctx);
             });
+        }
+    }
+
+    /// Tells the output store which attempts need no files, because their output was committed with their results.
+    fn note_committed_output(&self, answer: &ReportAnswer) {
+        let (ReportAnswer::Taken { settled, .. } | ReportAnswer::TakenWithLeases { settled, .. }) = answer else {
+            return;
+        };
+        let results = settled.iter().filter_map(|attempt| self.parts.core.unsettled_result(attempt));
+        for result in results.filter(|result| result.fields.output_parts().is_some()) {
+            self.parts.output.committed_inline(result.job, result.fence.number());
         }
     }
 
@@ -271,6 +285,10 @@ impl WorkerActor {
         let leased = order.on_disconnect == OnDisconnect::Stop;
         let pause =
             if leased { Pause::without_lease(self.is_leased.subscribe(), stopped.clone()) } else { Pause::default() };
+        let mut output = capture(&self.parts.output, order.job, order.fence.number());
+        if order.fields.accepts_inline_output().is_some() {
+            output = self.parts.output.with_inline_output(output);
+        }
         let task = Task {
             job: order.job,
             fence: order.fence,
@@ -285,7 +303,7 @@ impl WorkerActor {
             leased,
             pause,
             input: Default::default(),
-            output: capture(&self.parts.output, order.job, order.fence.number()),
+            output,
             progress: Some(self.handle.progress.begin((order.job, order.fence))),
         };
         if let Some(log) = self.parts.output.json_log() {

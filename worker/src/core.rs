@@ -272,6 +272,12 @@ impl Worker {
         self.unsettled.values()
     }
 
+    /// Returns an attempt's result, unless the dispatcher has settled it.
+    #[must_use]
+    pub fn unsettled_result(&self, attempt: &(JobId, Fence)) -> Option<&Finish> {
+        self.unsettled.get(attempt)
+    }
+
     /// Returns the counters for metrics.
     #[must_use]
     pub fn counts(&self) -> WorkerCounts {

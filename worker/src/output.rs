@@ -9,7 +9,7 @@
 //!
 //! A segment consists of a header and frames. Each frame contains its position in both streams taken together, so the
 //! merged view needs no index, and gaps are visible. Positions count all written bytes, so they stay correct when the
-//! middle is dropped. An attempt that writes nothing has no files.
+//! middle is dropped. An attempt that writes nothing has no files, and neither has a quick command whose output is [`inline`].
 //!
 //! Output is not synced to disk, since that would slow down the jobs. If the disk is full, a job continues: the rest of
 //! its output is dropped, and [`OutputSummary::problem`] has the reason. A [`Quota`] limits the output of all jobs
@@ -21,11 +21,14 @@ mod capture;
 mod copies;
 mod copy_queue;
 mod copying;
+mod held;
+mod inline;
 mod json_log;
 mod packed;
 mod protected;
 mod quota;
 mod read;
+mod recording;
 mod search;
 mod segments;
 mod shelves;
@@ -36,6 +39,7 @@ mod writer;
 pub use capture::{Capture, OutputSummary};
 pub use copies::CopyPart;
 pub use copying::CopiedChunk;
+pub use inline::InlineOutput;
 pub use json_log::JsonLog;
 pub use quota::{Quota, Usage};
 pub use read::{Chunk, Piece};
@@ -43,6 +47,7 @@ pub use search::{FoundLine, LINE_BYTES_MAX, MISSING_NOTE, Matcher, Pattern, Sear
 pub use shelves::{Batch, Protection, Shelf};
 pub use times::{LineStamper, STAMP_BYTES, TimeMark};
 
+use held::HeldAttempts;
 use parking_lot::Mutex;
 use quota::SegmentStore;
 use relais_protocol::ids::JobId;
@@ -181,6 +186,7 @@ pub struct Output {
     folder: Arc<Path>,
     limits: StreamLimits,
     live: LiveAttempts,
+    held: HeldAttempts,
     store: Arc<SegmentStore>,
     clock: Option<WallClock>,
     json_log: Option<JsonLog>,
@@ -206,7 +212,8 @@ impl Output {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let (folder, live): (Arc<Path>, _) = (folder.into(), LiveAttempts::default());
         let store = Arc::new(SegmentStore::new(folder.clone(), Quota::default(), live.clone()));
-        Ok(Self { folder, limits, live, store, clock: None, json_log: None, search_turn: Arc::default() })
+        let held = HeldAttempts::default();
+        Ok(Self { folder, limits, live, held, store, clock: None, json_log: None, search_turn: Arc::default() })
     }
 
     /// Sets the quota. Call this before any output is captured.
@@ -299,8 +306,9 @@ impl Output {
         start: Start,
         bytes_max: usize,
     ) -> io::Result<Chunk> {
-        let (folder, lengths) = (self.job_folder(job), self.running_lengths(job, attempt));
-        blocking(move || read::read(&SegmentFiles { folder: &folder, attempt }, view, start, bytes_max, lengths)).await
+        let (output, lengths) = (self.clone(), self.running_lengths(job, attempt));
+        blocking(move || output.with_files(job, attempt, |files| read::read(files, view, start, bytes_max, lengths)))
+            .await
     }
 
     /// Returns the length of an attempt's output.
@@ -311,8 +319,8 @@ impl Output {
         match self.running_lengths(job, attempt) {
             Some(lengths) => Ok(lengths),
             None => {
-                let folder = self.job_folder(job);
-                blocking(move || read::stored_lengths(&SegmentFiles { folder: &folder, attempt })).await
+                let output = self.clone();
+                blocking(move || output.with_files(job, attempt, |files| read::stored_lengths(files))).await
             }
         }
     }
@@ -354,6 +362,12 @@ impl Output {
     pub async fn remove(&self, job: JobId) -> io::Result<()> {
         let store = Arc::clone(&self.store);
         blocking(move || store.remove_job(job)).await
+    }
+
+    /// Calls `read` with the files of an attempt, which contain everything that it wrote before this call. This call blocks.
+    fn with_files<T>(&self, job: JobId, attempt: u16, read: impl FnOnce(&SegmentFiles<'_>) -> T) -> T {
+        self.release_for_read((job, attempt));
+        read(&SegmentFiles { folder: &self.job_folder(job), attempt })
     }
 
     fn job_folder(&self, job: JobId) -> PathBuf {

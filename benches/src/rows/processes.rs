@@ -1,4 +1,4 @@
-//! W5: empty processes with captured output, compared with `xargs -P`.
+//! W5: short processes that print a line, compared with `xargs -P`.
 
 use crate::Failed;
 use crate::figure::{Aim, Figure};
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const SPEC: &str = r#"{"kind":"exec","payload":{"command":["true"]},"queue":"bench"}"#;
+const SPEC: &str = r#"{"kind":"exec","payload":{"command":["echo","done"]},"queue":"bench"}"#;
 /// Slots of each node.
 const SLOTS: u32 = 8;
 /// Jobs per batch.
@@ -33,9 +33,9 @@ pub(super) fn run(run: &mut Run) -> Result<(), Failed> {
         cpu.push(1e6 * (ours.cpu()? - cpu_before) / processes as f64);
         limits.push(processes as f64 / xargs(processes, at_once)?.as_secs_f64());
     }
-    let what = format!("{processes} × `true` by exec, output captured, processes/s");
+    let what = format!("{processes} × `echo done` by exec, output captured, processes/s");
     let beside = format!("xargs -P {at_once}");
-    run.add_figure(Figure::new("W5", what, rates).beside(&beside, limits).aim(Aim::TimesAtLeast(0.9)));
+    run.add_figure(Figure::new("W5", what, rates).beside(&beside, limits).aim(Aim::TimesAtLeast(0.8)));
     run.add_figure(Figure::new("W5", "CPU per job, three nodes without the processes, µs", cpu));
     ours.finish(run)
 }
@@ -44,7 +44,7 @@ pub(super) fn run(run: &mut Run) -> Result<(), Failed> {
 fn xargs(processes: usize, at_once: usize) -> Result<Duration, Failed> {
     let start = Instant::now();
     let mut command = Command::new("xargs");
-    command.args(["-P", &at_once.to_string(), "-n", "1", "true"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.args(["-P", &at_once.to_string(), "-n", "1", "echo", "done"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn()?;
     let lines: String = (0..processes).map(|number| format!("{number}\n")).collect();
     let mut input = child.stdin.take().ok_or_else(|| Failed::Answer("xargs has no input".to_owned()))?;

@@ -71,6 +71,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     // What is left is copied after the next start.
     let copy_limit = node.services.node.network.limit(COPY_LIMIT);
     let _ = timeout(copy_limit, node.services.external_output.sweep()).await;
+    let _ = timeout(copy_limit, node.services.output.store.write_held()).await;
     let _ = timeout(copy_limit, node.services.output.wait_until_copied()).await;
 
     let mut ending = Ending::Stopped;

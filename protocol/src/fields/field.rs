@@ -17,6 +17,7 @@ use crate::file::JobFile;
 use crate::fitness::Unfitness;
 use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
+use crate::inline_output::OutputPart;
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
 use crate::{
@@ -333,4 +334,8 @@ fields! {
     pub JoinedLabels(BTreeMap<String, String>) as joined_labels, since UntrustedWorkers, of [NodeRow];
     /// Of requirements during placement: the nodes that are limited to other queues.
     pub ClosedNodes(Vec<NodeId>) as closed_nodes, since UntrustedWorkers, of [Requires];
+    /// Of an order: the worker may report the attempt's output with [`OutputParts`], and then needs no file for it.
+    pub AcceptsInlineOutput(()) as accepts_inline_output, since InlineOutput, of [StartOrder];
+    /// Of a finished attempt whose `output_tail` is its whole output: the stream and the time of each part.
+    pub OutputParts(Vec<OutputPart>) as output_parts, since InlineOutput, of [Attempt Finish];
 }

@@ -10,13 +10,13 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at failed_on grown_lease usage allowance"),
+    ("Attempt", "units output_at failed_on grown_lease usage allowance output_parts"),
     ("AttemptInput", "limits waits_for confined"),
     ("AuditEntry", "scope"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project scope"),
     ("DueSchedule", "time missed_runs"),
-    ("Finish", "usage"),
+    ("Finish", "usage output_parts"),
     ("Firing", "time ended key_held"),
     ("FiringLog", "health waiting last_successes"),
     ("JobCheckpoint", "sealed_text"),
@@ -49,7 +49,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "StartOrder",
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined \
-         last_success_time",
+         last_success_time accepts_inline_output",
     ),
     ("Token", "queues worker_only grants person ephemeral creator worker_limits"),
     ("Webhook", "url_secret sealed secret_name"),

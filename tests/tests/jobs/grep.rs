@@ -94,7 +94,7 @@ fn without_its_node_output_is_searched_in_a_copy_or_named() {
     cluster.nodes[2].kill();
     let _ = cluster.dispatcher_of(&[0, 1]);
     let said = relais(&cluster, 2, &["grep", "copied|alone|short"]);
-    assert!(said.contains("stdout:1:copied") && said.contains("merged:1:short"), "{said}");
+    assert!(said.contains("stdout:1:copied") && said.contains("stdout:1:short"), "{said}");
 
     let said = relais(&cluster, 2, &["grep", "alone"]);
     assert!(said.contains(&format!("job {alone} (attempt 1): its output is on node `n3`")), "{said}");

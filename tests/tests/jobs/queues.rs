@@ -184,7 +184,7 @@ fn output(cluster: &Cluster, node: usize, job: &str) -> bool {
 fn expired_jobs_and_their_output_are_removed_on_all_nodes() {
     let mut cluster = Cluster::start(3, Options::default());
     cluster.await_whole();
-    let job = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": {"command": ["echo", "hello"]}}));
+    let job = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": {"command": ["seq", "2000"]}}));
     let target = format!("/v1/jobs/{job}");
     let ended = cluster.nodes[1].read(&format!("{target}?wait=30s")).expect("the job");
     assert_eq!(ended["state"], "succeeded");

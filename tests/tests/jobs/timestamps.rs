@@ -13,7 +13,8 @@ const SLOW_LINES: &str = "echo one; sleep 0.5; printf tw; sleep 0.1; echo o";
 fn lines_have_the_same_times_however_they_are_read() {
     let mut cluster = Cluster::start(3, Options::labelled(3, 4));
     let before = cluster.now().rfc3339();
-    let job = run_on(&cluster, 2, SLOW_LINES);
+    // The spaces make the output too long for the job's row, so that it is read from its node and then from a copy.
+    let job = run_on(&cluster, 2, &format!("printf %5000s; {SLOW_LINES}"));
     await_copy(&cluster, &job);
 
     let stamped = relais(&cluster, 0, &["logs", "-t", &job]);

@@ -29,6 +29,10 @@ fn texts(printed: &Output) -> (String, String) {
     (text(&printed.stdout), text(&printed.stderr))
 }
 
+fn numbers(last: u32) -> String {
+    (1..=last).map(|number| format!("{number}\n")).collect()
+}
+
 /// Returns a node that is not the dispatcher, and the other two.
 fn worker_and_others(cluster: &Cluster) -> (usize, usize, usize) {
     let (dispatcher, _) = cluster.dispatcher();
@@ -40,7 +44,7 @@ fn worker_and_others(cluster: &Cluster) -> (usize, usize, usize) {
 fn output_survives_its_machine() {
     let mut cluster = Cluster::start(3, Options::labelled(3, 8));
     let (lost, reader, other) = worker_and_others(&cluster);
-    let short = script(&cluster, lost, "echo one; echo two >&2; echo three");
+    let short = script(&cluster, lost, "seq 2000; echo two >&2; echo three");
     let long = script(&cluster, lost, &format!("seq {} {}", LINES.0, LINES.1));
     let jobs = cluster.submit_all(&[short, long, script(&cluster, lost, "true")]);
     jobs.iter().for_each(|job| drop(cluster.await_state(job, "succeeded")));
@@ -62,7 +66,7 @@ fn output_survives_its_machine() {
         for args in [&["logs", short][..], &["logs", "-f", short]] {
             let printed = cluster.nodes[node].relais(args);
             let (stdout, stderr) = texts(&printed);
-            assert!(printed.status.success() && stdout == "one\nthree\n", "{args:?}: {stdout}{stderr}");
+            assert!(printed.status.success() && stdout == numbers(2_000) + "three\n", "{args:?}: {stdout}{stderr}");
             assert!(stderr.ends_with("\ntwo\n") && stderr.contains(&format!("copy on node `{name}`")), "{stderr}");
         }
         let text = cluster.nodes[node].ask("GET", &end, "").expect("its end");
@@ -76,6 +80,41 @@ fn output_survives_its_machine() {
     cluster.retry_until_accepted("DELETE", &format!("/v1/jobs/{short}"), &Value::Null);
     cluster.until("the copy to go with its job", |cluster| (!has_copy(cluster, holder, short, "")).then_some(()));
     assert_eq!(cluster.nodes[reader].relais(&["logs", short]).status.code(), Some(1));
+}
+
+#[test]
+fn short_output_survives_its_machine_without_a_copy() {
+    let mut cluster = Cluster::start(3, Options::labelled(3, 8));
+    cluster.nodes[0].set(&json!({"output_copies": 1}));
+    let (lost, reader, other) = worker_and_others(&cluster);
+    let job = cluster.nodes[reader].submit(&script(&cluster, lost, "echo one; echo two >&2; echo three"));
+    cluster.await_state(&job, "succeeded");
+    let stamped = texts(&cluster.nodes[reader].relais(&["logs", "-t", &job]));
+    assert!(stamped.0.contains("Z one\n") && stamped.1.contains("Z two\n"), "{stamped:?}");
+
+    cluster.nodes[lost].kill();
+    for node in [reader, other].map(|node| &cluster.nodes[node]) {
+        assert_eq!(texts(&node.relais(&["logs", "-t", &job])), stamped);
+        assert_eq!(texts(&node.relais(&["logs", "-f", &job])), ("one\nthree\n".to_owned(), "two\n".to_owned()));
+        assert_eq!(texts(&node.relais(&["grep", "two"])), (format!("{job}::1:stderr:1:two\n"), String::new()));
+    }
+}
+
+#[test]
+fn short_output_of_a_running_job_survives_a_crash_of_its_node() {
+    let mut cluster = Cluster::start(1, Options::labelled(1, 8));
+    let mut spec = script(&cluster, 0, &format!("echo begun; {}", cluster.gate("never").wait()));
+    spec["retry"] = json!({"on_lost": "fail"});
+    let job = cluster.nodes[0].submit(&spec);
+    // Nothing reads the output before the crash, since a read would write it to disk.
+    let file = cluster.nodes[0].data_dir.join(format!("output/{job}/1.out.0"));
+    let is_written = || std::fs::read(&file).is_ok_and(|bytes| bytes.windows(6).any(|part| part == b"begun\n"));
+    cluster.until("the output to reach the disk", |_| is_written().then_some(()));
+
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.await_state(&job, "failed");
+    assert_eq!(texts(&cluster.nodes[0].relais(&["logs", &job])).0, "begun\n");
 }
 
 #[test]
@@ -127,12 +166,12 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
     cluster.nodes[0].set(&json!({"takeover_after": "1s", "pair_lease": "3500ms"}));
     cluster.nodes[1].kill();
     cluster.await_alone(0);
-    let first = cluster.nodes[0].submit(&script(&cluster, 0, "echo first"));
+    let first = cluster.nodes[0].submit(&script(&cluster, 0, "seq 2000"));
     cluster.await_state(&first, "succeeded");
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.await_alone(0);
-    let second = cluster.nodes[0].submit(&script(&cluster, 0, "echo second"));
+    let second = cluster.nodes[0].submit(&script(&cluster, 0, "seq 3000"));
     cluster.await_state(&second, "succeeded");
     cluster.nodes[1].start();
     for job in [&first, &second] {

@@ -2,7 +2,7 @@
 
 use super::progress;
 use crate::executor::{AttemptResult, Outcome};
-use relais_protocol::fields::field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, JobError};
 use relais_protocol::record::Finish;
@@ -27,7 +27,9 @@ pub(super) fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResul
         result: ended.result,
         progress: ended.progress.map(progress::bounded),
         output_tail: ended.output.tail,
-        fields: ended.usage.map(field::Usage).into_iter().collect(),
+        fields: Fields::default()
+            .with_optional(ended.usage.map(field::Usage))
+            .with_optional(ended.output.parts.map(field::OutputParts)),
     }
     .bounded()
 }

@@ -226,6 +226,7 @@ impl Exec {
             Ok(container) => self.attempt(process, container, &task, stop).await,
             Err(status) => status,
         };
+        task.output.until_written().await;
         status.with(task.output, started_at, (self.clock)())
     }
 

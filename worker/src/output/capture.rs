@@ -1,12 +1,14 @@
 //! Captures the output of one attempt.
 
+use super::held::Hold;
 use super::json_log::{AttemptLog, JsonLog};
 use super::quota::SegmentStore;
-use super::writer::StreamWriter;
+use super::recording::Recording;
 use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View, WallClock};
 use crate::mask::Mask;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
+use relais_protocol::inline_output::OutputPart;
 use relais_protocol::role::JobRole;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -27,6 +29,8 @@ const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct OutputSummary {
     /// The last 4 KiB of both streams, in the order in which the node received them.
     pub tail: Vec<u8>,
+    /// The streams and times of `tail`, if it is the whole output and may be stored inline.
+    pub parts: Option<Vec<OutputPart>>,
     /// Bytes written to stdout, stored or not.
     pub stdout: u64,
     /// Bytes written to stderr, stored or not.
@@ -43,17 +47,14 @@ pub struct Capture {
     lengths: watch::Sender<OutputLengths>,
     live: LiveAttempts,
     key: (JobId, u16),
-    store: Arc<SegmentStore>,
+    hold: Option<Hold>,
     /// Held from a read of a pipe until the data is stored, so that both streams are stored in the order in which they
     /// are read.
     turn: tokio::sync::Mutex<()>,
 }
 
-struct State {
-    stdout: StreamWriter,
-    stderr: StreamWriter,
-    tail: Vec<u8>,
-    problem: Option<String>,
+pub(super) struct State {
+    pub(super) recording: Recording,
     mask: Option<Mask>,
     log: Option<AttemptLog>,
     clock: Option<WallClock>,
@@ -77,32 +78,8 @@ impl State {
         if let Some(log) = &mut self.log {
             log.write(stream, data);
         }
-
-        let kept = data.len().min(TAIL_BYTES);
-        let over = (self.tail.len() + kept).saturating_sub(TAIL_BYTES);
-        self.tail.drain(..over);
-        self.tail.extend_from_slice(&data[data.len() - kept..]);
-        if self.problem.is_some() {
-            return;
-        }
-        let merged = self.stdout.length() + self.stderr.length();
-        let segments = match stream {
-            Stream::Stdout => &mut self.stdout,
-            Stream::Stderr => &mut self.stderr,
-        };
         let time = self.clock.as_ref().map(|clock| clock());
-        if let Err(error) = segments.append(data, merged, time) {
-            self.problem = Some(format!("failed to store the output, so the rest of it is missing: {error}"));
-        }
-    }
-
-    fn lengths(&self) -> OutputLengths {
-        OutputLengths {
-            stdout: self.stdout.length(),
-            stderr: self.stderr.length(),
-            truncated: self.stdout.truncated() || self.stderr.truncated(),
-            running: true,
-        }
+        self.recording.write(stream, data, time);
     }
 }
 
@@ -115,23 +92,18 @@ impl Capture {
         store: &Arc<SegmentStore>,
         clock: Option<WallClock>,
     ) -> Self {
-        store.begin(key);
-        let segments = |stream| StreamWriter::new(folder.clone(), key.1, stream, limits, store.clone());
-        let (stdout, stderr) = (segments(Stream::Stdout), segments(Stream::Stderr));
-        let state = State {
-            stdout,
-            stderr,
-            tail: Vec::new(),
-            problem: None,
-            mask: None,
-            log: None,
-            clock,
-            pending: Default::default(),
-        };
+        let recording = Recording::new(&folder, limits, key, store);
+        let state = State { recording, mask: None, log: None, clock, pending: Default::default() };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
         let turn = tokio::sync::Mutex::new(());
-        Self { state: Arc::new(Mutex::new(state)), lengths, live, key, store: store.clone(), turn }
+        Self { state: Arc::new(Mutex::new(state)), lengths, live, key, hold: None, turn }
+    }
+
+    pub(super) fn holding(mut self, hold: Hold) -> Self {
+        self.state.lock().recording.hold();
+        self.hold = Some(hold);
+        self
     }
 
     /// Masks secrets in all later output.
@@ -151,17 +123,46 @@ impl Capture {
     }
 
     /// Stores some output and returns the buffer for the next read.
-    async fn write_reused(&self, stream: Stream, data: Vec<u8>) -> Vec<u8> {
+    async fn write_reused(&self, stream: Stream, mut data: Vec<u8>) -> Vec<u8> {
+        if let Some(fits_inline) = self.write_to_memory(stream, &data) {
+            if fits_inline {
+                return data;
+            }
+            // The data is in memory already, and only has to be released.
+            data.clear();
+        }
+
         let state = Arc::clone(&self.state);
         let lengths = self.lengths.clone();
         let written = tokio::task::spawn_blocking(move || {
             let mut state = state.lock();
+            state.recording.release();
             state.write(stream, &data, false);
-            lengths.send_replace(state.lengths());
+            lengths.send_replace(state.recording.lengths());
             data
         });
         // Only a runtime that shuts down cancels this task. The data written by then is kept.
         written.await.unwrap_or_default()
+    }
+
+    /// Adds data to held output, which needs no other thread. Returns whether the output still fits into the job's row, or `None` if
+    /// the data must go to disk.
+    fn write_to_memory(&self, stream: Stream, data: &[u8]) -> Option<bool> {
+        if self.hold.as_ref().is_none_or(Hold::is_over) || data.len() > TAIL_BYTES {
+            return None;
+        }
+        let mut state = self.state.try_lock().filter(|state| state.recording.is_held())?;
+        state.write(stream, data, false);
+        self.publish_lengths(&state.recording);
+        Some(state.recording.fits_inline())
+    }
+
+    fn publish_lengths(&self, recording: &Recording) {
+        // This comes first, because a reader that sees the new length must also find the held bytes.
+        if let Some(hold) = self.hold.as_ref().filter(|_| recording.is_held()) {
+            hold.register(self.key, &self.state);
+        }
+        self.lengths.send_replace(recording.lengths());
     }
 
     /// Stores the output of two pipes until all their writers have closed them. If a writer never closes its pipe, this
@@ -197,8 +198,8 @@ impl Capture {
         }
     }
 
-    /// Waits for a write that a dropped [`Capture::pump`] has left behind. On a hung disk, that write would make
-    /// [`Capture::finish`] block the runtime.
+    /// Waits for a write that is still under way, such as one left behind by a dropped [`Capture::pump`]. On a hung disk, that
+    /// write would make [`Capture::finish`] block the runtime.
     pub(crate) async fn until_written(&self) {
         while self.state.is_locked() {
             tokio::time::sleep(WRITE_CHECK_INTERVAL).await;
@@ -207,7 +208,7 @@ impl Capture {
 
     /// Returns the end of the output so far.
     pub(crate) fn tail(&self) -> Vec<u8> {
-        self.state.lock().tail.clone()
+        self.state.lock().recording.tail().to_vec()
     }
 
     /// Ends the output and returns its summary.
@@ -217,16 +218,9 @@ impl Capture {
         if state.mask.is_some() {
             state.write(Stream::Stdout, &[], true);
             state.write(Stream::Stderr, &[], true);
-            self.lengths.send_replace(state.lengths());
+            self.publish_lengths(&state.recording);
         }
-        let lengths = state.lengths();
-        OutputSummary {
-            tail: std::mem::take(&mut state.tail),
-            stdout: lengths.stdout,
-            stderr: lengths.stderr,
-            truncated: lengths.truncated,
-            problem: state.problem.clone(),
-        }
+        state.recording.take_summary()
     }
 }
 
@@ -239,8 +233,7 @@ impl Drop for Capture {
         }
         drop(live);
         if self.lengths.borrow().of(View::Merged) > 0 {
-            let state = self.state.lock();
-            self.store.end(self.key, state.stdout.stored_bytes() + state.stderr.stored_bytes());
+            self.state.lock().recording.end();
         }
         self.lengths.send_modify(|lengths| lengths.running = false);
     }

@@ -69,12 +69,15 @@ impl Output {
         self.store.ended()
     }
 
-    /// Returns the running attempts that have written output, and how much.
+    /// Returns the running attempts that have written output to disk, and how much.
     #[must_use]
     pub fn writing(&self) -> Vec<(Attempt, OutputLengths)> {
-        let live = self.live.lock();
-        let lengths = live.iter().map(|(attempt, sender)| (*attempt, *sender.borrow()));
-        lengths.filter(|(_, lengths)| lengths.of(View::Merged) > 0).collect()
+        let lengths: Vec<_> = self.live.lock().iter().map(|(attempt, sender)| (*attempt, *sender.borrow())).collect();
+        let held = self.held.lock();
+        lengths
+            .into_iter()
+            .filter(|(attempt, lengths)| lengths.of(View::Merged) > 0 && !held.contains_key(attempt))
+            .collect()
     }
 
     /// Packs the output of ended attempts until it has `bytes_max` bytes or more. Attempts whose output is deleted are
@@ -107,8 +110,8 @@ impl Output {
     /// # Errors
     /// If a file can't be read.
     pub async fn pack_end(&self, job: JobId, attempt: u16, lengths: OutputLengths) -> io::Result<Option<Vec<u8>>> {
-        let folder = self.job_folder(job);
-        blocking(move || pack_end(&SegmentFiles { folder: &folder, attempt }, lengths)).await
+        let output = self.clone();
+        blocking(move || output.with_files(job, attempt, |files| pack_end(files, lengths))).await
     }
 
     /// Returns for each of these attempts whether this node would take a copy: it has none, and has room.

@@ -2,8 +2,8 @@
 //!
 //! Secrets were masked before the output was stored, so no pattern can find out anything about them.
 
-use super::segments::{SegmentFiles, Segments};
-use super::{Output, OutputLengths, Piece, Position, Start, Stream, TAIL_BYTES, View, blocking, read};
+use super::segments::Segments;
+use super::{InlineOutput, Output, OutputLengths, Piece, Position, Start, Stream, TAIL_BYTES, View, blocking, read};
 use regex::bytes::{Regex, RegexBuilder};
 use relais_protocol::ids::JobId;
 use serde::{Deserialize, Serialize};
@@ -178,6 +178,14 @@ impl Matcher {
         searched
     }
 
+    /// Searches the output in a job's row, from the position `after`.
+    ///
+    /// # Errors
+    /// See [`InlineOutput::read`].
+    pub fn search_inline(&self, output: &InlineOutput, after: Position) -> io::Result<Searched> {
+        self.search_attempt(output, output.lengths, after, &mut Budget::new(FOUND_MAX))
+    }
+
     fn search_attempt(
         &self,
         segments: &dyn Segments,
@@ -307,12 +315,10 @@ impl Output {
             return Ok(Searched { is_early_copy: made_at.is_some(), ..searched });
         }
 
-        let folder = self.job_folder(job);
-        let files = SegmentFiles { folder: &folder, attempt };
-        let lengths = match self.running_lengths(job, attempt) {
-            Some(lengths) => lengths,
-            None => read::stored_lengths(&files)?,
-        };
-        matcher.search_attempt(&files, lengths, after, budget)
+        let running = self.running_lengths(job, attempt);
+        self.with_files(job, attempt, |files| {
+            let lengths = running.map_or_else(|| read::stored_lengths(files), Ok)?;
+            matcher.search_attempt(files, lengths, after, budget)
+        })
     }
 }

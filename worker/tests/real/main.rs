@@ -3,6 +3,7 @@
 mod exec;
 mod hanging;
 mod http;
+mod inline_output;
 mod limits;
 mod node;
 mod noop;

@@ -24,7 +24,7 @@ use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
 use relais_protocol::role::JobRole;
 use relais_protocol::time::UnixMs;
-use relais_worker::output::{Chunk, LineStamper, Start, Stream, View};
+use relais_worker::output::{Chunk, InlineOutput, LineStamper, Start, Stream, View};
 use std::io;
 use std::sync::Arc;
 
@@ -49,6 +49,8 @@ struct AttemptOutput {
     has_ended: bool,
     /// The end of its output, if its row has it.
     tail_bytes: Option<usize>,
+    /// All of its output, if that is short enough to be in its row.
+    inline: Option<InlineOutput>,
     /// The external worker that ran it, unless that has sent output.
     external_worker: Option<String>,
     /// The worker of a task sends all output, so there was none if it has sent none.
@@ -88,6 +90,7 @@ impl AttemptOutput {
             has_ended: attempt.end.is_some(),
             // Nobody knows what a lost attempt has written.
             tail_bytes: reported_end.map(|end| end.output_tail.len()),
+            inline: InlineOutput::of(attempt),
             // A run or an approval has no worker, and no output.
             external_worker: (attempt.node == NodeId::EXTERNAL_WORKER && output_at.is_none())
                 .then(|| attempt.external_worker.iter().map(|external| external.worker.as_str()).collect()),
@@ -106,6 +109,11 @@ impl AttemptOutput {
             Some(_) if self.is_task => return own(Chunk::default()),
             Some(worker) => return Err(OutputFailed::NotCaptured(worker.clone())),
             None => {}
+        }
+        if let Some(inline) = &self.inline {
+            return inline
+                .read(view, start, bytes_max)
+                .map_or_else(|error| Err(OutputFailed::Gone(error.to_string())), own);
         }
         let wrote = self.tail_bytes.is_some_and(|bytes| bytes > 0);
         let query = OutputQuery { job: self.job, attempt: self.attempt, view, start, bytes_max, with_times };

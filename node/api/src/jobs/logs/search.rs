@@ -16,12 +16,12 @@ use cursor::Cursor;
 use futures::future::join_all;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_worker::output::{
-    FoundLine, LINE_BYTES_MAX, Matcher, Pattern, Position, Search, SearchTarget, Searched, TAIL_BYTES,
+    FoundLine, InlineOutput, LINE_BYTES_MAX, Matcher, Pattern, Position, Search, SearchTarget, Searched, TAIL_BYTES,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
-use targets::{ATTEMPTS_STORED, Scope, Target};
+use targets::{ATTEMPTS_STORED, Place, Scope, Target};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
@@ -146,13 +146,15 @@ impl Searching<'_> {
         // Only the search in the ends that are stored with the jobs takes time from here on.
         let until = Instant::now() + PAGE_TIME;
         for target in targets {
-            if let Some(node) = target.node {
-                let Some(result) = results.get_mut(&node).and_then(VecDeque::pop_front) else {
-                    return Ok(Some(target.start));
-                };
+            if let Some(place) = &target.place {
                 if self.room() == 0 || Instant::now() >= until {
                     return Ok(Some(target.start));
                 }
+                let result = match place {
+                    Place::Node(node) => results.get_mut(node).and_then(VecDeque::pop_front),
+                    Place::Row(output) => Some(self.search_row(output, target.start.after).await?),
+                };
+                let Some(result) = result else { return Ok(Some(target.start)) };
                 if let Some(rest) = self.add_result(target, result).await? {
                     return Ok(Some(rest));
                 }
@@ -174,7 +176,7 @@ impl Searching<'_> {
         let mut by_node: BTreeMap<NodeId, Vec<SearchTarget>> = BTreeMap::new();
         for target in targets {
             let Cursor { job, attempt, after, .. } = target.start;
-            if let Some(node) = target.node {
+            if let Some(Place::Node(node)) = target.place {
                 by_node.entry(node).or_default().push(SearchTarget { job, attempt, after });
             }
         }
@@ -186,6 +188,12 @@ impl Searching<'_> {
             searches.push(async move { (node, VecDeque::from(results.await)) });
         }
         join_all(searches).await.into_iter().collect()
+    }
+
+    async fn search_row(&self, output: &InlineOutput, after: Position) -> Result<Result<Searched, String>, Problem> {
+        let (matcher, output) = (self.matcher.clone(), output.clone());
+        let searched = read::in_turn(self.api, move || matcher.search_inline(&output, after)).await?;
+        Ok(searched.map_err(|error| error.to_string()))
     }
 
     async fn add_result(

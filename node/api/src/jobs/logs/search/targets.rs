@@ -6,6 +6,7 @@ use crate::jobs::logs::AttemptOutput;
 use relais_core::ledger::{JobFilter, Ledger};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
+use relais_worker::output::InlineOutput;
 
 /// A batch ends with the job that reaches this number of attempts.
 const TARGETS_MAX: usize = 250;
@@ -24,8 +25,8 @@ pub(super) struct Scope {
 pub(super) struct Target {
     pub(super) start: Cursor,
     pub(super) name: String,
-    /// The node with its output; `None` if it is known to have none.
-    pub(super) node: Option<NodeId>,
+    /// Where its output is; `None` if it is known to have none.
+    pub(super) place: Option<Place>,
     /// The end of its output, as stored with the job.
     pub(super) tail: Vec<u8>,
     /// Whether it has ended without a word about its output.
@@ -33,6 +34,12 @@ pub(super) struct Target {
     /// Whether it follows attempts that the job no longer has.
     pub(super) follows_forgotten: bool,
     pub(super) is_last_of_job: bool,
+}
+
+/// Where an attempt's output is stored.
+pub(super) enum Place {
+    Node(NodeId),
+    Row(InlineOutput),
 }
 
 impl Scope {
@@ -90,10 +97,11 @@ impl Target {
 
         let is_resumed = job.id == from.job && attempt.number == from.attempt;
         let is_first = job.attempts.iter().all(|other| other.number >= attempt.number);
+        let place = output.inline.map_or(Place::Node(output.node), Place::Row);
         Self {
             start: if is_resumed { from } else { Cursor::at(job.id, attempt.number) },
             name: job.spec.name.clone(),
-            node: (!is_silent).then_some(output.node),
+            place: (!is_silent).then_some(place),
             tail: end.map(|end| end.output_tail.clone()).unwrap_or_default(),
             is_unreported: output.has_ended && output.tail_bytes.is_none(),
             follows_forgotten: is_first && attempt.number > 1 && job.attempts.len() >= ATTEMPTS_STORED,
