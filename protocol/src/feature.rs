@@ -169,6 +169,8 @@ pub enum Feature {
     Ownership,
     /// Short output is stored whole in its job's row, with its streams and times.
     InlineOutput,
+    /// The names of steps can contain hyphens.
+    HyphenatedSteps,
 }
 
 impl Feature {
@@ -250,7 +252,8 @@ impl Feature {
             | Self::TableLocks
             | Self::UntrustedWorkers
             | Self::Ownership
-            | Self::InlineOutput => 9,
+            | Self::InlineOutput
+            | Self::HyphenatedSteps => 9,
         }
     }
 

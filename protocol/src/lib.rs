@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod codec;
 pub mod confinement;
 pub mod date_move;
+pub mod decode_error;
 pub mod definition;
 pub mod deploy;
 pub mod document;

@@ -16,6 +16,7 @@ mod https;
 mod large_input;
 mod log_format;
 mod metrics;
+mod obvious_commands;
 mod output;
 mod page;
 mod python;

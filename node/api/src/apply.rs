@@ -10,6 +10,7 @@ mod file_lists;
 mod kinds;
 mod objects;
 pub(crate) mod offline;
+mod other_objects;
 mod owners;
 mod project_names;
 mod pruned;
@@ -29,6 +30,7 @@ use documents::Document;
 use environment::Environments;
 use kinds::Kind;
 use objects::{Object, Planner};
+use other_objects::OtherObject;
 use owners::Ownership;
 use project_names::StoredProject;
 use relais_protocol::codec;
@@ -78,6 +80,8 @@ pub(crate) struct ApplyBody {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Applied {
     objects: Vec<AppliedObject>,
+    /// Without `prune`: the project's stored objects that have no document in the request.
+    other_objects: Vec<OtherObject>,
     /// Values that may be mistakes.
     warnings: Vec<Warning>,
     dry_run: bool,
@@ -202,7 +206,11 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     }
 
     warnings.extend(notes);
-    let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
+    let unpruned_project = body.project.as_deref().filter(|_| !prunes);
+    let other_objects =
+        unpruned_project.map(|name| other_objects::of(api, &request.caller, name, &named)).unwrap_or_default();
+    let applied =
+        Applied { objects: objects.iter().map(AppliedObject::of).collect(), other_objects, warnings, dry_run };
     commit_objects(api, objects, of_environment.into_iter().chain(of_owner).collect(), dry_run).await?;
     Response::json(&applied)
 }

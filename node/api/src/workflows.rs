@@ -98,6 +98,9 @@ pub(crate) fn check(
     for step in workflow.definition.steps.iter().filter(|step| step.names_its_merge()) {
         problems.extend(check_feature(api, Feature::TableLocks, &step.pointer("/payload/cursor/commit")).err());
     }
+    if let Some(step) = workflow.definition.steps.iter().find(|step| step.name.contains('-')) {
+        problems.extend(check_feature(api, Feature::HyphenatedSteps, &format!("/steps/{}", step.name)).err());
+    }
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
     {
         let authorized = job.and_then(|mut valid| {

@@ -3,7 +3,7 @@
 use crate::args::ClientOptions;
 use crate::definitions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::{or_dash, relative_time};
+use crate::output::humanize::{or_dash, relative_time, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Cursor;
@@ -182,7 +182,7 @@ async fn show(printer: Printer, client: &Client, selector: &Selector) -> Result<
     table.field("name", &cursor.name);
     table.field("at", position(&cursor));
     table.field("problem", cursor.problem.as_deref().unwrap_or_default());
-    table.field("moved", cursor.moved_at.as_deref().unwrap_or_default());
+    table.field("moved", &cursor.moved_at.as_deref().map(utc_time).unwrap_or_default());
     table.field("by job", cursor.job.as_deref().unwrap_or_default());
     if let Some(by) = &cursor.set_by {
         table.field("set by", if by.is_empty() { "a request without a token" } else { by });

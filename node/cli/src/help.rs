@@ -4,25 +4,42 @@ use crate::verbs::NOUNS;
 use clap::{Arg, Command};
 use std::fmt::Write;
 
+/// What each of the [`NOUNS`] means, in the same order.
+const NOUN_DESCRIPTIONS: [&str; NOUNS.len()] = [
+    "Steps that depend on each other, defined in YAML",
+    "Executions of workflows",
+    "Single commands, requests, copies and tasks",
+    "Jobs that run at regular times, like cron jobs",
+    "Programs that Relais keeps running",
+    "Failures and late work that need attention",
+    "Limits and priorities for groups of jobs",
+    "The positions of incremental copies",
+    "Passwords and keys, stored encrypted",
+    "Databases, file stores and servers that jobs use",
+    "Destinations for alerts and messages, such as email or Slack",
+    "The machines of the cluster",
+    "External processes that run tasks, such as Python workers",
+    "Credentials for the API and for joining the cluster",
+    "The clusters that you have logged in to",
+];
+
 /// The commands that `relais --help` describes, besides the nouns.
 const SHORTCUTS: [(&str, &str); 5] = [
-    ("submit", "Submit a job: a command, a script, or jobs from a file"),
-    ("run", "Start a run of a workflow"),
-    ("apply", "Create or change workflows and all else from YAML files"),
+    ("submit", "Run a command, a script, or jobs from a file"),
+    ("run", "Start a workflow or a schedule now"),
+    ("apply", "Create or update objects from YAML files"),
     ("logs", "Show the output of a job or a run"),
     ("doctor", "Check this machine and the cluster for problems"),
 ];
 
-/// The commands that it only names. All others are short forms, such as `cancel` for `jobs cancel`.
-const OTHERS: [(&str, &str); 4] = [
+/// The commands that it only names. All others are short forms, such as `failures` for `jobs failures`.
+const OTHERS: [(&str, &str); 5] = [
+    ("Work", "cancel retry explain approve wait result grep backfill"),
     ("Files", "init check diff export import schema copy"),
     ("Cluster", "dev start cluster leave backup restore config journal"),
     ("Access", "login logout whoami sign-on audit"),
     ("Tools", "top events drill bench completion man"),
 ];
-
-/// Of each noun, the overview has the verbs that fit this width.
-const VERBS_WIDTH: usize = 60;
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
@@ -63,9 +80,13 @@ const NUMBER_ERRORS: [(&str, &str); 4] = [
 /// Gives the program a help that fits one screen.
 pub(crate) fn with_overview(program: Command) -> Command {
     let bold = program.get_styles().get_header();
-    let mut text = format!("{{about}}\n\n{bold}relais NOUN VERB{bold:#}, in the singular or the plural:\n");
-    for noun in NOUNS.iter().filter_map(|name| program.find_subcommand(name)) {
-        let _ = writeln!(text, "  {:12} {}", noun.get_name(), first_verbs(noun));
+    let mut text =
+        format!("{{about}}\n\n{bold}Try it:{bold:#}\n  relais dev --demo\n  relais submit --follow -- echo hello\n");
+
+    let _ =
+        writeln!(text, "\n{bold}relais NOUN VERB{bold:#}, such as `jobs list`. `relais NOUN --help` lists the verbs:");
+    for (noun, description) in NOUNS.iter().zip(NOUN_DESCRIPTIONS) {
+        let _ = writeln!(text, "  {noun:12} {description}");
     }
 
     let _ = writeln!(text, "\n{bold}Shortcuts:{bold:#}");
@@ -77,21 +98,7 @@ pub(crate) fn with_overview(program: Command) -> Command {
     for (heading, names) in OTHERS {
         let _ = writeln!(text, "  {heading:12} {}", names.replace(' ', ", "));
     }
-    program.help_template(format!("{}{{after-help}}", text.trim_end()))
-}
-
-fn first_verbs(noun: &Command) -> String {
-    let mut text = String::new();
-    for verb in noun.get_subcommands().map(Command::get_name) {
-        if !text.is_empty() {
-            text += ", ";
-        }
-        if text.len() + verb.len() > VERBS_WIDTH {
-            return text + "…";
-        }
-        text += verb;
-    }
-    text
+    program.help_template(text)
 }
 
 /// Puts an option of a job under its heading.

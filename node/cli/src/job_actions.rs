@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::jobs::continue_run::{self, Consent, Review};
 use crate::jobs::filter::{EXACT_NAME, Filter};
 use crate::jobs::job_ref::{JobRef, Owner, read_step};
+use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::{delete, group, wait};
 use crate::logs::follow::LogFollower;
 use crate::logs::{Selection, steps};
@@ -73,6 +74,9 @@ pub(crate) struct Retry {
     /// With --latest: a step that has succeeded stays, even if the newest version changes it
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     keep_succeeded: bool,
+    /// Don't ask if work could be left out or done twice
+    #[arg(long, requires = "ids")]
+    despite_warnings: bool,
     /// Show the output until the job or run has ended, and exit as `relais wait` does
     #[arg(short, long, requires = "ids", conflicts_with = "dry_run")]
     follow: bool,
@@ -177,7 +181,7 @@ impl Retry {
 
         let consent = if self.bulk.dry_run {
             Consent::DryRun
-        } else if self.bulk.yes {
+        } else if self.bulk.yes || self.despite_warnings {
             Consent::Given
         } else {
             Consent::AskFirst
@@ -190,6 +194,9 @@ impl Retry {
             format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
         })
         .await?;
+        if self.ids.len() > 1 {
+            LastSubmit::several(format!("retried {} jobs", self.ids.len())).remember(&self.options.client()?);
+        }
         if waits && code == 0 { self.await_end().await } else { Ok(code) }
     }
 
@@ -202,7 +209,7 @@ impl Retry {
 
         let id = if let JobRef::Step(_, name) = reference {
             let (run, _) = reference.run_and_step(&client, Owner::User).await?;
-            let state = read_step(&client, &run, name, false).await?.state;
+            let state = read_step(&client, &run, name).await?.state;
             // To name a failed step would repeat its items that have succeeded, too.
             if state == "succeeded" && self.from.is_none() {
                 self.from = Some(name.clone());
@@ -252,8 +259,13 @@ async fn for_each_id(
 ) -> Result<u8, Failure> {
     let printer = options.printer();
     let client = options.client()?;
+
+    // A retry changes what `last` means, so that has to come first.
+    let mut ids: Vec<&JobRef> = ids.iter().collect();
+    ids.sort_by_key(|id| **id != JobRef::Last);
+
     let mut code = 0;
-    for id in ids {
+    for id in &ids {
         let own = match post_action(printer, &client, id, action, body, consent, &describe).await {
             Ok(own) => own,
             Err(failure) if ids.len() == 1 || matches!(failure, Failure::Unreachable(_) | Failure::OutputClosed) => {
@@ -313,6 +325,9 @@ async fn post_action(
     if of == "runs" {
         response =
             client.send(&Request::get(format!("/v1/jobs/{}", response.json::<types::WorkflowRun>()?.id))).await?;
+    }
+    if action == "retry" {
+        LastSubmit::job(&response.json::<types::Job>()?.id).remember(client);
     }
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(&response),
@@ -384,6 +399,9 @@ impl BulkSelection {
         let result: BulkResult = response.json()?;
         if !asks {
             continue_run::print_warnings(&result.warnings);
+        }
+        if action == "retry" && !self.dry_run && result.changed > 0 {
+            self.filter.as_last(result.changed).remember(client);
         }
         let left_out = result.left_out.as_slice();
         match printer.format {

@@ -1,5 +1,6 @@
 //! Commands that list, explain, delete and wait for jobs.
 
+pub(crate) mod by_name;
 pub(crate) mod continue_run;
 pub(crate) mod delete;
 pub(crate) mod explain;

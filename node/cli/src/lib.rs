@@ -79,17 +79,9 @@ use relais_host::config::StartConfig;
 use relais_spec::project::CheckDocuments;
 use std::process::ExitCode;
 
-/// Run jobs on a cluster of machines, with automatic failover
+/// Run workflows, cron jobs and services on a cluster with automatic failover
 #[derive(Parser)]
-#[command(
-    name = "relais",
-    version,
-    max_term_width = 100,
-    after_help = "\
-Try it:
-  relais dev --demo
-  relais submit --follow -- echo hello"
-)]
+#[command(name = "relais", version, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -128,7 +120,7 @@ enum Command {
     Files(workflows::kept_files::Files),
     Backfill(workflows::backfill::Backfill),
     /// Approve a step of a run, so that the run goes on
-    #[command(after_help = "Example:\n  relais approve 01963a0c..456789ab check --comment 'the totals are right'")]
+    #[command(after_help = "Example:\n  relais approve 01963a0c..456789ab --comment 'the totals are right'")]
     Approve(workflows::approve::Answer),
     /// Reject a step of a run, so that it fails
     #[command(after_help = "Example:\n  relais reject 01963a0c..456789ab check --comment 'two files are missing'")]

@@ -6,6 +6,7 @@ mod device;
 use crate::args::{bearer_token, read_token};
 use crate::contexts::{Context, Contexts};
 use crate::failure::{Failure, one_line};
+use crate::output::humanize::utc_time;
 use crate::output::{Format, Printer};
 use relais_client::trust::{Authority, Trust};
 use relais_client::url::Address;
@@ -228,7 +229,11 @@ impl Login {
             }
         };
 
-        tell!("signed in as {} until {}", one_line(&login.name), one_line(&login.expires_at.unwrap_or_default()));
+        tell!(
+            "signed in as {} until {}",
+            one_line(&login.name),
+            one_line(&utc_time(&login.expires_at.unwrap_or_default()))
+        );
         Ok(login.token.unwrap_or_default())
     }
 

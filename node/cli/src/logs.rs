@@ -25,11 +25,12 @@ use relais_client::{Client, Request};
 #[command(after_help = "\
 Examples:
   relais logs last
+  relais logs nightly
   relais logs last/load -n 20
   relais logs -f 01963a0c..456789ab
   relais logs 01963a0c..456789ab --stream stderr --attempt 1 > errors.txt")]
 pub(crate) struct Logs {
-    /// The job: its id, its short id, `last`, or RUN/STEP
+    /// The job: its id, its short id, `last`, RUN/STEP, or the name of a workflow or schedule for its latest run
     id: JobRef,
     /// Print new output as it comes, until the job has ended
     #[arg(short, long)]

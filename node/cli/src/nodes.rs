@@ -4,7 +4,7 @@ pub(crate) mod removal;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::{format_bytes, format_ms, or_dash};
+use crate::output::humanize::{format_bytes, format_ms, or_dash, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
@@ -268,7 +268,7 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
     for suspension in response.json::<types::Node>()?.suspended {
         table.field("suspended", &describe_suspension(&suspension));
-        table.field("probes from", &suspension.next_probe_at);
+        table.field("probes from", &utc_time(&suspension.next_probe_at));
     }
     if node["ephemeral"] == true {
         table.field("ephemeral", "it is removed when it stops or is lost");

@@ -13,6 +13,7 @@ mod ignored;
 pub(crate) mod import;
 pub(crate) mod init;
 mod kinds;
+mod leftovers;
 mod numbers;
 mod positions;
 pub mod readers;

@@ -3,13 +3,14 @@
 mod preview;
 mod set;
 mod show;
-mod trigger;
+pub(crate) mod trigger;
 
 pub(crate) use set::print_set;
 pub(crate) use show::trouble;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
+use crate::logs::Logs;
 use crate::output::Printer;
 use relais_client::types::FieldError;
 use relais_client::{Client, Request};
@@ -74,8 +75,10 @@ Examples:
     #[command(after_help = "\
 Examples:
   relais schedules trigger nightly
-  relais schedules trigger nightly --time 2026-12-24 --wait")]
+  relais schedules trigger nightly --time 2026-12-24 --follow")]
     Trigger(trigger::Trigger),
+    /// Show the output of a schedule's latest run
+    Logs(Logs),
 }
 
 #[derive(clap::Args)]
@@ -104,6 +107,7 @@ impl Schedules {
             Command::Pause(Names { names }) => for_each(printer, &client, &names, "pause", "is paused").await?,
             Command::Resume(Names { names }) => for_each(printer, &client, &names, "resume", "is resumed").await?,
             Command::Trigger(trigger) => return trigger.run(printer, &client).await,
+            Command::Logs(logs) => return logs.run().await,
         }
         Ok(0)
     }

@@ -141,15 +141,14 @@ impl Submit {
     /// Prints what was submitted, and waits for it if that was asked for. Returns the exit code.
     async fn print_and_wait(&self, client: &Client, printer: Printer, response: &Response) -> Result<u8, Failure> {
         if let Some(group) = group::submitted(response) {
-            let last = LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) };
-            last.remember(client);
+            LastSubmit::group(&group.group, &group.first_id).remember(client);
             if !self.waits() || printer.format == Format::Table {
                 group::print_submitted(&group, printer, response)?;
             }
             return if self.waits() { group::wait(client, printer, &group.group, self.progress).await } else { Ok(0) };
         }
         let id = job_id(response)?;
-        LastSubmit { job: id.clone(), group: None }.remember(client);
+        LastSubmit::job(&id).remember(client);
         if !self.waits() {
             return print_submitted(printer, response, &id).map(|()| 0);
         }
@@ -243,10 +242,10 @@ pub(crate) async fn submit_spec(
     Warnings::of(&response.body).print(None);
     let Some(group) = group::submitted(&response) else {
         let job = job_id(&response)?;
-        LastSubmit { job: job.clone(), group: None }.remember(client);
+        LastSubmit::job(&job).remember(client);
         return Ok((response, vec![job]));
     };
-    LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) }.remember(client);
+    LastSubmit::group(&group.group, &group.first_id).remember(client);
     let members = client.send(&Request::get(format!("/v1/jobs?group={}&limit=500", group.group))).await?;
     Ok((response, members.rows::<types::Job>("jobs")?.into_iter().rev().map(|job| job.id).collect()))
 }

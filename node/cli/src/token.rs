@@ -7,7 +7,7 @@ mod left_behind;
 use crate::args;
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{relative_time, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use access::Access;
@@ -256,7 +256,7 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
             printer.line(&format!("relais start {role}--join {join} --token {secret}"))?;
             printer.note(&format!(
                 "run this on the new machine; the token is valid until {}; revoke it with `relais token revoke {}`",
-                token.expires_at.as_deref().unwrap_or("it is revoked"),
+                token.expires_at.as_deref().map_or_else(|| "it is revoked".to_owned(), utc_time),
                 token.id
             ));
             if token.reserved {

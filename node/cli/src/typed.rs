@@ -27,7 +27,8 @@ const ALIASES: [(&str, &[&str]); 13] = [
 const SUBMIT_HINT: &str = "`relais submit --follow -- COMMAND` runs a command on the cluster and prints its output";
 
 /// Commands that could mean several things, with the right command for each.
-const HINTS: [(&[&str], &str); 8] = [
+const HINTS: [(&[&str], &str); 9] = [
+    (&["validate", "lint"], "`relais check` finds mistakes in YAML files"),
     (&["exec"], SUBMIT_HINT),
     (
         &["stop"],

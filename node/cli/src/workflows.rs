@@ -15,7 +15,7 @@ mod trial;
 
 use crate::args::ClientOptions;
 use crate::failure::Failure;
-use crate::output::humanize::{joined_or, or_dash, relative_time};
+use crate::output::humanize::{joined_or, or_dash, relative_time, time_in, times_in};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Workflow;
@@ -154,7 +154,8 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
     table.field("version", &workflow.version);
     table.field("project", workflow.project.as_deref().unwrap_or_default());
     table.field("times", &workflow.times);
-    table.field("next", &workflow.next.join(", "));
+    let zone = workflow.on["schedule"]["time_zone"].as_str().unwrap_or("UTC");
+    table.field("next", &times_in(zone, &workflow.next));
     if let Some(overlap) = workflow.overlap.as_deref().or(workflow.on["schedule"]["overlap"].as_str()) {
         table.field("overlap", overlap);
     }
@@ -168,7 +169,10 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         table.field("last scan", &format!("job {} has failed: {}", scan.job, scan.error));
     }
     for missing in &workflow.awaited {
-        table.field("still needs", &format!("{} for {}: {}", missing.workflow, missing.time, missing.reason));
+        table.field(
+            "still needs",
+            &format!("{} for {}: {}", missing.workflow, time_in(zone, &missing.time), missing.reason),
+        );
     }
     for other in &workflow.passed_over {
         let advice = format!("to follow such runs, write {{workflow: {}, params: any}}", other.workflow);
@@ -191,7 +195,10 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         &workflow.steps.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", "),
     );
     for run in workflow.runs.iter().chain(&workflow.backfill_runs).take(5) {
-        table.field("run", &format!("{} {} {}", run.time, run.state, run.job.as_deref().unwrap_or_default()));
+        table.field(
+            "run",
+            &format!("{} {} {}", time_in(zone, &run.time), run.state, run.job.as_deref().unwrap_or_default()),
+        );
     }
     table.print()
 }

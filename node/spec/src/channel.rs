@@ -100,6 +100,12 @@ impl Settings<'_> {
         self.text(field)?.ok_or_else(|| wrong(field, "is missing"))
     }
 
+    fn require_all(&self, fields: &[&str]) -> Result<(), SpecError> {
+        let missing = fields.iter().filter(|field| self.get(field).is_none());
+        let errors: Vec<_> = missing.flat_map(|field| wrong(field, "is missing").errors_under("")).collect();
+        if errors.is_empty() { Ok(()) } else { Err(SpecError::Fields(Cause::Invalid, errors)) }
+    }
+
     fn secret(&self, field: &str) -> Result<Option<String>, SpecError> {
         let Some(value) = self.get(field) else { return Ok(None) };
         let named = SecretRef::parse(&value.to_string()).filter(|named| named.prefix.is_empty() && !named.file);
@@ -136,6 +142,7 @@ impl Settings<'_> {
     }
 
     fn email(&self) -> Result<Email, SpecError> {
+        self.require_all(&["host", "from", "to"])?;
         let host = self.required("host")?;
         if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
             return Err(wrong("host", "must be the name of the mail server, without a port, like smtp.example.org"));

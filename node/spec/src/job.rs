@@ -3,10 +3,13 @@
 //!
 //! Only the text is checked. Whether a program or folder exists is known only on the node that runs the job.
 
+pub mod code;
 pub mod sql;
+pub mod unexpanded;
 
 mod advice;
 mod files;
+mod further_errors;
 mod group;
 mod placeholder;
 mod raw;
@@ -64,7 +67,8 @@ pub struct ValidSpec {
 /// # Errors
 /// The pointers of all invalid fields.
 pub fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, SpecError> {
-    check_raw(read_raw(text)?, key)
+    let check_rest = |rest: &[u8]| check_raw(read_raw(rest)?, None).map(drop);
+    check_raw(read_raw(text).map_err(|first| further_errors::add(text, first, check_rest))?, key)
 }
 
 /// Reads the fields of a spec. Its `on_complete` job stays text.
@@ -114,7 +118,11 @@ pub fn check_single(text: &[u8], key: Option<String>) -> Result<ValidSpec, SpecE
 
 /// Checks the job of a schedule. Unlike other jobs it may require no slots, because its timetable limits how many start.
 pub(crate) fn check_scheduled(text: &[u8]) -> Result<ValidSpec, SpecError> {
-    let mut raw = read_raw(text)?;
+    let check_rest = |rest: &[u8]| check_scheduled_raw(read_raw(rest)?).map(drop);
+    check_scheduled_raw(read_raw(text).map_err(|first| further_errors::add(text, first, check_rest))?)
+}
+
+fn check_scheduled_raw(mut raw: RawSpec<'_>) -> Result<ValidSpec, SpecError> {
     let no_slots = raw.requires.as_mut().and_then(|requires| requires.0.slots.take_if(|slots| *slots == 0));
     let mut valid = reject_references(check_raw(raw, None)?)?;
     if no_slots.is_none() {

@@ -9,6 +9,8 @@ pub use relais_protocol::json_text::Json;
 pub(crate) use outline::Outline;
 
 use crate::error::{Cause, SpecError};
+use crate::spelling::nearest;
+use relais_protocol::decode_error;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -83,13 +85,22 @@ fn of_json(text: &[u8], path: &Path, error: &serde_json::Error) -> SpecError {
         Category::Data => {
             let text = error.to_string();
             // The pointer replaces the line and column of the message.
-            SpecError::field(Cause::Invalid, pointer(path), text.split(" at line ").next().unwrap_or_default())
+            let message = text.rsplit_once(" at line ").map_or(text.as_str(), |(message, _)| message);
+            let detail = misspelt_field(message).unwrap_or_else(|| decode_error::reworded(message));
+            SpecError::field(Cause::Invalid, pointer(path), detail)
         }
         _ if error.to_string().starts_with("recursion limit") => {
             SpecError::Malformed("the request body is nested deeper than 128 levels".to_owned())
         }
         _ => SpecError::Malformed(format!("the request body is not valid JSON: {}", why(text, error))),
     }
+}
+
+/// Replaces serde's list of all known fields by the one that was probably meant.
+fn misspelt_field(message: &str) -> Option<String> {
+    let (name, known) = message.strip_prefix("unknown field `")?.rsplit_once("`, expected ")?;
+    let meant = nearest(name, known.split('`').skip(1).step_by(2))?;
+    Some(format!("unknown field `{name}`; did you mean `{meant}`?"))
 }
 
 /// What JSON has instead of the text that other languages allow at the place of an error.

@@ -252,7 +252,8 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
         return None;
     };
     let checked = job::check_scheduled(text.get().as_bytes());
-    let valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
+    let mut valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
+    valid.warnings.extend(job::unexpanded::of_definition(&valid.spec));
     if let Some(array) = &valid.array {
         check_array(array, &valid.spec, errors);
     }

@@ -151,6 +151,7 @@ impl RawService<'_> {
         if requires.is_none_or(|requires| requires.get("slots").is_null()) {
             options.requires.slots = 0;
         }
+        valid.warnings.extend(crate::job::unexpanded::of_definition(&valid.spec));
         let service = Service { count, with: self.with, port, health, version: Default::default() };
         let mut schedule = Schedule {
             name,

@@ -15,11 +15,13 @@ mod fields;
 mod links;
 mod other_tools;
 mod params;
+mod placeholders;
 mod places;
 mod reachable;
 mod reloads;
 mod scripts;
 mod shell_code;
+mod short_forms;
 mod starts;
 mod steps;
 mod truth;
@@ -83,6 +85,8 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
         return Err(SpecError::Fields(Cause::Invalid, errors));
     }
 
+    written.defaults = short_forms::expanded(&written.defaults);
+    steps.iter_mut().for_each(|(_, step)| *step = short_forms::expanded(step));
     answers::ask_for_those_read(steps, &written.result);
     let mut files = take_files(&mut written.defaults, "/defaults", &mut errors);
     for (name, step) in steps {
@@ -96,7 +100,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
 
     written.params.iter().for_each(|params| params::check_all(params, &mut errors));
     let definition = Workflow::read(&written, &mut errors);
-    steps::check_all(&definition, &written.defaults, &mut errors);
+    let readable_steps = steps::check_all(&definition, &written.defaults, &mut errors);
     links::check_workflow(&definition, &written, &mut errors);
     if let Err(why) = data::keep_in(&written.keep_in) {
         push(&mut errors, "/keep_in", &why);
@@ -106,6 +110,8 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let schedule = check_starts(&written, &definition, &queue, &mut errors);
     let files = distinct(files, &text, &mut errors);
     let (Some(name), Some(mut schedule), true) = (name, schedule, errors.is_empty()) else {
+        // The jobs of a valid definition are checked later, against the cluster. Their mistakes shouldn't wait for a second try.
+        steps::check_jobs(&readable_steps, &mut errors);
         return Err(SpecError::Fields(Cause::Invalid, errors));
     };
 
@@ -134,7 +140,7 @@ fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
 
     warnings.extend(approvals::warnings(workflow, &conditions));
     warnings.extend(workflow.steps.iter().filter_map(scripts::warning));
-    warnings.extend(workflow.steps.iter().filter_map(other_tools::warning));
+    warnings.extend(placeholders::warnings(&workflow.steps));
     warnings.extend(cursors::warnings(workflow));
     warnings.extend(deletes::warnings(workflow));
     warnings.extend(starts::warnings(&written.on));

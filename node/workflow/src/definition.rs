@@ -80,6 +80,8 @@ pub struct Workflow {
     pub steps: Vec<Step>,
     /// The positions of the steps, each after those that it needs.
     pub order: Vec<usize>,
+    /// Whether anything in `on` can start it.
+    pub has_triggers: bool,
     /// The webhook that starts it.
     pub hook: Option<Hook>,
     /// When a new file must have come.
@@ -115,6 +117,7 @@ impl Workflow {
             keep_in: written.keep_in.clone(),
             steps,
             order,
+            has_triggers: written.on.members().any(|(_, trigger)| !trigger.is_null()),
             hook: Hook::read(&written.on, &written.vars),
             expected_file: Expectation::read(&written.on.get("files").get("expect")),
             after: links::After::read(&written.on.get("after")),

@@ -12,6 +12,7 @@ mod fuel;
 mod functions;
 mod operators;
 mod parser;
+mod step_names;
 
 pub(crate) use eval::Scope;
 pub(crate) use fuel::{FUEL_BYTES, Fuel};

@@ -9,7 +9,14 @@ use std::fmt::{self, Write};
 use std::ops::Range;
 
 /// Appends the value that it reads.
-pub(super) struct Canonical<'a>(pub(super) &'a mut String);
+pub(super) struct Canonical<'a>(pub(super) &'a mut String, pub(super) KeyOrder);
+
+/// The order in which the members of maps are written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyOrder {
+    Sorted,
+    AsWritten,
+}
 
 /// Appends a string with its quotes and escapes.
 pub(super) fn push_string(text: &mut String, string: &str) {
@@ -78,7 +85,7 @@ impl<'de> Visitor<'de> for Canonical<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         self.0.push('[');
-        while items.next_element_seed(Canonical(self.0))?.is_some() {
+        while items.next_element_seed(Canonical(self.0, self.1))?.is_some() {
             self.0.push(',');
         }
         self.close(']');
@@ -96,7 +103,7 @@ impl<'de> Visitor<'de> for Canonical<'_> {
             let start = self.0.len() - first;
             push_string(self.0, &name);
             self.0.push(':');
-            map.next_value_seed(Canonical(self.0))?;
+            map.next_value_seed(Canonical(self.0, self.1))?;
             self.0.push(',');
 
             is_sorted &= members.last().is_none_or(|(last, _)| last.0 < name.0);
@@ -108,6 +115,9 @@ impl<'de> Visitor<'de> for Canonical<'_> {
             members.reverse();
             members.sort_by(|(one, _), (other, _)| one.0.cmp(&other.0));
             members.dedup_by(|(one, _), (other, _)| one.0 == other.0);
+            if self.1 == KeyOrder::AsWritten {
+                members.sort_by_key(|(_, place)| place.start);
+            }
 
             let unsorted = self.0.split_off(first);
             self.0.extend(members.into_iter().map(|(_, place)| &unsorted[place]));

@@ -3,7 +3,7 @@
 //! A `serde_json::Value` takes up to 130 times the memory of its text, because each small map gets a whole node of a B-tree.
 //! A [`Json`] takes the memory of its text, and its parts share that text.
 
-use super::canonical::{Canonical, push_string};
+use super::canonical::{Canonical, KeyOrder, push_string};
 use super::{Text, string_len};
 use serde::de::DeserializeSeed;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -18,7 +18,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// A list or map of at least so many bytes gets an index at its first lookup. A shorter one is scanned each time.
 const INDEXED_BYTES_MIN: usize = 2 << 10;
 
-/// A JSON value as [canonical](super::canonical) text, so equal values have equal texts. It is cheap to clone.
+/// A JSON value as [canonical](super::canonical) text. It is cheap to clone.
+///
+/// Equal values have equal texts, unless they contain a map that was read [in its own order](Json::parse_in_order).
 #[derive(Clone)]
 pub struct Json {
     shared: Arc<SharedText>,
@@ -27,8 +29,15 @@ pub struct Json {
 
 struct SharedText {
     text: String,
-    /// For long lists and maps, by their start: where their entries begin.
-    indexes: Mutex<HashMap<usize, Arc<Vec<u32>>>>,
+    /// For long lists and maps, by their start.
+    indexes: Mutex<HashMap<usize, Arc<Index>>>,
+}
+
+struct Index {
+    /// Where each entry begins.
+    starts: Vec<u32>,
+    /// For a long map, the positions of its members in the order of their names.
+    by_name: Vec<u32>,
 }
 
 impl Json {
@@ -38,6 +47,34 @@ impl Json {
     /// For the same texts as a `serde_json::Value`.
     pub fn parse(text: &str) -> serde_json::Result<Self> {
         serde_json::from_str(text)
+    }
+
+    /// Like [`Json::parse`], but keeps the order of each map's members, such as the columns of a row.
+    ///
+    /// # Errors
+    /// See [`Json::parse`].
+    pub fn parse_in_order(text: &str) -> serde_json::Result<Self> {
+        let mut reader = serde_json::Deserializer::from_str(text);
+        let value = Self::read(&mut reader, KeyOrder::AsWritten)?;
+        reader.end().map(|()| value)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D, order: KeyOrder) -> Result<Self, D::Error> {
+        let mut text = String::new();
+        Canonical(&mut text, order).deserialize(from)?;
+        Ok(Self::from_canonical(text))
+    }
+
+    /// Returns it with the members of all maps sorted by name, so that its text can identify it.
+    #[must_use]
+    pub fn sorted(&self) -> Self {
+        if self.is_map() {
+            Self::map(self.members().map(|(name, value)| (name, value.sorted())))
+        } else if self.is_list() && self.text().contains('{') {
+            Self::list(self.items().map(|item| item.sorted()))
+        } else {
+            self.clone()
+        }
     }
 
     /// Returns a value of the program as JSON; null if it has no such form.
@@ -155,7 +192,7 @@ impl Json {
         self.items().map(|item| &self.shared.text[item.range])
     }
 
-    /// Returns the members of a map, in the order of their names. Any other value has none.
+    /// Returns the members of a map, in the order of its text. Any other value has none.
     pub fn members(&self) -> impl Iterator<Item = (Cow<'_, str>, Self)> {
         self.entry_starts(self.is_map()).map(|start| {
             let (name, value_start) = self.name_at(start);
@@ -166,7 +203,7 @@ impl Json {
     /// Returns the number of items in a list, or of members in a map.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.index().len()
+        self.index().starts.len()
     }
 
     /// Returns an item of a list.
@@ -176,8 +213,8 @@ impl Json {
             return None;
         }
         let index = self.index();
-        let start = *index.get(position)? as usize;
-        Some(self.part(start..self.entry_end(&index, position)))
+        let start = *index.starts.get(position)? as usize;
+        Some(self.part(start..self.entry_end(&index.starts, position)))
     }
 
     /// Returns a member of a map.
@@ -186,10 +223,15 @@ impl Json {
         if !self.is_map() {
             return None;
         }
+        if self.range.len() < INDEXED_BYTES_MIN {
+            let mut members = self.entry_starts(true).map(|start| self.name_at(start));
+            return members.find(|(known, _)| known == name).map(|(_, start)| self.value_at(start));
+        }
+
         let index = self.index();
-        let position = index.binary_search_by(|start| (*self.name_at(*start as usize).0).cmp(name)).ok()?;
-        let (_, start) = self.name_at(index[position] as usize);
-        Some(self.part(start..self.entry_end(&index, position)))
+        let member_at = |position: u32| self.name_at(index.starts[position as usize] as usize);
+        let position = index.by_name[index.by_name.binary_search_by(|at| (*member_at(*at).0).cmp(name)).ok()?];
+        Some(self.part(member_at(position).1..self.entry_end(&index.starts, position as usize)))
     }
 
     /// Returns a member of a map, or else null.
@@ -265,17 +307,23 @@ impl Json {
         index.get(position + 1).map_or(self.range.end, |next| *next as usize) - 1
     }
 
-    fn index(&self) -> Arc<Vec<u32>> {
-        let scan = || {
+    fn index(&self) -> Arc<Index> {
+        let scan = || -> Vec<u32> {
             let starts = self.entry_starts(self.is_list() || self.is_map());
-            Arc::new(starts.map(|start| u32::try_from(start).expect("no value has 4 GiB")).collect())
+            starts.map(|start| u32::try_from(start).expect("no value has 4 GiB")).collect()
         };
         if self.range.len() < INDEXED_BYTES_MIN {
-            return scan();
+            return Arc::new(Index { starts: scan(), by_name: Vec::new() });
         }
 
+        let build = || {
+            let starts = scan();
+            let mut by_name: Vec<u32> = if self.is_map() { (0..starts.len() as u32).collect() } else { Vec::new() };
+            by_name.sort_by_key(|position| self.name_at(starts[*position as usize] as usize).0);
+            Arc::new(Index { starts, by_name })
+        };
         let mut indexes = self.shared.indexes.lock().unwrap_or_else(PoisonError::into_inner);
-        indexes.entry(self.range.start).or_insert_with(scan).clone()
+        indexes.entry(self.range.start).or_insert_with(build).clone()
     }
 }
 
@@ -342,7 +390,9 @@ impl From<String> for Json {
 
 impl PartialEq for Json {
     fn eq(&self, other: &Self) -> bool {
-        self.text() == other.text()
+        // The order of members doesn't change the length.
+        let may_differ_in_order = self.range.len() == other.range.len() && (self.is_map() || self.is_list());
+        self.text() == other.text() || may_differ_in_order && self.sorted().text() == other.sorted().text()
     }
 }
 
@@ -368,9 +418,7 @@ impl Serialize for Json {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut text = String::new();
-        Canonical(&mut text).deserialize(from)?;
-        Ok(Self::from_canonical(text))
+        Self::read(from, KeyOrder::Sorted)
     }
 }
 

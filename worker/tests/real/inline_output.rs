@@ -116,7 +116,9 @@ async fn output_that_outgrows_the_row_is_written_at_once() {
 async fn the_row_reads_exactly_like_the_files() {
     let store = Store::open();
     let capture = store.capture();
-    for (stream, text) in [(Stream::Stdout, "on"), (Stream::Stdout, "e\n"), (Stream::Stdout, "two\n"), (Stream::Stderr, "oh\n")] {
+    for (stream, text) in
+        [(Stream::Stdout, "on"), (Stream::Stdout, "e\n"), (Stream::Stdout, "two\n"), (Stream::Stderr, "oh\n")]
+    {
         capture.write(stream, text.as_bytes().to_vec()).await;
     }
     let summary = capture.finish();

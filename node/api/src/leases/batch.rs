@@ -131,7 +131,8 @@ async fn commit_ends(api: &Api, ends: Vec<Result<(JobId, Fence, Vec<Record>), Pr
 }
 
 pub(crate) async fn batch(api: &Api, request: &Request) -> HandlerResult {
-    let (raw, caller, began): (RawBatch, _, _) = (json::read_optional(&request.body)?, &request.caller, Instant::now());
+    let raw: RawBatch = json::read_optional(reports::as_utf8(request).as_bytes())?;
+    let (caller, began) = (&request.caller, Instant::now());
     let all: Vec<RawReport> = raw.reports.into_iter().flatten().map(|report| report.0).collect();
     if all.len() > REPORTS_MAX {
         return Err(Problem::invalid_field("/reports", format!("has more than {REPORTS_MAX} reports")));

@@ -6,8 +6,11 @@ use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::lease::OutputReport;
 use relais_protocol::record::Record;
 use relais_protocol::secret::Plaintext;
+use relais_protocol::text::without_lone_surrogates;
 use relais_spec::json::Object;
-use serde::Deserialize;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The most text in one report, in bytes, and the most pieces.
@@ -33,7 +36,17 @@ pub(super) struct RawOutput {
 struct RawPiece {
     #[schema(pattern = "^(stdout|stderr)$")]
     stream: String,
+    #[serde(deserialize_with = "readable")]
     text: String,
+}
+
+/// Reads a value that is only shown to people. Half of a surrogate pair in it must not make the report invalid.
+pub(super) fn readable<'de, D: Deserializer<'de>, T: DeserializeOwned>(from: D) -> Result<T, D::Error> {
+    let written = <&RawValue>::deserialize(from)?;
+    serde_json::from_str(&without_lone_surrogates(written.get())).map_err(|error| {
+        let message = error.to_string();
+        D::Error::custom(message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message))
+    })
 }
 
 /// The checked output of a report. It can be empty.
@@ -43,16 +56,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn check(raw: Option<Object<RawOutput>>) -> Result<Self, Problem> {
-        let output = Self::read(raw)?;
-        if output.is_too_long() {
-            let detail = "has more than 256 KiB or 1,000 pieces; send the first part in a heartbeat";
-            return Err(Problem::invalid_field("/output/pieces", detail));
-        }
-        Ok(output)
-    }
-
-    /// Like [`Output::check`], but keeps the beginning of what is too long, and says so in the output.
+    /// Keeps the beginning of output that is too long, and says so in the output. Rejecting the report would run the job again.
     pub(super) fn shortened(raw: Option<Object<RawOutput>>) -> Result<Self, Problem> {
         let mut output = Self::read(raw)?;
         if !output.is_too_long() {

@@ -20,9 +20,12 @@ use relais_protocol::text::without_lone_surrogates;
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use utoipa::ToSchema;
 
 const DELAY_MS_MAX: u64 = 366 * 86_400_000;
+/// This much of a progress text is sent to the dispatcher to be masked.
+const MASKED_BYTES_MAX: usize = 160 << 10;
 
 fn parse_id(text: &str) -> Option<(JobId, Fence)> {
     let (job, fence) = text.split_once('.')?;
@@ -47,11 +50,17 @@ pub(crate) enum LeaseAction {
 /// `POST /v1/leases/{id}:VERB`.
 pub(crate) async fn act(api: &Api, request: &Request, text: &str, verb: LeaseAction) -> HandlerResult {
     let (job, fence) = check_id(text)?;
+    let body = as_utf8(request);
     if verb == LeaseAction::Heartbeat {
-        return Response::json(&heartbeat(api, job, fence, &request.body).await?);
+        return Response::json(&heartbeat(api, job, fence, body.as_bytes()).await?);
     }
-    let records = records_of_end(api, job, fence, verb, &request.body).await?;
+    let records = records_of_end(api, job, fence, verb, body.as_bytes()).await?;
     Response::json(&answer_to_end(job, fence, commit_all(api, records).await?.outcomes.each.pop())?)
+}
+
+/// Workers pass on their programs' output, which can have any encoding.
+pub(super) fn as_utf8(request: &Request) -> Cow<'_, str> {
+    String::from_utf8_lossy(&request.body)
 }
 
 pub(super) fn check_id(text: &str) -> Result<(JobId, Fence), Problem> {
@@ -80,6 +89,7 @@ fn check_fence(given: Option<u64>, fence: Fence) -> Result<(), Problem> {
 #[schema(as = Heartbeat)]
 pub(crate) struct RawHeartbeat {
     #[schema(value_type = Option<Value>)]
+    #[serde(default, deserialize_with = "super::output::readable")]
     progress: Option<json::Json>,
     /// Up to 4 KiB that the next attempt gets as `checkpoint` of its job. Other values than strings become JSON text.
     #[schema(value_type = Option<Value>)]
@@ -142,15 +152,15 @@ pub(super) async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) 
     let raw: RawHeartbeat = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
     let progress = raw.progress.map(|value| value.as_str().unwrap_or(value.text().into()).into_owned());
-    if progress.as_ref().is_some_and(|text| text.len() > PROGRESS_BYTES_MAX) {
-        return Err(Problem::invalid_field("/progress", "is longer than 1 KiB"));
-    }
-    let checkpoint = raw.checkpoint.map(|json| input::check_checkpoint(json.get())).transpose()?;
-    let output = Output::check(raw.output)?;
-    let progress = input::masked(api, job, fence, progress).await?;
+    let checkpoint = raw.checkpoint.map(|json| input::check_checkpoint(json.get())).transpose();
+    let output = Output::shortened(raw.output)?;
+    // A secret is masked before the last cut, which could otherwise leave a part of it.
+    let progress = input::masked(api, job, fence, progress.map(|text| cut(text, MASKED_BYTES_MAX))).await?;
+    let progress = progress.map(|text| cut(text, PROGRESS_BYTES_MAX));
     match api.backend.heartbeat(LeaseHeartbeat { job, fence, progress }).await? {
         HeartbeatAnswer::Held { expires_at, cancel } => {
-            input::save_checkpoint(api, job, fence, checkpoint).await?;
+            // A checkpoint can't be repaired, so it is rejected. The lease was still renewed.
+            input::save_checkpoint(api, job, fence, checkpoint?).await?;
             if let (Some(record), _) = output.store(api, job, fence, false).await? {
                 commit_all(api, vec![record]).await?;
             }
@@ -158,6 +168,11 @@ pub(super) async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) 
         }
         HeartbeatAnswer::Over | HeartbeatAnswer::Busy => Err(lease_ended(job, fence)),
     }
+}
+
+fn cut(mut text: String, bytes_max: usize) -> String {
+    text.truncate(text.floor_char_boundary(bytes_max));
+    text
 }
 
 /// The checked end of a lease.
@@ -189,7 +204,7 @@ async fn completed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<E
         ));
     }
     let result = input::masked(api, job, fence, result).await?;
-    End::new(LeaseOutcome::Completed { result }, None, Output::check(raw.output)?)
+    End::new(LeaseOutcome::Completed { result }, None, Output::shortened(raw.output)?)
 }
 
 async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End, Problem> {
@@ -214,7 +229,7 @@ async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End,
 fn released(body: &[u8], fence: Fence) -> Result<End, Problem> {
     let raw: RawRelease = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
-    End::new(LeaseOutcome::Released, raw.delay, Output::check(raw.output)?)
+    End::new(LeaseOutcome::Released, raw.delay, Output::shortened(raw.output)?)
 }
 
 #[derive(Serialize, ToSchema)]

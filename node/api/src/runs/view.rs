@@ -372,7 +372,7 @@ fn describe_copy(job: &Job, step: &Step) -> Option<String> {
 fn describe_retry(job: &Job, step: &Step) -> Option<String> {
     let JobState::Retrying { at } = job.state else { return None };
     let attempt = if step.kind == StepKind::FileWait { "look" } else { "attempt" };
-    let next = format!("the next {attempt} is at {}", at.rfc3339());
+    let next = format!("the next {attempt} is at {}", at.local_text("UTC"));
 
     let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());
     Some(match error {

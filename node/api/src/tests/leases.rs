@@ -397,6 +397,26 @@ async fn a_failure_is_never_refused_for_its_text() {
 }
 
 #[actix_web::test]
+async fn no_report_is_rejected_for_its_output_or_progress() {
+    let server = TestServer::current(0);
+    let too_long = "x".repeat(300 << 10);
+
+    for text in [br"cut \ud83d".as_slice(), b"s\xFCd", too_long.as_bytes()] {
+        server.job(EXTERNAL).await;
+        let lease = server.lease(&json!({})).await.remove(0);
+        let send = async |verb: &str, parts: &[&[u8]]| {
+            let path = format!("/v1/leases/{}:{verb}", lease["lease_id"].as_str().unwrap());
+            let answer = server.send(server.request("POST", &path).body(parts.concat())).await;
+            assert_eq!(answer.status, 200, "{verb}: {}", answer.text);
+        };
+
+        send("heartbeat", &[br#"{"progress":""#, text, br#""}"#]).await;
+        send("complete", &[br#"{"output":{"offset":0,"pieces":[{"stream":"stdout","text":""#, text, br#""}]}}"#]).await;
+        assert_eq!(server.job_of(&lease).await["state"], "succeeded");
+    }
+}
+
+#[actix_web::test]
 async fn a_repeated_request_gets_its_own_lease_with_the_time_that_is_left() {
     let server = TestServer::current(0);
     for _ in 0..3 {

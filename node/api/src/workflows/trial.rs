@@ -88,6 +88,15 @@ fn conflict(detail: impl Into<String>) -> Problem {
     Problem::new(ProblemKind::Conflict, detail)
 }
 
+/// Returns the warnings that `apply` would give, except those about triggers and alerts, which a trial ignores.
+fn located_warnings(workflow: &ValidWorkflow) -> impl Iterator<Item = String> {
+    let applies = |pointer: &str| !pointer.starts_with("/on/") && !pointer.starts_with("/alert");
+    workflow.warnings.iter().filter(move |warning| applies(&warning.pointer)).map(|warning| {
+        let field = warning.pointer.replace('/', ".");
+        format!("{}{field}: {}", workflow.definition.name, warning.detail)
+    })
+}
+
 fn stored_definition(api: &Api, name: &str) -> Result<Option<Arc<Workflow>>, Problem> {
     runs::stored_workflow(api, name).map(|stored| runs::definition(api, &stored.job)).transpose()
 }
@@ -203,6 +212,7 @@ impl TryBody {
         let only = only.map_err(|why| Problem::invalid_field("/step", why))?;
         let origin = earlier.as_ref().map(|(run, workflow)| Earlier { run, workflow });
         let mut plan = trials::plan(&|| api.backend.ledger(), new, origin, only).map_err(conflict)?;
+        plan.warnings.splice(..0, workflows.iter().flat_map(located_warnings));
         if !new.steps.iter().any(|step| plan.runs(step)) {
             return Err(conflict("that run has no step left to do; to try one of them again, name it with --step"));
         }

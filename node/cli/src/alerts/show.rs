@@ -1,7 +1,7 @@
 //! Prints alerts and silences.
 
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::{joined_or, relative_time};
+use crate::output::humanize::{joined_or, relative_time, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Alert, AlertPage, Silence};
@@ -103,21 +103,22 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
     table.field("id", &alert.id);
     table.field("alert", &alert.local_summary);
     table.field("error", &alert.error);
-    table.field("since", &alert.since);
+    table.field("since", &utc_time(&alert.since));
     table.field("count", &alert.count.to_string());
     table.field("no success for", &alert.times_without_success.join(", "));
     if alert.jobs_without_success.len() > 1 {
         table.field("affected jobs", &alert.jobs_without_success.join(", "));
     }
     table.field("goes to", &joined_or(&alert.channels, "nobody"));
+    let in_utc = |time: &Option<String>| time.as_deref().map(utc_time);
     for (name, value) in [
-        ("time", if alert.local_time.is_some() { &alert.local_time } else { &alert.time }),
+        ("time", &alert.local_time.clone().or_else(|| in_utc(&alert.time))),
         ("parameters", &alert.params),
         ("job", &alert.job),
         ("queue", &alert.queue),
         ("node", &alert.node),
-        ("silenced until", &alert.silenced_until),
-        ("closed", &alert.closed_at),
+        ("silenced until", &in_utc(&alert.silenced_until)),
+        ("closed", &in_utc(&alert.closed_at)),
         ("note", &alert.note),
         ("next step", &alert.command),
     ] {

@@ -10,14 +10,22 @@ use serde_json::{Map, Value};
 
 const PATH: &str = "/v1/cluster/settings";
 
-/// Changes the given settings, each `KEY=VALUE`, and prints all settings.
+/// Changes the given settings, each `KEY=VALUE`. Without any, prints all settings.
 pub(super) async fn run(printer: Printer, client: &Client, given: &[String]) -> Result<(), Failure> {
-    let response = if given.is_empty() {
-        client.send(&Request::get(PATH)).await?
+    if given.is_empty() {
+        return print(printer, &client.send(&Request::get(PATH)).await?);
+    }
+
+    let patch = merge_patch(given)?;
+    let response = client.send(&Request::patch(PATH, Value::Object(patch.clone()).to_string())).await?;
+    if printer.format == Format::Table {
+        let settings: Map<String, Value> = response.json()?;
+        for (key, value) in settings.iter().filter(|(key, _)| patch.contains_key(*key)) {
+            printer.line(&one_line(&format!("{key} is now {}", text_of(value))))?;
+        }
     } else {
-        client.send(&Request::patch(PATH, merge_patch(given)?)).await?
-    };
-    print(printer, &response)?;
+        print(printer, &response)?;
+    }
 
     if let Some(store) = given.iter().find_map(|text| KeepIn::parse(text.trim().strip_prefix("keep_in=")?).ok()) {
         warn_about_store(client, &store).await;
@@ -36,7 +44,7 @@ async fn warn_about_store(client: &Client, store: &KeepIn) {
 }
 
 /// Returns a JSON merge patch. Unknown names are refused here, before any node is contacted.
-fn merge_patch(given: &[String]) -> Result<String, Failure> {
+fn merge_patch(given: &[String]) -> Result<Map<String, Value>, Failure> {
     let mut patch = Map::new();
     for text in given {
         let (key, value) = text.split_once('=').ok_or_else(|| {
@@ -52,7 +60,7 @@ fn merge_patch(given: &[String]) -> Result<String, Failure> {
             return Err(Failure::Usage(format!("`{key}` is given twice; give it once")));
         }
     }
-    Ok(Value::Object(patch).to_string())
+    Ok(patch)
 }
 
 fn print(printer: Printer, response: &Response) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ mod machine;
 use crate::failure::{Failure, one_line};
 use crate::nodes::post_action;
 use crate::nodes::removal::drain_and_wait;
+use crate::output::humanize::utc_time;
 use crate::output::{Format, Printer};
 use health::retry;
 use machine::Machine;
@@ -154,7 +155,7 @@ pub(super) fn describe(upgrade: &types::Upgrade) -> String {
     if upgrade.finished {
         return "finished".to_owned();
     }
-    let when = upgrade.finishes_at.as_ref().map(|at| format!("at {at}"));
+    let when = upgrade.finishes_at.as_ref().map(|at| format!("at {}", utc_time(at)));
     format!(
         "not finished: the cluster can go back to {}, and new features wait. It finishes {}, or with `relais cluster \
          upgrade --finish`",

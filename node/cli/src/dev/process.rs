@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Command;
@@ -27,6 +28,14 @@ pub(super) struct NodeProcess {
     /// The process id, for messages. To send signals, use [`NodeProcess::signal`].
     pub(super) pid: u32,
     signals: UnboundedSender<Signal>,
+    log: Arc<Log>,
+}
+
+/// The output of a process.
+#[derive(Default)]
+struct Log {
+    last_lines: Mutex<VecDeque<String>>,
+    is_muted: AtomicBool,
 }
 
 /// The exit of a process.
@@ -60,12 +69,13 @@ impl NodeProcess {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn()?;
         let pid = process.id().unwrap_or_default();
-        let lines = Arc::new(Mutex::new(VecDeque::with_capacity(KEPT_LINES)));
+        let log = Arc::new(Log::default());
         let mut readers = Vec::new();
         // Standard output has the node's addresses, which the summary shows, too.
-        readers.extend(process.stdout.take().map(|out| print_lines(out, is_verbose().then_some(prefix), &lines)));
-        readers.extend(process.stderr.take().map(|out| print_lines(out, Some(prefix), &lines)));
+        readers.extend(process.stdout.take().map(|out| print_lines(out, is_verbose().then_some(prefix), &log)));
+        readers.extend(process.stderr.take().map(|out| print_lines(out, Some(prefix), &log)));
         let (signals, signal_receiver) = unbounded_channel();
+        let ended_log = Arc::clone(&log);
         tokio::spawn(async move {
             let stdin = process.stdin.take();
             let status = wait(&mut process, signal_receiver).await;
@@ -73,11 +83,16 @@ impl NodeProcess {
             for reader in readers {
                 drop(timeout(DRAIN_TIMEOUT, reader).await);
             }
-            let last_lines = lines.lock().iter().cloned().collect();
+            let last_lines = ended_log.last_lines.lock().iter().cloned().collect();
             // This fails if the supervisor is already gone, which is fine.
             drop(exits.send(Exit { node, pid, status, last_lines }));
         });
-        Ok(Self { pid, signals })
+        Ok(Self { pid, signals, log })
+    }
+
+    /// Stops printing the node's output, unless the user has asked for its log.
+    pub(super) fn mute(&self) {
+        self.log.is_muted.store(!is_verbose(), Ordering::Relaxed);
     }
 
     /// Sends a signal to the process. Does nothing if it has ended.
@@ -110,21 +125,17 @@ fn is_verbose() -> bool {
     std::env::var_os(LOG_VARIABLE).is_some()
 }
 
-/// Prints each line after `prefix`, and keeps the last ones in `last`. Without a prefix, the lines are dropped.
-fn print_lines(
-    out: impl AsyncRead + Unpin + Send + 'static,
-    prefix: Option<&str>,
-    last: &Arc<Mutex<VecDeque<String>>>,
-) -> JoinHandle<()> {
-    let (prefix, last) = (prefix.map(str::to_owned), Arc::clone(last));
+/// Prints each line after `prefix`, and keeps the last ones in `log`. Without a prefix, the lines are dropped.
+fn print_lines(out: impl AsyncRead + Unpin + Send + 'static, prefix: Option<&str>, log: &Arc<Log>) -> JoinHandle<()> {
+    let (prefix, log) = (prefix.map(str::to_owned), Arc::clone(log));
     tokio::spawn(async move {
         let mut out = BufReader::new(out);
         let mut line = Vec::new();
         while let Ok(true) = next_line(&mut out, &mut line).await {
             let text = String::from_utf8_lossy(&line).into_owned();
-            let Some(prefix) = &prefix else { continue };
+            let Some(prefix) = prefix.as_ref().filter(|_| !log.is_muted.load(Ordering::Relaxed)) else { continue };
             crate::terminal::write_error_after(prefix, &format!("{text}\n"));
-            let mut last = last.lock();
+            let mut last = log.last_lines.lock();
             if last.len() == KEPT_LINES {
                 last.pop_front();
             }

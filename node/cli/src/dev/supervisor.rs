@@ -21,6 +21,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const JOB_STOP_VARIABLE: &str = "RELAIS_STOP_TIMEOUT";
+/// How long running jobs may continue after Ctrl-C. It is shorter than on a real node, because somebody is waiting at the terminal.
+const JOB_STOP_TIMEOUT: &str = "1s";
 /// A node that runs for less than this has failed immediately.
 const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// After this many immediate failures in a row, a node is not restarted.
@@ -128,6 +131,9 @@ impl Supervisor {
         for variable in REMOVED_VARIABLES {
             command.env_remove(variable);
         }
+        if std::env::var_os(JOB_STOP_VARIABLE).is_none() {
+            command.env(JOB_STOP_VARIABLE, JOB_STOP_TIMEOUT);
+        }
         command.args(["start", "--exit-with-stdin", "--name", &node.name]).arg("--data-dir").arg(&node.data_dir);
         command.args(["--http", &node.http.to_string()]);
         command.args(["--listen", &node.quic.to_string(), "--advertise", &node.quic.to_string()]);
@@ -215,6 +221,8 @@ impl Supervisor {
         for node in &mut self.nodes {
             node.restart_at = None;
             if let Some(process) = &node.process {
+                // Nodes that stop together warn about each other's absence.
+                process.mute();
                 process.signal(Signal::SIGTERM);
             }
         }

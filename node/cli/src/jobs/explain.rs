@@ -4,7 +4,7 @@ use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
 use crate::jobs::job_ref::JobRef;
 use crate::jobs::{group, list};
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{relative_time, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
@@ -81,7 +81,7 @@ fn print_events(printer: Printer, response: &Response) -> Result<(), Failure> {
 
 /// Returns the outcome of an event, the state that it led to, and the reason, as far as the event has them.
 fn details(event: &Value) -> String {
-    let due = event["due_at"].as_str().map(|at| format!("due at {at}"));
+    let due = event["due_at"].as_str().map(|at| format!("due at {}", utc_time(at)));
     let error = event["error"]["message"].as_str().map(str::to_owned);
     let fields = ["outcome", "state", "reason"].map(|name| event[name].as_str().map(str::to_owned));
     let parts: Vec<String> = fields.into_iter().chain([due, error]).flatten().collect();
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(details(&ended), "failed: exit code 3");
         assert_eq!(
             details(&json!({"state": "retrying", "due_at": "2026-11-22T10:00:00Z"})),
-            "retrying: due at 2026-11-22T10:00:00Z"
+            "retrying: due at 2026-11-22 10:00 UTC"
         );
         assert_eq!(details(&json!({"event": "submitted"})), "");
     }

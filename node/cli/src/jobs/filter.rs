@@ -2,10 +2,13 @@
 
 use crate::args::{label, past_time};
 use crate::failure::Failure;
+use crate::jobs::last_submit::LastSubmit;
+use crate::output::humanize::plural;
 use crate::unknown_names;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use relais_client::Client;
 use relais_client::url::Query;
+use relais_protocol::group::GroupId;
 
 const STATES: [&str; 9] =
     ["blocked", "scheduled", "queued", "running", "retrying", "succeeded", "failed", "cancelled", "expired"];
@@ -59,6 +62,14 @@ impl Filter {
     pub(crate) async fn warn_of_unknown_names(&self, client: &Client) -> Result<(), Failure> {
         unknown_names::warn(client, &["queue"], self.queue.as_deref()).await?;
         unknown_names::warn(client, &["schedule", "workflow"], self.schedule.as_deref()).await
+    }
+
+    /// Returns what `last` stands for after `count` jobs were retried with this filter.
+    pub(crate) fn as_last(&self, count: u64) -> LastSubmit {
+        match self.group.as_ref().and_then(|id| id.parse::<GroupId>().ok()) {
+            Some(group) => LastSubmit::group(&group.to_string(), &group.member(0).to_string()),
+            None => LastSubmit::several(format!("retried {} with a filter", plural(count, "job"))),
+        }
     }
 
     /// Selects the jobs of a group.

@@ -1,10 +1,11 @@
-//! References to jobs on the command line: an id, a short id, the beginning of an id, `last`, or `RUN/STEP`.
+//! References to jobs on the command line: an id, a short id, the beginning of an id, `last`, a name, or `RUN/STEP`.
 
 use crate::failure::{Failure, one_line};
+use crate::jobs::by_name::{self, latest_job};
 use crate::jobs::last_submit::LastSubmit;
-use crate::jobs::list;
 use relais_client::{Client, Request, types};
 use relais_protocol::ids::JobId;
+use relais_protocol::schedule::ScheduleName;
 use relais_protocol::short_id::ShortId;
 use std::str::FromStr;
 use std::time::Duration;
@@ -19,6 +20,8 @@ pub(crate) enum JobRef {
     Last,
     /// A job id, its short form, or its beginning.
     Prefix(String),
+    /// The latest run of the workflow or schedule with this name, or else the latest job with it.
+    Named(String),
     /// The step with this name, in a run or in the child of another step.
     Step(Box<Self>, String),
 }
@@ -44,6 +47,10 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    fn job(id: String) -> Self {
+        Self { job: id, group: None, child: None }
+    }
+
     /// Returns the job, for a command that would otherwise change only one member of a group.
     ///
     /// # Errors
@@ -69,7 +76,8 @@ impl JobRef {
     /// If a request fails, or there is no such job.
     pub(crate) async fn find(&self, client: &Client, owner: Owner) -> Result<Found, Failure> {
         match self {
-            Self::Prefix(text) => Ok(Found { job: text.clone(), group: None, child: None }),
+            Self::Prefix(text) => Ok(Found::job(text.clone())),
+            Self::Named(name) => named(client, name, owner).await,
             Self::Last => last(client, owner).await,
             Self::Step(..) => self.find_step(client, owner, false).await,
         }
@@ -89,7 +97,7 @@ impl JobRef {
 
         let run = match Box::pin(above.run_and_step(client, owner)).await? {
             (run, None) => run,
-            (run, Some(call)) => read_step(client, &run, call, false).await?.child.ok_or_else(|| {
+            (run, Some(call)) => read_step(client, &run, call).await?.child.ok_or_else(|| {
                 Failure::Local(format!("`{call}` has no single child; `relais runs --parent {run}` lists all children"))
             })?,
         };
@@ -101,7 +109,7 @@ impl JobRef {
         let name = name.unwrap_or_default();
 
         loop {
-            let types::RunStep { job, group, child, state, .. } = read_step(client, &run, name, false).await?;
+            let types::RunStep { job, group, child, state, .. } = read_step(client, &run, name).await?;
             match job.or_else(|| group.clone()) {
                 Some(job) => return Ok(Found { job, group, child }),
                 None if waits && state == "pending" => tokio::time::sleep(START_POLL).await,
@@ -122,13 +130,8 @@ impl Found {
 }
 
 /// Reads a step of a run.
-pub(crate) async fn read_step(
-    client: &Client,
-    run: &str,
-    name: &str,
-    has_results: bool,
-) -> Result<types::RunStep, Failure> {
-    let request = Request::get(format!("/v1/runs/{run}?without_results={}", !has_results));
+pub(crate) async fn read_step(client: &Client, run: &str, name: &str) -> Result<types::RunStep, Failure> {
+    let request = Request::get(format!("/v1/runs/{run}?without_results=true"));
     let mut steps = client.send(&request).await?.json::<types::WorkflowRun>()?.steps;
     steps.remove(name).ok_or_else(|| {
         let known = Vec::from_iter(steps.into_keys()).join(", ");
@@ -137,10 +140,16 @@ pub(crate) async fn read_step(
 }
 
 async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
-    if let Some(last) = LastSubmit::recall(client) {
+    let remembered = LastSubmit::recall(client);
+    if let Some(what_happened) = remembered.as_ref().and_then(|last| last.several.as_ref()) {
+        // Changing only one of them would look as if all were changed. Reading the newest one does no harm.
+        if owner == Owner::User {
+            return Err(Failure::Local(format!("`last` is ambiguous, because you last {what_happened}; give an id")));
+        }
+    } else if let Some(last) = remembered {
         match client.send(&Request::get(format!("/v1/jobs/{}", last.job))).await {
             Ok(response) => {
-                announce(&response.json()?, last.group.as_deref());
+                announce("last", &response.json()?, last.group.as_deref());
                 return Ok(Found { job: last.job, group: last.group, child: None });
             }
             // It was deleted, or another cluster has this address today.
@@ -148,7 +157,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             Err(error) => return Err(error.into()),
         }
     }
-    let own = match newest(client, "submitted_by=@me").await {
+    let own = match latest_job(client, "submitted_by=@me").await {
         // Old nodes can't select the jobs of a user.
         Err(Failure::Refused(problem)) if problem.status == 400 => None,
         result => result?,
@@ -156,7 +165,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
     let job = match own {
         Some(job) => job,
         None => {
-            let newest = newest(client, "").await?.ok_or_else(|| {
+            let newest = latest_job(client, "").await?.ok_or_else(|| {
                 Failure::Local("there is no last job: the cluster has no jobs; submit one first".to_owned())
             })?;
             if owner == Owner::User {
@@ -174,18 +183,37 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
     // The items of a step are a group, too, but nobody has submitted that. A command that changes jobs takes a whole group only
     // if it remembers the submit.
     let group = if owner == Owner::Anybody && job.step.is_none() { job.group.clone() } else { None };
-    announce(&job, group.as_deref());
+    announce("last", &job, group.as_deref());
     Ok(Found { job: job.id, group, child: None })
 }
 
-async fn newest(client: &Client, filter: &str) -> Result<Option<types::Job>, Failure> {
-    Ok(list::newest(client, filter, 1..=1).await?.rows::<types::Job>("jobs")?.pop())
+async fn named(client: &Client, name: &str, owner: Owner) -> Result<Found, Failure> {
+    let Some(job) = by_name::latest(client, name).await? else {
+        // Some words, such as `feed`, are also the beginning of an id.
+        if JobId::prefix_range(name).is_some() {
+            return Ok(Found::job(name.to_owned()));
+        }
+        return Err(Failure::Usage(format!(
+            "`{name}` is neither a job's id nor the name of a workflow, schedule or job"
+        )));
+    };
+
+    let group = job.group.clone().filter(|_| job.step.is_none());
+    // `relais delete NAME` might be meant for the schedule itself, and the latest run can change at any moment.
+    if owner == Owner::User {
+        let id = group.unwrap_or(job.id);
+        return Err(Failure::Usage(format!(
+            "this command needs an id, not a name; the latest run of `{name}` is {id}"
+        )));
+    }
+    announce(&format!("the latest run of {name}"), &job, group.as_deref());
+    Ok(Found { job: job.id, group, child: None })
 }
 
-fn announce(job: &types::Job, group: Option<&str>) {
+fn announce(reference: &str, job: &types::Job, group: Option<&str>) {
     let text = match group {
-        Some(group) => format!("last is group {group} ({})", job.title()),
-        None => format!("last is job {} ({})", job.id, job.title()),
+        Some(group) => format!("{reference} is group {group} ({})", job.title()),
+        None => format!("{reference} is job {} ({})", job.id, job.title()),
     };
     tell!("relais: {}", one_line(&text));
 }
@@ -195,7 +223,7 @@ impl FromStr for JobRef {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((above, step)) = text.rsplit_once('/') {
-            if step.is_empty() || !step.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+            if step.is_empty() || !step.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
                 return Err("not a valid step; write RUN/STEP, like last/load".to_owned());
             }
             return Ok(Self::Step(Box::new(above.parse()?), step.to_owned()));
@@ -203,9 +231,16 @@ impl FromStr for JobRef {
         if text == "last" {
             return Ok(Self::Last);
         }
-        match JobId::prefix_range(text).is_some() || ShortId::parse(text).is_some() {
-            true => Ok(Self::Prefix(text.to_ascii_lowercase())),
-            false => Err("not a valid job id; give an id, the beginning of one, or `last`".to_owned()),
+
+        let is_id = JobId::prefix_range(text).is_some() || ShortId::parse(text).is_some();
+        // Ids start with the time, and so with a digit.
+        let is_likely_id = is_id && text.starts_with(|c: char| c.is_ascii_digit());
+        if !is_likely_id && ScheduleName::parse(text).is_ok() {
+            Ok(Self::Named(text.to_owned()))
+        } else if is_id {
+            Ok(Self::Prefix(text.to_ascii_lowercase()))
+        } else {
+            Err("not a valid job id; give an id, the beginning of one, `last`, or a name".to_owned())
         }
     }
 }
@@ -220,7 +255,11 @@ mod tests {
         assert_eq!("0196A".parse(), Ok(JobRef::Prefix("0196a".to_owned())));
         assert_eq!("0196-3".parse(), Ok(JobRef::Prefix("0196-3".to_owned())));
         assert_eq!("last/load".parse(), Ok(JobRef::Step(Box::new(JobRef::Last), "load".to_owned())));
-        for invalid in ["", "xyz", "../etc", "0196/", "0196/..", "0196/a?b", "01 96"] {
+        assert_eq!(
+            "feed/load-all".parse(),
+            Ok(JobRef::Step(Box::new(JobRef::Named("feed".to_owned())), "load-all".to_owned()))
+        );
+        for invalid in ["", "x?z", "../etc", "0196/", "0196/..", "0196/a?b", "01 96"] {
             assert!(invalid.parse::<JobRef>().is_err(), "{invalid}");
         }
     }

@@ -1,4 +1,4 @@
-//! Remembers the last job that this user submitted to each cluster, for `last`.
+//! Remembers the work that this user last started or retried in each cluster, for `last`.
 //!
 //! There is one file for each address of a node, in the user's state folder (XDG base directories). If it can't be
 //! written, the cluster finds the newest job of the same token.
@@ -17,9 +17,34 @@ pub(crate) struct LastSubmit {
     pub(crate) job: String,
     /// The group that was submitted.
     pub(crate) group: Option<String>,
+    /// Set if the last command started several unrelated jobs or runs. It says what it did, such as "started 30 runs".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) several: Option<String>,
 }
 
 impl LastSubmit {
+    pub(crate) fn job(id: &str) -> Self {
+        Self { job: id.to_owned(), ..Self::default() }
+    }
+
+    pub(crate) fn group(id: &str, first_job: &str) -> Self {
+        Self { group: Some(id.to_owned()), ..Self::job(first_job) }
+    }
+
+    /// For a command that started or retried several things. `last` must not stand for older work after it.
+    pub(crate) fn several(what_happened: String) -> Self {
+        Self { several: Some(what_happened), ..Self::default() }
+    }
+
+    /// Remembers the runs that a command started or retried, as `verb` says.
+    pub(crate) fn remember_runs(client: &Client, verb: &str, ids: &[&str]) {
+        match ids {
+            [] => {}
+            [only] => Self::job(only).remember(client),
+            _ => Self::several(format!("{verb} {} runs", ids.len())).remember(client),
+        }
+    }
+
     /// Stores this submit for the cluster of `client`.
     pub(crate) fn remember(&self, client: &Client) {
         if let Some(folder) = folder() {
@@ -33,9 +58,9 @@ impl LastSubmit {
     /// Returns the last submit to the cluster of `client`.
     pub(crate) fn recall(client: &Client) -> Option<Self> {
         let folder = folder()?;
-        let read = |address| serde_json::from_slice(&fs::read(folder.join(file_name(address))).ok()?).ok();
-        // Ids begin with the time.
-        client.addresses().filter_map(read).max_by(|a: &Self, b| a.job.cmp(&b.job))
+        let files = client.addresses().map(|address| folder.join(file_name(address)));
+        let (_, newest) = files.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file))).max()?;
+        serde_json::from_slice(&fs::read(newest).ok()?).ok()
     }
 
     fn write(&self, folder: &Path, name: &str) -> std::io::Result<()> {

@@ -5,7 +5,10 @@ use crate::failure::{EXIT_FAILED, Failure};
 use crate::jobs::job_ref::{JobRef, Owner, read_step};
 use crate::jobs::wait::{exit_code, print_error};
 use crate::output::{Format, Printer};
-use relais_client::{Request, types};
+use relais_client::{Client, Request, types};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// Print the result of a job, as JSON
 #[derive(clap::Args)]
@@ -27,9 +30,9 @@ impl JobResult {
         let client = self.options.client()?;
         let id = match self.id.run_and_step(&client, Owner::Anybody).await? {
             (job, None) => job,
-            (run, Some(name)) => match read_step(&client, &run, name, true).await? {
+            (run, Some(name)) => match read_step(&client, &run, name).await? {
                 types::RunStep { job: Some(job), items: None, .. } => job,
-                step => return print_results(name, &step),
+                step => return print_results(&client, &run, name, &step.state).await,
             },
         };
 
@@ -48,11 +51,23 @@ impl JobResult {
     }
 }
 
+/// The results of a run's steps as they were written, since parsed ones have sorted keys.
+#[derive(Deserialize)]
+struct RunResults {
+    steps: BTreeMap<String, StepResults>,
+}
+
+#[derive(Deserialize)]
+struct StepResults {
+    results: Option<Box<RawValue>>,
+}
+
 /// Prints the list with the results of a step's items.
-fn print_results(name: &str, step: &types::RunStep) -> Result<u8, Failure> {
-    let Some(results) = &step.results else {
-        return Err(Failure::Local(format!("`{name}` is {}, and has no result to show", step.state)));
+async fn print_results(client: &Client, run: &str, name: &str, state: &str) -> Result<u8, Failure> {
+    let RunResults { mut steps } = client.send(&Request::get(format!("/v1/runs/{run}"))).await?.json()?;
+    let Some(results) = steps.remove(name).and_then(|step| step.results) else {
+        return Err(Failure::Local(format!("`{name}` is {state}, and has no result to show")));
     };
-    Printer::new(Format::Json).json_text(&serde_json::json!(results).to_string())?;
-    Ok(if step.state == "succeeded" { 0 } else { EXIT_FAILED })
+    Printer::new(Format::Json).json_text(results.get())?;
+    Ok(if state == "succeeded" { 0 } else { EXIT_FAILED })
 }

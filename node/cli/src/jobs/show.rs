@@ -4,13 +4,14 @@ use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::group;
 use crate::jobs::job_ref::JobRef;
-use crate::output::humanize::{elapsed, format_ms, relative_time};
+use crate::output::humanize::{elapsed, format_ms, relative_time, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Request, Response, types};
 use relais_protocol::size::rough_bytes_text;
 use relais_protocol::time::UnixMs;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 /// Longer arguments of a task are cut off.
 const ARGUMENTS_CHARS_MAX: usize = 2_000;
@@ -73,7 +74,7 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     let labels: Vec<String> = job.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     table.field("labels", &labels.join(", "));
     table.field("group", job.group.as_deref().unwrap_or_default());
-    let time = job.scheduled_at.as_ref().map_or_else(String::new, |time| format!(", for {time}"));
+    let time = job.scheduled_at.as_ref().map_or_else(String::new, |time| format!(", for {}", utc_time(time)));
     table.field("trial", if job.trial { "yes" } else { "" });
     table.field("schedule", &job.schedule.as_ref().map_or_else(String::new, |name| format!("{name}{time}")));
     table.field("submitted by", job.submitted_by.as_deref().unwrap_or_default());
@@ -93,7 +94,10 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
     table.field("progress", job.progress.as_deref().unwrap_or_default());
     table.field("checkpoint", job.checkpoint.as_deref().unwrap_or_default().trim());
-    table.field("result", &text(&job.result));
+    match response.json::<WithResult>()?.result {
+        Some(written) if !job.result.is_string() => table.field("result", written.get()),
+        _ => table.field("result", &text(&job.result)),
+    }
     table.field("webhook", &job.notify.as_ref().map(|notify| webhook(&notify.webhook, now)).unwrap_or_default());
     table.print()?;
     if !job.attempts.is_empty() {
@@ -101,6 +105,12 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
         print_attempts(printer, &job, response)?;
     }
     Ok(())
+}
+
+/// A job's result as it was written, since a parsed one has sorted keys.
+#[derive(serde::Deserialize)]
+struct WithResult {
+    result: Option<Box<RawValue>>,
 }
 
 /// Describes the delivery of a webhook, such as `pending, 2 tries failed, the next one is due in 8s: …`.

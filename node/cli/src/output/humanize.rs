@@ -16,8 +16,23 @@ pub(crate) fn relative_time(time: Option<&str>, now: Option<UnixMs>) -> String {
     match (UnixMs::parse_rfc3339(text), now) {
         (Ok(time), Some(now)) if time > now.plus(DATE_LAG_MS) => format!("in {}", format_ms(time.since(now), false)),
         (Ok(time), Some(now)) => format!("{} ago", format_ms(now.since(time), false)),
-        _ => text.to_owned(),
+        _ => utc_time(text),
     }
+}
+
+/// Formats a time from the API for people, like `2026-12-31 02:30 Europe/Berlin`.
+pub(crate) fn time_in(zone: &str, time: &str) -> String {
+    UnixMs::parse_rfc3339(time).map_or_else(|_| time.to_owned(), |time| time.local_text(zone))
+}
+
+/// Like [`time_in`], for a time that doesn't belong to a schedule with a time zone.
+pub(crate) fn utc_time(time: &str) -> String {
+    time_in("UTC", time)
+}
+
+/// Formats several times with [`time_in`].
+pub(crate) fn times_in(zone: &str, times: &[String]) -> String {
+    times.iter().map(|time| time_in(zone, time)).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats the time from `start` to `end`, or to `now` if there is no end yet.
@@ -100,7 +115,7 @@ mod tests {
         assert_eq!(relative_time(Some("2026-11-22T09:59:48.000Z"), now), "12s ago");
         assert_eq!(relative_time(Some("2026-11-22T10:00:00.700Z"), now), "0s ago");
         assert_eq!(relative_time(Some("2026-11-22T10:10:00Z"), now), "in 10m");
-        assert_eq!(relative_time(Some("2026-11-22T10:10:00Z"), None), "2026-11-22T10:10:00Z");
+        assert_eq!(relative_time(Some("2026-11-22T10:10:00Z"), None), "2026-11-22 10:10 UTC");
         assert_eq!(relative_time(None, now), "-");
         assert_eq!(elapsed(Some("2026-11-22T09:59:58Z"), None, now), "2.0s");
         assert_eq!(elapsed(None, None, now), "-");

@@ -3,7 +3,7 @@
 use super::documents::{self, Documents, PROJECT_FILE, Project};
 use super::file_changes::FileChanges;
 use super::sent::Lookalike;
-use super::{changes, cluster};
+use super::{changes, cluster, leftovers};
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::job_files::transfer::Stock;
@@ -58,10 +58,10 @@ struct Files {
     /// Use the variables of this environment in relais.yaml
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// Also delete the objects of this project that have no document any more
+    /// Also delete the objects that this project no longer contains
     #[arg(long)]
     prune: bool,
-    /// Fail on any warning, and then change nothing
+    /// Change nothing if there is a warning, or if something that the project no longer contains would keep running
     #[arg(long)]
     strict: bool,
     /// Whether a dry run names files that the cluster lacks.
@@ -211,6 +211,12 @@ impl Files {
             let count = plural(documents.warnings.len() + plan.warnings.len(), "warning");
             return Err(Failure::Usage(format!("{count}, and --strict allows none; nothing was changed")));
         }
+
+        let leftovers = if self.strict { leftovers::find(documents, self.env.as_deref(), plan) } else { Vec::new() };
+        if leftovers.iter().any(|leftover| leftover.is_active) {
+            leftovers::print(&leftovers);
+            return Err(Failure::Usage("--strict allows no leftovers that still run; nothing was changed".to_owned()));
+        }
         Ok(())
     }
 
@@ -253,7 +259,10 @@ impl Files {
                 }
             }
         }
-        Ok(applied.objects.iter().any(|object| is_changed(&object)))
+
+        let leftovers = leftovers::find(documents, self.env.as_deref(), &applied);
+        leftovers::print(&leftovers);
+        Ok(applied.objects.iter().any(|object| is_changed(&object)) || !leftovers.is_empty())
     }
 }
 

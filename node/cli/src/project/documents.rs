@@ -57,7 +57,7 @@ pub(super) struct Project {
     /// That path, from the folder of the project.
     part: PathBuf,
     ignored: Ignored,
-    root: PathBuf,
+    pub(super) root: PathBuf,
     git_ignored: IgnoredFiles,
     variables: Variables,
     file: Rc<File>,

@@ -39,7 +39,7 @@ impl Init {
         printer.line(&format!("created the project {name} in {}", self.folder.display()))?;
         printer.line("With a cluster, such as that of `relais dev`, go on in that folder:")?;
         printer.line("  relais run report.yaml --follow    # try the workflow")?;
-        printer.line("  relais apply .                     # store it in the cluster")?;
+        printer.line("  relais apply . --prune             # make the cluster match this directory")?;
         Ok(0)
     }
 }

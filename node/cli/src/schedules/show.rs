@@ -2,7 +2,7 @@
 
 use crate::definitions::lacking;
 use crate::failure::Failure;
-use crate::output::humanize::{format_ms, joined_or, or_dash, relative_time};
+use crate::output::humanize::{format_ms, joined_or, or_dash, relative_time, time_in, times_in};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
@@ -92,8 +92,9 @@ fn print_schedules(printer: Printer, response: &Response, schedules: &[Schedule]
     let shown = if Table::terminal_fits(printer, 130) { columns.len() } else { 7 };
     let mut table = Table::new(printer, &columns[..shown]);
     for schedule in schedules {
-        let next =
-            schedule.next.first().map(|next| relative_time(Some(next), response.date.filter(|_| printer.terminal)));
+        let next = schedule.next.first().map(|next| {
+            if printer.terminal { relative_time(Some(next), response.date) } else { time_in(&schedule.time_zone, next) }
+        });
         let cells = [
             schedule.name.clone(),
             schedule.status.clone(),
@@ -159,7 +160,10 @@ fn print_schedule(
     table.field("random delay", schedule.random_delay.as_deref().unwrap_or_default());
     table.field("alerts go to", &joined_or(&schedule.channels, "nobody"));
     table.field("late after", schedule.alert.as_ref().and_then(|rule| rule.late.as_deref()).unwrap_or_default());
-    table.field("next", &if schedule.paused { "paused".to_owned() } else { schedule.next.join(", ") });
+    table.field(
+        "next",
+        &if schedule.paused { "paused".to_owned() } else { times_in(&schedule.time_zone, &schedule.next) },
+    );
     let FiringCounts { fired, triggered, skipped, missed, .. } = &schedule.counts;
     table.field("runs", &format!("{fired} on time, {triggered} triggered, {skipped} skipped, {missed} missed"));
     table.print()?;
@@ -170,9 +174,8 @@ fn print_schedule(
     let mut table = Table::new(printer, &["SCHEDULED AT", "STATE", "TOOK", "JOB", "TRIGGERED BY"]);
     for run in runs {
         let triggered_by = run.triggered_by.as_deref().unwrap_or(if run.triggered { "a user" } else { "-" });
-        // Nodes of earlier versions have only the first one.
-        let time = if run.time.is_empty() { &run.slot } else { &run.time };
-        table.row([time, &run.state, &duration(run.duration_ms), &job_or_reason(run), triggered_by]);
+        let time = time_in(&schedule.time_zone, &run.time);
+        table.row([&time, &run.state, &duration(run.duration_ms), &job_or_reason(run), triggered_by]);
     }
     table.print()
 }

@@ -2,7 +2,10 @@
 
 use super::schedule_name;
 use crate::failure::Failure;
+use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::{group, wait};
+use crate::logs::Selection;
+use crate::logs::follow::LogFollower;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use jiff::tz::TimeZone;
@@ -13,20 +16,23 @@ use relais_protocol::time::{Day, parse_local};
 use serde_json::json;
 
 #[derive(clap::Args)]
-pub(super) struct Trigger {
+pub(crate) struct Trigger {
     /// The name of the schedule
     #[arg(value_name = "NAME", value_parser = schedule_name)]
-    name: String,
+    pub(crate) name: String,
     /// The time for which it runs, like `2026-12-24` or `2026-12-24 02:30` in the time zone of the schedule [default: now]
     #[arg(long, value_name = "TIME")]
-    time: Option<String>,
+    pub(crate) time: Option<String>,
     /// Wait until the run has ended, and exit with its exit code
     #[arg(long)]
-    wait: bool,
+    pub(crate) wait: bool,
+    /// Like --wait, and show the run's output
+    #[arg(short, long, conflicts_with = "wait")]
+    pub(crate) follow: bool,
 }
 
 impl Trigger {
-    pub(super) async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
+    pub(crate) async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
         let (path, mut body) = (format!("/v1/schedules/{}", self.name), json!({}));
         if let Some(text) = &self.time {
             let schedule: types::Schedule = client.send(&Request::get(path.clone())).await?.json()?;
@@ -35,11 +41,15 @@ impl Trigger {
             body["time"] = time.map_err(|why| Failure::Usage(format!("--time: {why}")))?.rfc3339().into();
         }
         let response = client.send(&Request::post(format!("{path}:trigger"), body.to_string())).await?;
-        let id = match group::submitted(&response) {
-            Some(group) => group.group,
-            None => response.json::<types::Job>()?.id,
+        let started = match group::submitted(&response) {
+            Some(group) => LastSubmit::group(&group.group, &group.first_id),
+            None => LastSubmit::job(&response.json::<types::Job>()?.id),
         };
+        started.remember(client);
+
+        let id = started.group.unwrap_or(started.job);
         match printer.format {
+            _ if self.follow => printer.note(&format!("job {id}")),
             Format::Json | Format::Jsonl if self.wait => {}
             Format::Json | Format::Jsonl => printer.json(&response)?,
             Format::Table if printer.terminal => {
@@ -48,27 +58,34 @@ impl Trigger {
             }
             Format::Quiet | Format::Table => printer.line(&id)?,
         }
-        if self.wait { wait_for_run(printer, client, &id).await } else { Ok(0) }
+        if self.wait || self.follow { wait_for_run(printer, client, &id, self.follow).await } else { Ok(0) }
     }
 }
 
 /// Waits for the job or group of a run. If that succeeds, its `on_complete` job decides.
-async fn wait_for_run(printer: Printer, client: &Client, id: &str) -> Result<u8, Failure> {
+async fn wait_for_run(printer: Printer, client: &Client, id: &str, follows: bool) -> Result<u8, Failure> {
     let code = match group::is_group_id(id) {
-        true => group::wait(client, printer, id, false).await?,
-        false => wait_for_job(printer, client, id).await?,
+        true => group::wait(client, printer, id, follows).await?,
+        false => wait_for_job(printer, client, id, follows).await?,
     };
-    let Some(follows) = id.parse().ok().map(completion_of).filter(|_| code == 0) else { return Ok(code) };
-    match wait_for_job(printer, client, &follows.to_string()).await {
+    let Some(next) = id.parse().ok().map(completion_of).filter(|_| code == 0) else { return Ok(code) };
+    match wait_for_job(printer, client, &next.to_string(), follows).await {
         Err(Failure::Refused(problem)) if problem.status == 404 => Ok(0),
         ended => ended,
     }
 }
 
-async fn wait_for_job(printer: Printer, client: &Client, id: &str) -> Result<u8, Failure> {
-    let Some(ended) = unless_interrupted(wait::until_ended(client, id)).await else { return Ok(wait::interrupted(id)) };
+async fn wait_for_job(printer: Printer, client: &Client, id: &str, follows: bool) -> Result<u8, Failure> {
+    let ended = async {
+        if follows {
+            LogFollower::new(id, &Selection::default(), printer).run(client).await?;
+        }
+        wait::until_ended(client, id).await
+    };
+    let Some(ended) = unless_interrupted(ended).await else { return Ok(wait::interrupted(id)) };
     let (response, job) = ended?;
     match printer.format {
+        _ if follows => wait::print_error(&job),
         Format::Quiet => wait::print_error(&job),
         Format::Table if !printer.terminal => wait::print_error(&job),
         _ => wait::print_result(printer, &response, &job)?,

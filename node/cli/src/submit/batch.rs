@@ -132,7 +132,7 @@ impl Batch {
         }
         drop(bar);
         if let Some(id) = results.ids.last() {
-            LastSubmit { job: id.clone(), group: None }.remember(client);
+            LastSubmit::job(id).remember(client);
         }
         results.print(printer, self.wait)?;
         let refused = u8::from(results.refused > 0);

@@ -3,14 +3,15 @@
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::job_ref::{JobRef, Owner};
-use relais_client::Request;
+use relais_client::types::WorkflowRun;
+use relais_client::{Client, Request};
 
 /// An answer to an approval step.
 #[derive(clap::Args)]
 pub(crate) struct Answer {
     /// The run: its id, its short id, or `last`
     run: JobRef,
-    /// The name of the step, unless the run is given as RUN/STEP
+    /// The step [default: the only one that is waiting for an answer]
     step: Option<String>,
     /// A comment, which becomes part of the step's result
     #[arg(long, value_name = "TEXT")]
@@ -24,12 +25,32 @@ impl Answer {
     pub(crate) async fn run(self, verb: &str) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let (id, step) = self.run.run_and_step(&client, Owner::User).await?;
-        let step = step.xor(self.step.as_deref());
-        let step = step.ok_or_else(|| Failure::Usage(format!("name one step, as in `relais {verb} {id} STEP`")))?;
+        let step = match (step, self.step) {
+            (Some(step), None) => step.to_owned(),
+            (None, Some(step)) => step,
+            (None, None) => waiting_step(&client, &id, verb).await?,
+            (Some(_), Some(_)) => {
+                return Err(Failure::Usage(format!("name one step, as in `relais {verb} {id} STEP`")));
+            }
+        };
 
         let body = serde_json::json!({"step": step, "comment": self.comment});
         let response = client.send(&Request::post(format!("/v1/runs/{id}:{verb}"), body.to_string())).await?;
         printer.changed(&response, &id, &format!("{step} is {}ed", verb.trim_end_matches('e')))?;
         Ok(0)
+    }
+}
+
+async fn waiting_step(client: &Client, id: &str, verb: &str) -> Result<String, Failure> {
+    let run: WorkflowRun = client.send(&Request::get(format!("/v1/runs/{id}?without_results=true"))).await?.json()?;
+    let waiting = run.steps.iter().filter(|(_, step)| step.approval.is_some() && step.state == "waiting");
+    let names: Vec<&str> = waiting.map(|(name, _)| name.as_str()).collect();
+
+    match names[..] {
+        [only] => Ok(only.to_owned()),
+        [] => Err(Failure::Usage(format!("no step of this run is waiting for approval; see `relais runs show {id}`"))),
+        _ => {
+            Err(Failure::Usage(format!("{} are waiting; choose one with `relais {verb} {id} STEP`", names.join(", "))))
+        }
     }
 }

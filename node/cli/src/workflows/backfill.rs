@@ -3,7 +3,9 @@
 use super::run::{Params, stored};
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::jobs::last_submit::LastSubmit;
 use crate::output::Format;
+use crate::output::humanize::{plural, time_in};
 use relais_client::{Request, types};
 
 /// Run a workflow for its past times, oldest first and at a low priority
@@ -36,25 +38,34 @@ pub(crate) struct Backfill {
 impl Backfill {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
-        let params = self.params.typed(&stored(&client, &self.name).await?);
+        let name = &self.name;
+        let Some(definition) = stored(&client, name).await? else {
+            let advice = format!("run one date at a time with `relais run {name} --time DATE`");
+            return Err(Failure::Local(format!("`{name}` is a schedule, and only workflows have backfills; {advice}")));
+        };
+        let params = self.params.typed(&definition);
         let body = serde_json::json!({"from": self.from, "to": self.to, "parallel": self.parallel, "again": self.again, "params": params});
         let path = format!("/v1/workflows/{}:backfill?dry_run={}", self.name, self.dry_run);
         let response = client.send(&Request::post(path, body.to_string())).await?;
         let types::Backfill { runs, left_out, warnings, .. } = response.json()?;
+        let ids: Vec<&str> = runs.iter().filter_map(|run| run.id.as_deref()).collect();
+        LastSubmit::remember_runs(&client, "started", &ids);
         warnings.iter().for_each(|warning| tell!("relais: warning: {warning}"));
         match printer.format {
             Format::Json => printer.json(&response)?,
             Format::Jsonl => printer.json_rows(&response, "runs")?,
             Format::Quiet => runs.iter().try_for_each(|run| printer.line(run.id.as_ref().unwrap_or(&run.time)))?,
             Format::Table => {
-                runs.iter().try_for_each(|run| {
-                    printer.line(format!("{} {}", run.time, run.id.as_deref().unwrap_or_default()).trim_end())
-                })?;
-                let started = if self.dry_run { "would be started" } else { "are started" };
-                tell!(
-                    "relais: {} runs {started}; {left_out} times are left out, because a run with these parameters has succeeded or goes on in their period",
-                    runs.len()
-                );
+                let zone = definition["on"]["schedule"]["time_zone"].as_str().unwrap_or("UTC");
+                for run in &runs {
+                    let id = run.id.as_deref().unwrap_or_default();
+                    printer.line(format!("{}  {id}", time_in(zone, &run.time)).trim_end())?;
+                }
+                tell!("relais: {} {}", if self.dry_run { "would start" } else { "started" }, plural(runs.len(), "run"));
+                if left_out > 0 {
+                    let skipped = plural(left_out, "scheduled time");
+                    tell!("relais: skipped {skipped} with a successful or active run; add --again to repeat successes");
+                }
             }
         }
         Ok(0)

@@ -34,6 +34,9 @@ pub(super) struct MarkDone {
     /// Go on although later steps would miss results or artifacts
     #[arg(long)]
     without_outputs: bool,
+    /// Go ahead even if work could be left out or done twice
+    #[arg(long)]
+    despite_warnings: bool,
     /// Only print which steps would run
     #[arg(long)]
     dry_run: bool,
@@ -92,8 +95,9 @@ impl MarkDone {
         for line in lines {
             tell!("relais: {line}");
         }
-        if !self.yes && !printer.can_ask() && !retry.warnings.is_empty() {
-            return Err(Failure::Local("nothing was changed; to go on despite the warnings, add --yes".to_owned()));
+        let accepts_warnings = self.despite_warnings || self.yes;
+        if !accepts_warnings && !printer.can_ask() && !retry.warnings.is_empty() {
+            return Err(Failure::Local("nothing was changed; to go ahead anyway, add --despite-warnings".to_owned()));
         }
         if !self.yes && printer.can_ask() && !printer.confirm(&format!("mark {names} as done?"))? {
             tell!("relais: nothing was changed");

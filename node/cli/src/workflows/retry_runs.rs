@@ -3,7 +3,8 @@
 use super::run_filter::RunFilter;
 use crate::failure::Failure;
 use crate::jobs::job_ref::{JobRef, Owner};
-use crate::output::humanize::{or_dash, plural};
+use crate::jobs::last_submit::LastSubmit;
+use crate::output::humanize::{or_dash, plural, utc_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{ContinuedRun, ContinuedRuns, WorkflowRun};
@@ -58,7 +59,7 @@ impl RetryRuns {
         if !self.dry_run && !self.yes && printer.can_ask() {
             let preview: ContinuedRuns = self.send(client, ids.as_deref(), true).await?.json()?;
             for run in &preview.runs {
-                tell!("{} {}", or_dash(run.time.as_ref()), outcome(run));
+                tell!("{} {}", or_dash(run.time.as_deref().map(utc_time)), outcome(run));
             }
             if preview.continued > 0 && !printer.confirm(&format!("continue {}?", plural(preview.continued, "run")))? {
                 tell!("relais: nothing was changed");
@@ -68,7 +69,14 @@ impl RetryRuns {
             ids = Some(preview.runs.into_iter().map(|run| run.id).collect());
         }
 
-        report(printer, &self.send(client, ids.as_deref(), self.dry_run).await?)
+        let response = self.send(client, ids.as_deref(), self.dry_run).await?;
+        if !self.dry_run {
+            let ContinuedRuns { runs, .. } = response.json()?;
+            let retried: Vec<&str> =
+                runs.iter().filter(|run| run.refusal.is_none()).map(|run| run.id.as_str()).collect();
+            LastSubmit::remember_runs(client, "retried", &retried);
+        }
+        report(printer, &response)
     }
 
     async fn whole_ids(&self, client: &Client) -> Result<Vec<String>, Failure> {
@@ -124,7 +132,7 @@ fn report(printer: Printer, response: &Response) -> Result<u8, Failure> {
         Format::Table => {
             let mut table = Table::new(printer, &["ID", "TIME", "OUTCOME"]);
             for run in &runs {
-                table.wrapped_row([printer.id(&run.id), or_dash(run.time.as_ref()), outcome(run)]);
+                table.wrapped_row([printer.id(&run.id), or_dash(run.time.as_deref().map(utc_time)), outcome(run)]);
             }
             table.print()?;
             let done = if dry_run { "would be continued; nothing was changed" } else { "continued" };

@@ -1,12 +1,14 @@
-//! `relais run`: starts a stored workflow, or tries one from a file.
+//! `relais run`: starts a stored workflow or a schedule, or tries a workflow from a file.
 
 use super::trial::TrialOptions;
 use super::workflow_name;
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::jobs::by_name::Definition;
 use crate::jobs::last_submit::LastSubmit;
 use crate::logs::steps;
 use crate::output::Format;
+use crate::schedules::trigger::Trigger;
 use jiff::tz::TimeZone;
 use relais_client::types::WorkflowRun;
 use relais_client::{Client, Request};
@@ -15,7 +17,7 @@ use relais_protocol::time::{Day, parse_local};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
-/// Start a run of a workflow
+/// Start a run of a workflow or a schedule
 #[derive(clap::Args)]
 #[command(after_help = "\
 A file is run as a trial, without being stored. To run a single command, use `relais submit`.
@@ -26,7 +28,7 @@ Examples:
   relais run orders.yaml --follow
   relais run orders.yaml --continue last --step load --follow")]
 pub(crate) struct Run {
-    /// The name of a workflow, or a YAML file with one
+    /// The name of a workflow or a schedule, or a YAML file with a workflow
     #[arg(value_name = "NAME|FILE")]
     workflow: String,
     #[command(flatten)]
@@ -64,50 +66,65 @@ pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
 impl Params {
     /// Returns the values with the types that a definition gives them. The server refuses those that don't fit.
     pub(super) fn typed(&self, definition: &Value) -> Map<String, Value> {
-        let typed = |(name, text): &(String, String)| {
-            if definition["params"][name]["type"] == "list" {
-                return (name.clone(), list_of(text, &definition["params"][name]));
-            }
-            let is_text =
-                !["integer", "number", "boolean"].iter().any(|kind| definition["params"][name]["type"] == *kind);
-            (name.clone(), serde_json::from_str(text).ok().filter(|_| !is_text).unwrap_or_else(|| text.as_str().into()))
-        };
-
         let mut values = Map::new();
-        for (name, value) in self.values.iter().map(typed) {
-            match (values.get_mut(&name), value) {
-                (Some(Value::Array(earlier)), Value::Array(more)) => earlier.extend(more),
-                (_, value) => drop(values.insert(name, value)),
-            }
+        for (name, text) in &self.values {
+            let param = &definition["params"][name];
+            let value = match param["type"].as_str() {
+                Some("list") => {
+                    let repeated = self.values.iter().filter(|(other, _)| other == name);
+                    list_of(&repeated.map(|(_, text)| text.trim()).collect::<Vec<_>>(), param)
+                }
+                Some("integer" | "number" | "boolean") => {
+                    serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into())
+                }
+                _ => text.as_str().into(),
+            };
+            values.insert(name.clone(), value);
         }
         values
     }
 }
 
-/// Reads JSON, or values between commas. The default or the choices tell whether those are strings.
-fn list_of(text: &str, param: &Value) -> Value {
-    let has_other_items =
-        ["default", "choices"].iter().any(|field| param[field].get(0).is_some_and(|one| !one.is_string()));
-    let json = match text.trim() {
-        whole if whole.starts_with('[') => whole.to_owned(),
-        items if has_other_items || items.is_empty() => format!("[{items}]"),
-        items => return items.split(',').map(str::trim).collect(),
+/// Joins all texts given for a list. Each is JSON, or values between commas.
+///
+/// The default or the choices tell whether those values are strings. Without such an example, a list of plain integers has numbers.
+fn list_of(texts: &[&str], param: &Value) -> Value {
+    let mut words = texts.iter().filter(|text| !text.starts_with('[')).flat_map(|text| text.split(','));
+    let is_integer = |word: &str| word.parse::<i64>().is_ok_and(|number| number.to_string() == word);
+    let has_strings = match param["default"].get(0).or(param["choices"].get(0)) {
+        Some(example) => example.is_string(),
+        None => !words.all(|word| is_integer(word.trim())),
     };
-    // The server refuses a text, and names the parameter.
-    serde_json::from_str(&json).unwrap_or_else(|_| text.into())
+
+    let mut items = Vec::new();
+    for text in texts.iter().filter(|text| !text.is_empty()) {
+        if has_strings && !text.starts_with('[') {
+            items.extend(text.split(',').map(|word| Value::from(word.trim())));
+            continue;
+        }
+        let json = if text.starts_with('[') { (*text).to_owned() } else { format!("[{text}]") };
+        // The server rejects a string, and names the parameter.
+        let Ok(more) = serde_json::from_str::<Vec<Value>>(&json) else { return (*text).into() };
+        items.extend(more);
+    }
+    items.into()
 }
 
-/// Returns the definition of a stored workflow.
-pub(super) async fn stored(client: &Client, name: &str) -> Result<Value, Failure> {
+/// Returns the definition of a stored workflow, or `None` if a schedule has this name.
+pub(super) async fn stored(client: &Client, name: &str) -> Result<Option<Value>, Failure> {
     let name = workflow_name(name)
         .map_err(|why| Failure::Usage(format!("`{name}` is neither a YAML file nor a name: {why}")))?;
-    match client.send(&Request::get(format!("/v1/workflows/{name}"))).await {
-        Err(relais_client::Error::Refused(problem))
-            if problem.status == 404 && ["list", "ls", "history"].contains(&&*name) =>
-        {
-            Err(Failure::Local(format!("there is no workflow `{name}` to start; did you mean `relais runs {name}`?")))
-        }
-        response => Ok(response?.json()?),
+    let problem = match client.send(&Request::get(format!("/v1/workflows/{name}"))).await {
+        Err(relais_client::Error::Refused(problem)) if [404, 409].contains(&problem.status) => problem,
+        response => return Ok(Some(response?.json()?)),
+    };
+
+    if Definition::named(client, &name).await? == Some(Definition::Schedule) {
+        Ok(None)
+    } else if ["list", "ls", "history"].contains(&&*name) {
+        Err(Failure::Local(format!("there is no workflow `{name}` to start; did you mean `relais runs {name}`?")))
+    } else {
+        Err(Failure::Refused(problem))
     }
 }
 
@@ -120,6 +137,17 @@ impl Run {
             self.time.as_ref().map(|text| parse_local(text, &zone, Clock::from_env().unix(), Day::Last)).transpose();
         let time = time.map_err(|why| Failure::Usage(format!("--time: {why}")))?.map(|time| time.rfc3339());
         Ok(json!({"params": self.params.typed(definition), "time": time}))
+    }
+
+    async fn trigger(self, client: &Client) -> Result<u8, Failure> {
+        let Self { workflow: name, time, wait, follow, key, .. } = self;
+        if !self.params.values.is_empty() {
+            return Err(Failure::Usage(format!("`{name}` is a schedule, which has no parameters; remove -p")));
+        }
+        if key.is_some() {
+            return Err(Failure::Usage(format!("`{name}` is a schedule, and only workflows can be run with --key")));
+        }
+        Trigger { name, time, wait, follow }.run(self.options.printer(), client).await
     }
 
     pub(crate) async fn run(self) -> Result<u8, Failure> {
@@ -135,13 +163,14 @@ impl Run {
             started
         } else {
             self.trial.refuse_any()?;
-            let values = self.values(&stored(&client, &self.workflow).await?)?;
+            let Some(definition) = stored(&client, &self.workflow).await? else { return self.trigger(&client).await };
+            let values = self.values(&definition)?;
             let request = Request::post(format!("/v1/workflows/{}:run", self.workflow), values.to_string());
             client.send(&request.idempotency_key(key)).await?
         };
 
         let id = response.json::<WorkflowRun>()?.id;
-        LastSubmit { job: id.clone(), group: None }.remember(&client);
+        LastSubmit::job(&id).remember(&client);
         match printer.format {
             Format::Json | Format::Jsonl if self.wait || self.follow => {}
             Format::Json | Format::Jsonl => printer.json(&response)?,
@@ -152,5 +181,25 @@ impl Run {
         }
         printer.note(&format!("relais logs -f {id}"));
         Ok(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_numbers_unless_something_suggests_strings() {
+        for (texts, default, expected) in [
+            (&["1, 2"][..], json!([]), json!([1, 2])),
+            (&["1", "x"], json!([]), json!(["1", "x"])),
+            (&["01067,10115"], json!([]), json!(["01067", "10115"])),
+            (&["1,2"], json!(["a"]), json!(["1", "2"])),
+            (&[r#"["1"]"#, "2"], json!(["a"]), json!(["1", "2"])),
+            (&["1.5,x"], json!([0.5]), json!("1.5,x")),
+            (&[""], json!([]), json!([])),
+        ] {
+            assert_eq!(list_of(texts, &json!({"default": default})), expected, "{texts:?}");
+        }
     }
 }

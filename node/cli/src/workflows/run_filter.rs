@@ -4,6 +4,7 @@ use super::run::pair;
 use super::workflow_name;
 use crate::args::past_time;
 use crate::failure::Failure;
+use crate::jobs::by_name::Definition;
 use crate::output::{Format, Printer};
 use relais_client::url::Query;
 use relais_client::{Client, Request};
@@ -18,8 +19,8 @@ const PAGE_MAX: usize = 200;
 /// Selects runs that match all given options.
 #[derive(Default, PartialEq, clap::Args)]
 pub(super) struct RunFilter {
-    /// Only the runs of this workflow
-    #[arg(long, value_name = "NAME", value_parser = workflow_name)]
+    /// Only the runs of this workflow; when listing runs, this can also be a schedule
+    #[arg(long, visible_alias = "schedule", value_name = "NAME", value_parser = workflow_name)]
     workflow: Option<String>,
     /// Only runs in these states, separated by commas
     #[arg(long, value_name = "STATES")]
@@ -57,6 +58,31 @@ pub(super) struct Listed {
 impl RunFilter {
     pub(super) async fn warn_of_unknown_names(&self, client: &Client) -> Result<(), Failure> {
         crate::unknown_names::warn(client, &["workflow"], self.workflow.as_deref()).await
+    }
+
+    /// If it names a schedule, whose runs are plain jobs, returns the query string for those jobs.
+    pub(super) async fn of_schedule(&self, client: &Client) -> Result<Option<String>, Failure> {
+        let Some(name) = &self.workflow else { return Ok(None) };
+        if Definition::named(client, name).await? != Some(Definition::Schedule) {
+            return Ok(None);
+        }
+        if !self.params.is_empty() || self.parent.is_some() {
+            return Err(Failure::Usage(format!(
+                "`{name}` is a schedule, so its runs have no parameters and no parent"
+            )));
+        }
+
+        let mut query = Query::default();
+        query.append_pair("schedule", name);
+        if let Some(state) = &self.state {
+            query.append_pair("state", state);
+        }
+        for (key, time) in [("since", &self.since), ("until", &self.until)] {
+            if let Some(time) = time {
+                query.append_pair(key, &past_time(time).map_err(Failure::Usage)?);
+            }
+        }
+        Ok(Some(query.path("").trim_start_matches('?').to_owned()))
     }
 
     pub(super) fn query(&self) -> Query {

@@ -9,13 +9,13 @@ use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::job_actions;
 use crate::jobs::job_ref::JobRef;
-use crate::jobs::{delete, wait};
+use crate::jobs::{self, delete, wait};
 use crate::logs::Logs;
 use crate::logs::steps::{in_order, summary};
 use crate::output::humanize::{elapsed, format_ms, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_client::types::WorkflowRun;
+use relais_client::types::{Job, WorkflowRun};
 use relais_client::{Client, Request, Response};
 use relais_protocol::time::UnixMs;
 use relais_workflow::StepKind;
@@ -138,6 +138,12 @@ impl Runs {
 
 impl List {
     async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
+        if let Some(filter) = self.filter.of_schedule(client).await? {
+            let limit = usize::from(self.limit);
+            let response = jobs::list::newest(client, &filter, limit..=limit).await?;
+            let print_table = |runs: &[Job]| jobs::list::table(printer, runs, response.date).print();
+            return printer.list(&response, "jobs", |run: &Job| run.id.clone(), print_table).map(|()| 0);
+        }
         list(printer, &self.filter.list(client, "/v1/runs", self.limit.into()).await?).map(|()| 0)
     }
 }
@@ -167,7 +173,7 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
         Format::Json | Format::Jsonl => listed.print_json(printer),
         Format::Quiet => runs.iter().try_for_each(|run| printer.line(&run.id)),
         Format::Table if runs.is_empty() => {
-            printer.note("no runs; `relais run NAME` starts one, and `relais runs history` also lists deleted ones");
+            printer.note("no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for deleted ones");
             Ok(())
         }
         Format::Table => {

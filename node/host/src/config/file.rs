@@ -95,7 +95,10 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         reason,
     };
     let of_parser = |error: toml::de::Error| {
-        malformed(error.span().map_or(0, |span| span.start), error.message().replace('\n', " "))
+        malformed(
+            error.span().map_or(0, |span| span.start),
+            relais_protocol::decode_error::reworded(error.message()).replace('\n', " "),
+        )
     };
     let table = DeTable::parse(text).map_err(of_parser)?;
     if let Some((key, _)) = table.get_ref().iter().find(|(_, value)| is_deeper(value.get_ref(), DEPTH_MAX)) {

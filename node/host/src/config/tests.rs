@@ -100,7 +100,7 @@ fn errors_in_the_file_have_the_line_number() {
         ("name = \"a\"\nslot = 4\n", "relais.toml line 2: unknown field `slot`"),
         ("\n\nslots = \"many\"\n", "slots `many` (relais.toml line 3) is not a number"),
         ("[labels]\nzone = [\"eu\"]\n", "relais.toml line 2: expected a single value"),
-        ("\nname = 7\n", "relais.toml line 2: invalid type"),
+        ("\nname = 7\n", "relais.toml line 2: is 7, but must be a string"),
         ("name = \n", "relais.toml line 1:"),
         ("name = \"a\"\n\nslots = 200000\n", "slots `200000` (relais.toml line 3) is not a number from 0 to 100000"),
         ("[labels]\nzone = \"eu\"\nBAD = \"x\"\n", "label `BAD=x` (relais.toml line 3) has an invalid key"),

@@ -25,7 +25,11 @@ enum CheckedBy {
 }
 
 fn failure(settings: &Email, error: &Error) -> Undelivered {
-    because(format!("{}:{}: {error}", settings.host, settings.port))
+    let reason = format!("{}:{}: {error}", settings.host, settings.port);
+    if error.is_client() && reason.contains("STARTTLS") {
+        return because(format!("{reason}; use the server's TLS port, or set `tls=off` to send mail unencrypted"));
+    }
+    because(reason)
 }
 
 pub(crate) async fn send(

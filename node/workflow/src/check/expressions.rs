@@ -124,6 +124,10 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
         }
         // The variables were checked when their values were put in.
         ["vars", ..] => (None, &[][..]),
+        ["secrets" | "secret", rest @ ..] => {
+            let name = rest.first().unwrap_or(&"NAME");
+            return Err(format!("expressions can't read secrets; write `{{secret: {name}}}` as the whole value"));
+        }
         [name, ..] if !names.roots.contains(name) => {
             return Err(unknown("name", name, names.roots.iter().copied().chain(["vars"])));
         }

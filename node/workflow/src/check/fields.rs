@@ -7,12 +7,22 @@ use relais_spec::json::{Json, escaped};
 /// The search for mistakes in one part of a definition ends after so many, because each takes memory.
 pub(super) const ERRORS_MAX: usize = 200;
 
-/// Checks the name of a step or a parameter.
+/// Checks the name of a parameter.
 pub(super) fn check_name(name: &str, pointer: &str, errors: &mut FieldErrors) {
-    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    if !(name.starts_with(|c: char| c.is_ascii_lowercase()) && name.len() <= 64 && name.chars().all(fits)) {
+    if !is_name(name, "_") {
         push(errors, pointer, "a name has 1 to 64 characters of a-z 0-9 _ and starts with a letter");
     }
+}
+
+pub(super) fn check_step_name(name: &str, pointer: &str, errors: &mut FieldErrors) {
+    if !is_name(name, "_-") {
+        push(errors, pointer, "a name has 1 to 64 characters of a-z 0-9 _ - and starts with a letter");
+    }
+}
+
+fn is_name(name: &str, separators: &str) -> bool {
+    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || separators.contains(c);
+    name.starts_with(|c: char| c.is_ascii_lowercase()) && name.len() <= 64 && name.chars().all(fits)
 }
 
 /// Returns the pointer of a member. A very long name is cut off.

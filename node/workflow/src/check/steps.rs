@@ -2,7 +2,7 @@
 
 use super::choices::Variants;
 use super::expressions::{Names, check_value, known_type};
-use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
+use super::fields::{ERRORS_MAX, check_fields, check_step_name, member_pointer};
 use super::places::JobPlaces;
 use super::{chosen_names, cursors, links, scripts};
 use crate::definition::description::names_at;
@@ -26,7 +26,8 @@ const FINDINGS_MAX: usize = 2_000;
 /// A variable with one of these words in its name should be a secret.
 const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUTHORIZATION"];
 
-pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut FieldErrors) {
+/// Returns the steps whose jobs can be built, because at most their names or some unknown fields are wrong.
+pub(super) fn check_all<'a>(workflow: &'a Workflow, defaults: &Json, errors: &mut FieldErrors) -> Vec<&'a Step> {
     check_known_fields(defaults, "/defaults", &names_at(&["defaults"]), Context::Defaults, errors);
     scripts::check_name_of_shell(defaults, "/defaults", errors);
 
@@ -34,9 +35,12 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
     let mut seen = BTreeSet::new();
     let mut checked_bytes = 0;
     let mut incremental_copies = BTreeMap::new();
+    let mut readable = Vec::new();
     for step in &workflow.steps {
         let mut found = Vec::new();
-        check(workflow, step, &mut found);
+        if check(workflow, step, &mut found) {
+            readable.push(step);
+        }
         if found.is_empty()
             && let Err(error) = Variants::of(step).check(&mut checked_bytes)
         {
@@ -52,7 +56,23 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
         }
         errors.extend(found.into_iter().filter(|error| seen.insert((error.pointer.clone(), error.detail.clone()))));
         if errors.len() > FINDINGS_MAX {
+            break;
+        }
+    }
+    readable
+}
+
+/// Adds the mistakes in the jobs of these steps, unless their places have an error already.
+pub(super) fn check_jobs(steps: &[&Step], errors: &mut FieldErrors) {
+    for step in steps {
+        if errors.len() > FINDINGS_MAX {
             return;
+        }
+        let Err(error) = sample_job(step) else { continue };
+        for error in step.locate(error).errors_under("") {
+            if errors.iter().all(|known| known.pointer != error.pointer) {
+                errors.push(error);
+            }
         }
     }
 }
@@ -74,9 +94,10 @@ fn new_data_of(step: &Step) -> Option<String> {
     Some(format!("{ends} {} {} {}", from.get("include"), from.get("exclude"), step.own.get("for_each")))
 }
 
-fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
+/// Returns whether the step's job can be built.
+fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) -> bool {
     let pointer = member_pointer("/steps", &step.name);
-    check_name(&step.name, &pointer, errors);
+    check_step_name(&step.name, &pointer, errors);
 
     let errors_before = errors.len();
     check_known_fields(&step.own, &pointer, &names_at(&["steps", &step.name]), Context::Step, errors);
@@ -85,9 +106,10 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
         if errors.len() == errors_before {
             push(errors, &pointer, &format!("must have exactly one of {}", StepKind::names().join(", ")));
         }
-        return;
+        return false;
     }
 
+    let errors_of_names = errors.len();
     let job = step.written_job();
     check_work(step, &pointer, errors);
     check_fields_fit_kind(step, &pointer, errors);
@@ -98,6 +120,7 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     check_counts(step, &pointer, errors);
     check_attachments(workflow, step, &pointer, errors);
     check_together(step, &job, &pointer, errors);
+    errors.len() == errors_of_names
 }
 
 fn check_known_fields(value: &Json, pointer: &str, known: &[&str], context: Context, errors: &mut FieldErrors) {

@@ -18,13 +18,13 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("connection", text(), "The connection of the store.").required(),
         Field::new("path", text(), "The folder in it."),
     ]);
-    let defaults = record(fields_in(Context::Defaults).cloned().chain([shell()]).collect());
+    let defaults = record(job_fields(Context::Defaults).chain([shell()]).collect());
 
     record(vec![
         Field::new("workflow", name(), "Its name."),
         Field::new("description", text(), "What it is for."),
         Field::new("vars", plain("object"), "The values of `vars.NAME`. `relais apply` adds those of relais.yaml."),
-        Field::new("params", by_name(like::<schema::ParamSpec>()), "The values that each run can choose."),
+        Field::new("params", by_name(like::<schema::ParamSpec>(), "_"), "The values that each run can choose."),
         Field::new("on", starts(), "The triggers, which start it without a person."),
         documents::overlap(),
         job::alert(),
@@ -32,7 +32,7 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("result", json(), "The value that a run returns to other workflows."),
         Field::new("keep_in", either(vec![text(), store]), "The store for large artifacts."),
         Field::new("defaults", defaults, "Fields for all steps that can have them."),
-        Field::new("steps", by_name(step()), "The steps, by name.").required(),
+        Field::new("steps", by_name(step(), "_-"), "The steps, by name.").required(),
     ])
     .named("WorkflowSpec", "A workflow: see the manual.")
     .with("example", serde_json::json!({"steps": {"hello": {"run": "echo hello"}}}))
@@ -43,8 +43,20 @@ pub(crate) fn names_at(path: &[&str]) -> Vec<&'static str> {
     WORKFLOW.at(path).into_iter().flat_map(Type::fields).map(|field| field.name).collect()
 }
 
-fn by_name(value: Type) -> Type {
-    map(value).with("propertyNames", serde_json::json!({"type": "string", "pattern": "^[a-z][a-z0-9_]{0,63}$"}))
+fn by_name(value: Type, separators: &str) -> Type {
+    let pattern = format!("^[a-z][a-z0-9{separators}]{{0,63}}$");
+    map(value).with("propertyNames", serde_json::json!({"type": "string", "pattern": pattern}))
+}
+
+/// Returns the fields of jobs that a step or the defaults can have. There, `retry` can also be a number.
+fn job_fields(context: Context) -> impl Iterator<Item = Field> {
+    fields_in(context).cloned().map(|mut field| {
+        if field.name == "retry" {
+            field.value = either(vec![plain("integer").with("minimum", 0), field.value]);
+            field.about = "The number of retries after a failed attempt, or a whole retry policy.";
+        }
+        field
+    })
 }
 
 fn condition() -> Type {
@@ -84,7 +96,7 @@ fn step() -> Type {
         Field::new("parallel", integer(1..=MEMBERS_MAX), "How many items run at a time."),
         Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail; none by default."),
         Field::new("allow_failure", flag(), "The run can succeed although this step fails."),
-        Field::new("keep", texts(), "The artifacts: files, folders and patterns that later steps get."),
+        Field::new("keep", one_or_more(), "The artifacts: files, folders and patterns that later steps get."),
         Field::new("allowed_names", texts(), "The tables and columns that its expressions may name, like `sales.*`."),
         shell(),
         Field::new(
@@ -93,7 +105,7 @@ fn step() -> Type {
             "The step is meant to start also if an approval before it is not given.",
         ),
     ]);
-    fields.extend(fields_in(Context::Step).cloned());
+    fields.extend(job_fields(Context::Step));
 
     record(fields).named("StepSpec", &format!("A step. It has exactly one of `{}`.", StepKind::names().join("`, `")))
 }

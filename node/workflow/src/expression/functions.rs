@@ -82,7 +82,8 @@ pub(super) static FILTERS: [Function; 26] = [
     function("max", LIST, None, |v, _| item(&sorted(&v[0])?, -1)),
     function("unique", LIST, TO_LIST, |v, _| {
         let mut seen = HashSet::new();
-        let items = v[0].items().zip(v[0].item_texts());
+        let sorted = v[0].sorted();
+        let items = v[0].items().zip(sorted.item_texts());
         Ok(Json::list(items.filter_map(|(item, text)| seen.insert(text).then_some(item))))
     }),
     function("batch", LIST, TO_LIST, batch).with(&["size"], 1),

@@ -39,13 +39,37 @@ pub(super) fn apply(operator: Operator, left: &Json, right: &Json) -> Result<Jso
         (Operator::LessOrEqual, _) => compare(left, right).is_le().into(),
         (Operator::Greater, _) => compare(left, right).is_gt().into(),
         (Operator::GreaterOrEqual, _) => compare(left, right).is_ge().into(),
-        (Operator::In, Type::List) => right.items().any(|item| is_equal(left, &item)).into(),
+        (Operator::In, Type::List) => is_in_list(left, right)?.into(),
         (Operator::In, Type::Map) => right.member(&text_of(left)?).is_some().into(),
         (Operator::In, _) => text_of(right)?.contains(&*text_of(left)?).into(),
         (Operator::Add, Type::List) => Json::list(left.items().chain(right.items())),
         (Operator::Concat, _) | (Operator::Add, Type::String) => [text_of(left)?, text_of(right)?].concat().into(),
         _ => calculate(operator, left, right)?,
     })
+}
+
+/// Like `==`, this is an error if the types don't match. Otherwise `1 in ["1"]` would silently be false.
+fn is_in_list(value: &Json, list: &Json) -> Result<bool, String> {
+    let (mut has_same_type, mut other_type) = (value.is_null(), None);
+    for item in list.items() {
+        if is_equal(value, &item) {
+            return Ok(true);
+        }
+        match Type::of(&item) {
+            Type::Null => {}
+            same if same == Type::of(value) => has_same_type = true,
+            other => other_type = Some(other),
+        }
+    }
+
+    match other_type.filter(|_| !has_same_type) {
+        None => Ok(false),
+        Some(other) => Err(format!(
+            "`in` can't compare {} with {} in the list; convert the value with `| int`, `| float` or `| string`",
+            Type::of(value).words(),
+            other.words()
+        )),
+    }
 }
 
 fn calculate(operator: Operator, left: &Json, right: &Json) -> Result<Json, String> {

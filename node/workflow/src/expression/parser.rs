@@ -1,7 +1,7 @@
 //! Parses an expression with MiniJinja, and refuses the parts of its language that workflows don't have.
 
 use super::functions::{self, Function};
-use super::{Expr, Operator, StepField};
+use super::{Expr, Operator, StepField, step_names};
 use crate::names::unknown;
 use minijinja::machinery::ast::{self, BinOpKind, CallArg, CompareOpKind, UnaryOpKind};
 use relais_spec::json::Json;
@@ -22,7 +22,8 @@ pub(crate) fn parse(text: &str) -> Result<Expr, String> {
     if text.len() > CHARS_MAX || open.max() > Some(BRACKETS_MAX) {
         return Err(TOO_LARGE.to_owned());
     }
-    let tree = minijinja::machinery::parse_expr(text);
+    let text = step_names::with_brackets(text);
+    let tree = minijinja::machinery::parse_expr(&text);
     convert(&tree.map_err(|error| format!("it is no expression: {}", error.detail().unwrap_or("wrong syntax")))?, 0)
 }
 

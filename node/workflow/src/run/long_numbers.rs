@@ -2,7 +2,7 @@
 
 use relais_spec::json::Json;
 
-/// Parses the result of a job. Such numbers become strings.
+/// Parses the result of a job. Such numbers become strings, and maps keep the order of their keys.
 pub(crate) fn parse_result(text: &str) -> serde_json::Result<Json> {
     let mut quoted = String::new();
     let mut copied = 0;
@@ -19,10 +19,10 @@ pub(crate) fn parse_result(text: &str) -> serde_json::Result<Json> {
     }
 
     if quoted.is_empty() {
-        return Json::parse(text);
+        return Json::parse_in_order(text);
     }
     quoted.push_str(&text[copied..]);
-    Json::parse(&quoted)
+    Json::parse_in_order(&quoted)
 }
 
 /// Returns the length of the string or number at the start, or else 1.

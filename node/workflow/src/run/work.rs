@@ -371,13 +371,15 @@ impl<S: Source> Decision<'_, S> {
 
         let (pieces, texts) = payload.render_around_item(scope)?;
         let mut seen = BTreeSet::new();
-        let are_distinct = list.items().all(|item| seen.insert(xxh3_64(item.text().as_bytes())));
+        let are_distinct = list.items().all(|item| seen.insert(xxh3_64(item.sorted().text().as_bytes())));
 
         let mut cursors = BTreeSet::new();
         let has_cursor = self.step.copy.as_ref().is_some_and(|copy| copy.cursor_name().is_some());
         let mut items = Items { pieces, lines: String::new(), first_payload: String::new(), are_distinct };
         for (index, item) in list.items().enumerate() {
-            if succeeded.get(&index).is_some_and(|earlier| earlier == item.text()) {
+            // The stored text identifies the item in receipts, cursors and retries, so it can't depend on the order of keys.
+            let stored = item.sorted();
+            if succeeded.get(&index).is_some_and(|earlier| earlier == stored.text()) {
                 continue;
             }
 
@@ -388,7 +390,7 @@ impl<S: Source> Decision<'_, S> {
                 masked.check(expressions, scope).map_err(of_item)?;
             }
             let values = render_all(texts.iter().copied(), Some(scope)).map_err(of_item)?;
-            let line = Json::list([(index as i64).into(), item.clone()].into_iter().chain(values)).to_string();
+            let line = Json::list([(index as i64).into(), stored].into_iter().chain(values)).to_string();
             let (.., payload) =
                 fill(&items.pieces, &line).ok_or_else(|| of_item("it is nested too deeply".to_owned()))?;
             scope.fuel.burn(payload.len()).map_err(of_item)?;

@@ -131,3 +131,18 @@ fn a_step_does_the_same_when_its_files_become_a_set() {
         assert_eq!(listed.does_the_same(&with_set), is_same);
     }
 }
+
+#[test]
+fn all_mistakes_are_reported_in_the_first_round() {
+    let steps = json!({
+        "Bad": {"run": "true"},
+        "slow": {"run": "true", "timeout": "soon", "retry": "often"},
+        "login": {"run": "true", "env": {"A": "${{ secrets.shop }}"}},
+    });
+    let mistakes = read(&steps).map(drop).unwrap_err();
+
+    for words in ["/steps/Bad", "/steps/slow/timeout", "/steps/slow/retry", "{secret: shop}"] {
+        assert!(mistakes.contains(words), "{words}: {mistakes}");
+    }
+    assert!(!mistakes.contains("invalid type"), "{mistakes}");
+}

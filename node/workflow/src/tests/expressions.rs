@@ -43,6 +43,7 @@ fn expressions_have_the_values_of_json() {
 fn what_jinja_forgives_is_an_error() {
     for (expression, words) in [
         ("body.seven > 50", "a string and a number"),
+        ("7 in [body.seven]", "can't compare a number with a string"),
         ("body.prats", "`parts`"),
         ("body.parts[2]", ""),
         ("body.big * 4", "too large"),

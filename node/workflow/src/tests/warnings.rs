@@ -247,3 +247,15 @@ fn a_cursor_must_not_move_with_a_second_staging_table() {
     steps["publish"] = json!({"needs": ["merge"], "run": "./publish.sh"});
     warns(&steps, "replaces the rows of `clean`");
 }
+
+#[test]
+fn a_placeholder_that_nothing_expands_is_named() {
+    for (step, words) in [
+        (json!({"command": ["touch", "{{ run.date }}.csv"]}), "write `${{ run.date }}`"),
+        (json!({"run": "true", "env": {"TO": "$HOME/backups"}}), "`$HOME` won't be expanded"),
+        (json!({"run": "true", "env": {"TO": "${{ '$HOME' }}/${{ run.date }}"}}), ""),
+        (json!({"run": "cp a $HOME"}), ""),
+    ] {
+        warns(&json!({"a": step}), words);
+    }
+}

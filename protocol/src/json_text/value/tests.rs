@@ -67,3 +67,20 @@ fn parts_can_be_replaced_and_added() {
     let changed = value.replaced(&[(&second, Json::list([])), (&text, "\"".into())]);
     assert_eq!(changed.with("b", true.into()).text(), r#"{"a":[1,[]],"b":true,"c":"\""}"#);
 }
+
+#[test]
+fn a_map_can_keep_its_order_and_still_equal_the_sorted_one() {
+    let padding = "x".repeat(3_000);
+    for value in ["1".to_owned(), format!(r#""{padding}""#)] {
+        let text = format!(r#"[{{"name":{value},"id":{{"z":1,"a":2}},"age":3}}]"#);
+        let (in_order, sorted) = (Json::parse_in_order(&text).unwrap(), Json::parse(&text).unwrap());
+        assert_eq!((in_order.text(), in_order.sorted().text()), (text.as_str(), sorted.text()));
+        assert_eq!(in_order, sorted);
+
+        let row = in_order.item(0).unwrap();
+        assert_eq!([row.get("name").text(), row.get("id").get("a").text(), row.get("age").text()], [&value, "2", "3"]);
+        assert_eq!(row.member("other"), None);
+    }
+    assert_eq!(Json::parse_in_order(r#"{"b": 1, "a": 2, "b": 3}"#).unwrap().text(), r#"{"a":2,"b":3}"#);
+    assert_ne!(Json::parse_in_order(r#"{"b":1,"a":2}"#).unwrap(), Json::parse(r#"{"a":1,"b":2}"#).unwrap());
+}

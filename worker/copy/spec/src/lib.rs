@@ -41,7 +41,7 @@ pub use path::check_name;
 pub use payload::Payload;
 pub use receipt::{ReceiptCheck, SQL_RECEIPT_DAYS};
 pub use scan::{NewFile, QUIET_MS_MAX, ScanResult, ScanSpec};
-pub use sql::{Expect, SqlResult, SqlSpec, SqlTask};
+pub use sql::{Expect, ResultRow, SqlResult, SqlSpec, SqlTask};
 pub use task::{
     CopyTask, FarEnd, FilesTask, JOURNAL_DEVICE_VARIABLE, LastSeen, SEEN_VARIABLE, SOCKET_VARIABLE, ScanTask, Secrets,
     Task, TestTask, WaitTask,

@@ -1,8 +1,10 @@
 //! The payload of a job of kind `sql`, its task and its result.
 
 mod expect;
+mod row;
 
 pub use expect::Expect;
+pub use row::ResultRow;
 
 use crate::connection::database::{NO_ZONE_IN_SQL_SERVER, NO_ZONE_IN_SQLITE, time_zone};
 use crate::connection::{self, Connection, Service};
@@ -60,7 +62,7 @@ pub struct SqlSpec {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SqlResult {
     /// The rows of the last statement that has columns.
-    pub rows: Vec<Map<String, Value>>,
+    pub rows: Vec<ResultRow>,
     /// How many rows all statements have inserted, updated or deleted.
     pub changed: u64,
 }

@@ -3,8 +3,9 @@
 use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::Row;
+use relais_copy_spec::ResultRow;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// The result of a job has 64 KiB. The rest is for the message of a failed check.
@@ -63,7 +64,7 @@ impl Answer {
         ))
     }
 
-    pub(crate) fn into_rows(self) -> Result<Vec<Map<String, Value>>> {
+    pub(crate) fn into_rows(self) -> Result<Vec<ResultRow>> {
         if self.is_too_large {
             return Err(self.too_large());
         }
@@ -72,7 +73,7 @@ impl Answer {
         {
             return Err(Error::Fatal(format!("two columns have the name {:?}; rename one with AS", self.names[at])));
         }
-        Ok(self.rows.into_iter().map(|values| self.names.iter().cloned().zip(values).collect()).collect())
+        Ok(self.rows.into_iter().map(|values| ResultRow(self.names.iter().cloned().zip(values).collect())).collect())
     }
 }
 

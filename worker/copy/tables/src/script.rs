@@ -173,7 +173,9 @@ impl Script {
             Error::Fatal(format!("the commit was not confirmed, so check the data before you continue: {why}"))
         })?;
 
-        tell("committed".to_owned());
+        if has_receipt || self.may_write() {
+            tell("committed".to_owned());
+        }
         if has_receipt {
             // The next job tries it again.
             drop(receipt.delete_old(session));

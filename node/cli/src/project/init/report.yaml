@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=relais.schema.json
 workflow: NAME-report
 
-# To run it each night, uncomment these lines, and run `relais apply .` again.
+# To run it each night, uncomment these lines, and run `relais apply . --prune` again.
 # on:
 #   schedule: {cron: "30 2 * * *"}
 
@@ -10,7 +10,7 @@ steps:
     # The script is sent to the node that runs the step.
     files: [report.sh]
     command: [sh, report.sh]
-    retry: {max_attempts: 3}
+    retry: 2
     timeout: 10m
 
   print:

@@ -5,7 +5,7 @@ use crate::definition::job::{Draft, Expressions, Work};
 use crate::expression::template::Place;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::description::Field;
-use relais_spec::description::types::{duration, flag, record, text, texts};
+use relais_spec::description::types::{duration, either, flag, record, text, texts};
 use relais_spec::json::Json;
 
 pub(super) struct Approval;
@@ -18,7 +18,7 @@ impl Kind for Approval {
             Field::new("exclude_starter", flag(), "Whoever has started the run can't approve."),
             Field::new("timeout", duration(), "Without an answer in this time, the step fails."),
         ]);
-        Field::new("approval", question, "Waits until a person has answered a question.")
+        Field::new("approval", either(vec![text(), question]), "Waits until a person has answered a question.")
     }
 
     fn work(&self) -> Work {

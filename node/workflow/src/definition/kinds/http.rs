@@ -4,6 +4,7 @@ use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
 use crate::expression::template::Place;
 use relais_protocol::kind::JobKind;
+use relais_spec::description::types::{either, text};
 use relais_spec::description::{Field, payload};
 use relais_spec::json::Json;
 
@@ -11,7 +12,8 @@ pub(super) struct Http;
 
 impl Kind for Http {
     fn field(&self) -> Field {
-        Field::new("http", payload::field(JobKind::Http).value, "Sends a request.")
+        let request = either(vec![text(), payload::field(JobKind::Http).value]);
+        Field::new("http", request, "Sends a request. A URL alone is a GET request.")
     }
 
     fn work(&self) -> Work {

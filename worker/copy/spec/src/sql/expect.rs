@@ -117,8 +117,9 @@ impl Expect {
     /// # Errors
     /// Says what was found, and what was expected.
     pub fn check(&self, result: &SqlResult) -> Result<(), String> {
-        let has_column =
-            |name: &str| result.rows.first().is_some_and(|row| row.keys().any(|key| key.eq_ignore_ascii_case(name)));
+        let has_column = |name: &str| {
+            result.rows.first().is_some_and(|row| row.0.iter().any(|(key, _)| key.eq_ignore_ascii_case(name)))
+        };
         let unclear =
             |name: &str| Err(format!("`{name}` is both a count and a column, so give the column another name"));
 
@@ -135,7 +136,7 @@ impl Expect {
             Check::AllTrue => {
                 let is_false =
                     |value: &Value| value.is_null() || value == "" || value == "false" || number(value) == Some(0.0);
-                let wrong = result.rows.iter().flatten().find(|(_, value)| is_false(value));
+                let wrong = result.rows.iter().flat_map(|row| &row.0).find(|(_, value)| is_false(value));
                 wrong.map_or(Ok(()), |(name, value)| Err(format!("`{name:.80}` is {value}")))
             }
         })

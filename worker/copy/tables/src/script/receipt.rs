@@ -62,7 +62,7 @@ impl Receipt {
             if !self.check.accepts(stored["work"].as_u64()) {
                 return Err(Error::other_work(&delete));
             }
-            return serde_json::from_value(stored).map(Some).map_err(unreadable);
+            return serde_json::from_str(&text).map(Some).map_err(unreadable);
         }
         Ok(None)
     }
@@ -105,10 +105,11 @@ impl Receipt {
 
     pub(super) fn write(&self, session: &mut dyn Session, result: &SqlResult) -> Result<Written> {
         let Self { dialect, table, key, check, now_ms } = self;
-        let mut stored = json!(result);
-        stored["work"] = json!(check.work);
+        // A `Value` would sort the columns of the rows.
+        let rows = serde_json::to_string(&result.rows).map_err(|error| Error::Fatal(error.to_string()))?;
+        let stored = format!(r#"{{"changed":{},"rows":{rows},"work":{}}}"#, result.changed, json!(check.work));
         let job = dialect.literal(&json!(key));
-        let result = dialect.literal(&stored);
+        let result = dialect.literal(&stored.into());
         let insert = format!("INSERT INTO {table} (job, done_at, result) VALUES ({job}, {now_ms}, {result})");
 
         if *dialect == Dialect::Mssql {
