@@ -18,7 +18,7 @@ fn collect_commands(command: &clap::Command, path: &str, commands: &mut Vec<(Str
 fn all_help_texts_have_an_example() {
     tree().debug_assert();
     let mut commands = Vec::new();
-    collect_commands(&tree(), "", &mut commands);
+    collect_commands(&crate::help::with_overview(tree()), "", &mut commands);
     assert!(commands.len() > 15, "{}", commands.len());
     for (path, mut command) in commands {
         let help = command.render_long_help().to_string();
@@ -117,7 +117,7 @@ fn invalid_arguments_are_refused_with_the_reason() {
         ("submit --at tomorrow -- true", "not an RFC 3339 time, such as 2026-11-23 02:00"),
         ("submit --env TZ -- true", "not a valid pair; write NAME=VALUE"),
         ("submit --key é -- true", "not a valid key; use 1 to 200 printable ASCII"),
-        ("job xyz", "not a valid job id; give an id, the beginning of one, or `last`"),
+        ("job x?z", "not a valid job id; give an id, the beginning of one, `last`, or a name"),
         ("jobs --state done", "invalid value 'done'"),
         ("jobs --state failed,done", "invalid value 'done'"),
         ("jobs --since 10", "or how long ago it was, such as 1h"),

@@ -96,8 +96,8 @@ fn meant_plural(tree: &Command, words: &[OsString]) -> Option<&'static str> {
     let Some(second) = words.get(2) else { return (plural == "jobs").then_some(plural) };
     tree.find_subcommand(plural)?.find_subcommand(second)?;
 
-    // A workflow can have the name of a verb.
-    let fits_shortcut = tree.clone().try_get_matches_from(words).is_ok();
+    // A workflow can have the name of a verb, and `run NAME` is the usual way to start it.
+    let fits_shortcut = plural == "runs" && tree.clone().try_get_matches_from(words).is_ok();
     (!fits_shortcut).then_some(plural)
 }
 

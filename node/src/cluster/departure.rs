@@ -138,7 +138,7 @@ impl Departure {
     /// Waits while a dispatcher can stop the instances in turn. Only the dispatcher knows whether the other instances are ready.
     async fn wait_for_instances(&self) {
         let mut give_up_at = Instant::now();
-        while self.node.worker.state().running > 0 {
+        while self.node.worker.state().running > 0 && self.has_staying_peer() {
             if self.node.election.view().dispatcher.is_some() {
                 give_up_at = Instant::now() + self.node.network.limit(FAILOVER_LIMIT);
             } else if Instant::now() >= give_up_at {
@@ -146,6 +146,12 @@ impl Departure {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns whether another node could take over an instance. If the whole cluster is stopping, taking turns gains nothing.
+    fn has_staying_peer(&self) -> bool {
+        let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
+        self.node.ledger.read().nodes().any(|row| row.id != self.node.id && stays(row.node_state))
     }
 
     /// Kills the running jobs and leaves the cluster. Returns when the dispatcher has confirmed it, or can't.

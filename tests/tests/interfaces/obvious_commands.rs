@@ -101,7 +101,7 @@ fn a_schedule_is_run_and_read_by_its_name() {
     user.fails("delete report", 2, "needs an id");
     user.fails("run report -p a=1", 2, "has no parameters");
     user.fails("run report --key once", 2, "--key");
-    user.fails("logs reprot", 2, "`reprot` is neither");
+    user.fails("logs reprot", 2, "is called `reprot`");
 }
 
 #[test]

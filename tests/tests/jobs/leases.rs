@@ -281,3 +281,22 @@ fn output_of_an_external_job_is_stored_once_whichever_node_gets_it() {
     assert_eq!(cluster.row(&id)["attempts"][0]["output_tail"], expected);
     assert_eq!(cluster.nodes[2].ask("GET", &format!("/v1/jobs/{id}/logs"), "").expect("output").text(), expected);
 }
+
+#[test]
+fn a_job_succeeds_although_its_output_is_invalid_or_too_long() {
+    let cluster = Cluster::start(1, Options::default());
+    let too_long = "line\\n".repeat(60_000);
+
+    for (text, stored) in [(r"cut \ud83d", "cut \u{fffd}"), (too_long.as_str(), "line\nline\n")] {
+        let id = cluster.submit_all(&[external("a", &json!({}))]).remove(0);
+        let lease = cluster.retry_until_accepted("POST", "/v1/leases", &json!({"wait": "10s"}))[0]["lease_id"].take();
+        let path = format!("/v1/leases/{}:complete", lease.as_str().expect("a lease"));
+        let body = format!(r#"{{"output": {{"offset": 0, "pieces": [{{"stream": "stdout", "text": "{text}"}}]}}}}"#);
+
+        let answer = cluster.nodes[0].ask("POST", &path, &body).expect("an answer");
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        assert_eq!(cluster.row(&id)["state"], "succeeded");
+        let output = cluster.nodes[0].ask("GET", &format!("/v1/jobs/{id}/logs"), "").expect("output").text();
+        assert!(output.starts_with(stored), "{output:.200}");
+    }
+}

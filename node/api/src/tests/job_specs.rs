@@ -231,7 +231,7 @@ fn the_cause_of_an_error_is_named() {
         (r#""run_at":"2099-12-24 08:00""#, "write 2099-12-24T08:00:00Z for UTC"),
         (r#""run_at":"24.12.2099""#, "the year first"),
         (r#""run_at":4102444800"#, "Unix time; write 2100-01-01"),
-        (r#""labels":{"gpu":true}"#, "boolean `true`, expected a string"),
+        (r#""labels":{"gpu":true}"#, "is true, but must be a string"),
         (r#""priority":true"#, "expected a whole number"),
         (r#""priority":"1,000""#, "such as 1000"),
         (r#""priority":1,"priority":2"#, "duplicate field `priority`"),

@@ -174,7 +174,6 @@ async fn invalid_actions_on_a_lease_do_not_end_it() {
     let id = lease["lease_id"].as_str().unwrap();
     let long = |n: usize| "x".repeat(n);
     for (verb, body, pointer) in [
-        ("heartbeat", json!({"progress": long(1_025)}), "/progress"),
         ("heartbeat", json!({"progress": [long(1_025)]}), "/progress"),
         ("heartbeat", json!({"fence": "7"}), "/fence"),
         ("heartbeat", json!({"done": 1}), "/done"),
@@ -397,22 +396,17 @@ async fn a_failure_is_never_refused_for_its_text() {
 }
 
 #[actix_web::test]
-async fn no_report_is_rejected_for_its_output_or_progress() {
+async fn no_heartbeat_is_rejected_for_its_progress() {
     let server = TestServer::current(0);
-    let too_long = "x".repeat(300 << 10);
+    server.job(EXTERNAL).await;
+    let lease = server.lease(&json!({})).await.remove(0);
+    let path = format!("/v1/leases/{}:heartbeat", lease["lease_id"].as_str().unwrap());
 
+    let too_long = "é".repeat(200_000);
     for text in [br"cut \ud83d".as_slice(), b"s\xFCd", too_long.as_bytes()] {
-        server.job(EXTERNAL).await;
-        let lease = server.lease(&json!({})).await.remove(0);
-        let send = async |verb: &str, parts: &[&[u8]]| {
-            let path = format!("/v1/leases/{}:{verb}", lease["lease_id"].as_str().unwrap());
-            let answer = server.send(server.request("POST", &path).body(parts.concat())).await;
-            assert_eq!(answer.status, 200, "{verb}: {}", answer.text);
-        };
-
-        send("heartbeat", &[br#"{"progress":""#, text, br#""}"#]).await;
-        send("complete", &[br#"{"output":{"offset":0,"pieces":[{"stream":"stdout","text":""#, text, br#""}]}}"#]).await;
-        assert_eq!(server.job_of(&lease).await["state"], "succeeded");
+        let body = [br#"{"progress":""#.as_slice(), text, br#""}"#].concat();
+        let answer = server.send(server.request("POST", &path).body(body)).await;
+        assert_eq!(answer.status, 200, "{}", answer.text);
     }
 }
 

@@ -233,7 +233,10 @@ async fn the_end_of_running_output_is_marked_as_a_part() {
         ("so far\n", Some("running"))
     );
     let told = missing(&all);
-    assert!(told.len() == 2 && told[0].1.contains(&made_at.rfc3339()) && told[0].1.contains("`n1`"), "{told:?}");
+    assert!(
+        told.len() == 2 && told[0].1.contains(&made_at.local_text("UTC")) && told[0].1.contains("`n1`"),
+        "{told:?}"
+    );
     assert_eq!(told[0].0, "1:7:0", "a client can go on from here when the node is back");
     // Once the attempt is lost, nothing more will come.
     server.node.finish(&id, AttemptOutcome::Lost);

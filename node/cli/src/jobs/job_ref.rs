@@ -97,9 +97,7 @@ impl JobRef {
 
         let run = match Box::pin(above.run_and_step(client, owner)).await? {
             (run, None) => run,
-            (run, Some(call)) => read_step(client, &run, call).await?.child.ok_or_else(|| {
-                Failure::Local(format!("`{call}` has no single child; `relais runs --parent {run}` lists all children"))
-            })?,
+            (run, Some(call)) => child_of(client, &run, call).await?,
         };
         Ok((run, Some(name)))
     }
@@ -127,6 +125,17 @@ impl Found {
     pub(crate) fn group_or_job(self) -> String {
         self.group.unwrap_or(self.job)
     }
+}
+
+/// Returns the run that a step has started.
+async fn child_of(client: &Client, run: &str, name: &str) -> Result<String, Failure> {
+    let advice = match read_step(client, run, name).await? {
+        types::RunStep { child: Some(child), .. } => return Ok(child),
+        types::RunStep { kind, .. } if kind == "workflow" => format!("`relais runs --parent {run}` lists all children"),
+        types::RunStep { group: Some(group), .. } => format!("`relais jobs --group {group}` lists its items"),
+        _ => "it doesn't call a workflow".to_owned(),
+    };
+    Err(Failure::Local(format!("`{name}` has no single child; {advice}")))
 }
 
 /// Reads a step of a run.
@@ -194,7 +203,7 @@ async fn named(client: &Client, name: &str, owner: Owner) -> Result<Found, Failu
             return Ok(Found::job(name.to_owned()));
         }
         return Err(Failure::Usage(format!(
-            "`{name}` is neither a job's id nor the name of a workflow, schedule or job"
+            "no workflow, schedule or job is called `{name}`; check the name, or give an id"
         )));
     };
 

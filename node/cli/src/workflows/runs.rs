@@ -20,6 +20,9 @@ use relais_client::{Client, Request, Response};
 use relais_protocol::time::UnixMs;
 use relais_workflow::StepKind;
 
+/// The list of runs only mentions waits of at least this length, since every run waits a little between its steps.
+const NOTABLE_WAIT_MS: u64 = 1_000;
+
 /// List, show and continue the runs of workflows
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -181,7 +184,10 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
             for run in &runs {
                 let at = or_dash(notable_step(run));
                 let time = run.local_time.clone();
-                let took = took(run, listed.now);
+                let took = match run.waited_ms.filter(|ms| *ms >= NOTABLE_WAIT_MS) {
+                    Some(waited) => format!("{} + {} waiting", took(run, listed.now), format_ms(waited, true)),
+                    None => took(run, listed.now),
+                };
                 let workflow = if run.trial { format!("{} (trial)", run.workflow) } else { run.workflow.clone() };
                 table.row([&printer.id(&run.id), &workflow, &run.state, &time, &took, &at]);
             }

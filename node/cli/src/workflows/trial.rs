@@ -38,7 +38,8 @@ impl TrialOptions {
         let why = if self.env.is_some() {
             "--env is only for a file: a stored workflow has the variables with which it was applied; use -p for parameters"
         } else if self.needs_preview() {
-            "--continue, --step and --dry-run are only for a file; to continue a real run, use `relais retry RUN`"
+            "--continue, --step and --dry-run are only for a file, so give the workflow's YAML file instead of its name. To \
+             continue a real run, use `relais retry RUN`"
         } else if self.move_cursors {
             "--move-cursors is only for a file; a run of a stored workflow always moves its cursors"
         } else {

@@ -120,7 +120,10 @@ fn check_state(operator: Operator, one: &Expr, other: &Expr) -> Result<(), Strin
 fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
     let (found, rest) = match path {
         [name @ ("item" | "index"), ..] if !names.roots.contains(name) => {
-            return Err(format!("`{name}` only exists in the work of a step with `for_each`"));
+            return Err(format!(
+                "`{name}` only exists in a step with `for_each`, and not in its `if`, which applies to all items. To leave \
+                 items out, have an earlier step return the list that you want"
+            ));
         }
         // The variables were checked when their values were put in.
         ["vars", ..] => (None, &[][..]),

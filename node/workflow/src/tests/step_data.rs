@@ -62,7 +62,7 @@ fn the_choices_of_a_list_hold_for_each_item() {
 
 #[test]
 fn the_field_of_another_tool_leads_to_ours() {
-    for (theirs, ours) in [("depends", "needs:"), ("retries", "max_attempts"), ("continue-on-error", "allow_failure")] {
+    for (theirs, ours) in [("depends", "needs:"), ("retries", "retry: 3"), ("continue-on-error", "allow_failure")] {
         let errors = read(&json!({"a": {"run": ":", theirs: 1}})).unwrap_err();
         assert!(errors.contains(ours), "{errors}");
     }
