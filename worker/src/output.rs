@@ -32,6 +32,7 @@ mod recording;
 mod search;
 mod segments;
 mod shelves;
+mod sink;
 mod sorting;
 mod times;
 mod writer;
@@ -376,6 +377,12 @@ impl Output {
 
     fn running_lengths(&self, job: JobId, attempt: u16) -> Option<OutputLengths> {
         self.live.lock().get(&(job, attempt)).map(|sender| *sender.borrow())
+    }
+
+    /// Lets a new capture hold its output in memory, and describe it for the job's row if it is short.
+    #[must_use]
+    pub fn with_inline_output(&self, capture: Capture) -> Capture {
+        capture.holding(held::Hold::new(&self.held))
     }
 }
 

@@ -4,6 +4,7 @@ use super::held::Hold;
 use super::json_log::{AttemptLog, JsonLog};
 use super::quota::SegmentStore;
 use super::recording::Recording;
+use super::sink::Sink;
 use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View, WallClock};
 use crate::mask::Mask;
 use parking_lot::Mutex;
@@ -43,7 +44,7 @@ pub struct OutputSummary {
 
 /// Stores the output of one attempt. Dropping it ends the output, and notifies its followers.
 pub struct Capture {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<Sink>>,
     lengths: watch::Sender<OutputLengths>,
     live: LiveAttempts,
     key: (JobId, u16),
@@ -51,36 +52,6 @@ pub struct Capture {
     /// Held from a read of a pipe until the data is stored, so that both streams are stored in the order in which they
     /// are read.
     turn: tokio::sync::Mutex<()>,
-}
-
-pub(super) struct State {
-    pub(super) recording: Recording,
-    mask: Option<Mask>,
-    log: Option<AttemptLog>,
-    clock: Option<WallClock>,
-    /// The last bytes of stdout and of stderr, while they may be the beginning of a secret.
-    pending: [Vec<u8>; 2],
-}
-
-impl State {
-    fn write(&mut self, stream: Stream, data: &[u8], has_ended: bool) {
-        let Some(mask) = &self.mask else { return self.store(stream, data) };
-        let pending = &mut self.pending[usize::from(stream == Stream::Stderr)];
-        pending.extend_from_slice(data);
-        let masked = mask.stream(pending, has_ended);
-        self.store(stream, &masked);
-    }
-
-    fn store(&mut self, stream: Stream, data: &[u8]) {
-        if data.is_empty() {
-            return;
-        }
-        if let Some(log) = &mut self.log {
-            log.write(stream, data);
-        }
-        let time = self.clock.as_ref().map(|clock| clock());
-        self.recording.write(stream, data, time);
-    }
 }
 
 impl Capture {
@@ -93,7 +64,7 @@ impl Capture {
         clock: Option<WallClock>,
     ) -> Self {
         let recording = Recording::new(&folder, limits, key, store);
-        let state = State { recording, mask: None, log: None, clock, pending: Default::default() };
+        let state = Sink { recording, mask: None, log: None, clock, pending: Default::default() };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
         let turn = tokio::sync::Mutex::new(());

@@ -4,9 +4,9 @@
 //! the output is written to disk: when the moment is over, when it no longer fits into the row, and before anybody reads it. So a crash
 //! of the node never loses output that somebody has seen.
 
-use super::capture::State;
+use super::Output;
 use super::segments::Attempt;
-use super::{Capture, Output};
+use super::sink::Sink;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ const HOLD_TIME: Duration = Duration::from_millis(250);
 pub(super) type HeldAttempts = Arc<Mutex<HashMap<Attempt, Held>>>;
 
 pub(super) struct Held {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<Sink>>,
     /// A committed entry stays until its time is over, for readers whose replica doesn't show the attempt's end yet.
     is_committed: bool,
 }
@@ -33,12 +33,16 @@ pub(super) struct Hold {
 }
 
 impl Hold {
+    pub(super) fn new(all: &HeldAttempts) -> Self {
+        Self { all: Arc::clone(all), until: Instant::now() + HOLD_TIME }
+    }
+
     pub(super) fn is_over(&self) -> bool {
         Instant::now() >= self.until
     }
 
     /// Registers that an attempt has output in memory, and makes sure that it doesn't stay there.
-    pub(super) fn register(&self, attempt: Attempt, state: &Arc<Mutex<State>>) {
+    pub(super) fn register(&self, attempt: Attempt, state: &Arc<Mutex<Sink>>) {
         let mut all = self.all.lock();
         if all.get(&attempt).is_some_and(|held| Arc::ptr_eq(&held.state, state)) {
             return;
@@ -66,12 +70,6 @@ impl Hold {
 }
 
 impl Output {
-    /// Lets a new capture hold its output in memory, and describe it for the job's row if it is short.
-    #[must_use]
-    pub fn with_inline_output(&self, capture: Capture) -> Capture {
-        capture.holding(Hold { all: Arc::clone(&self.held), until: Instant::now() + HOLD_TIME })
-    }
-
     /// Notes that the job's row now contains all of an attempt's output.
     pub fn committed_inline(&self, job: JobId, attempt: u16) {
         if let Some(held) = self.held.lock().get_mut(&(job, attempt)) {
@@ -97,7 +95,7 @@ impl Output {
     }
 }
 
-async fn release(state: Arc<Mutex<State>>) {
+async fn release(state: Arc<Mutex<Sink>>) {
     // Only a runtime that shuts down cancels this task.
     tokio::task::spawn_blocking(move || state.lock().recording.release()).await.ok();
 }
