@@ -8,7 +8,9 @@ import { join } from "node:path";
 const OUT = process.env.RELAIS_PAGE_OUT ?? "built";
 const NOTICES = `/*! Includes, under the MIT licence (https://opensource.org/license/mit): Preact (c) 2015-present Jason Miller;
 Signals (c) 2022-present Preact Team; uPlot (c) 2022 Leon Sorokin; dagre and graphlib (c) 2012-2014 Chris Pettitt;
-Papa Parse (c) 2015 Matthew Holt */`;
+Papa Parse (c) 2015 Matthew Holt; Anser (c) 2012 Ionică Bizău; lowlight and devlop (c) Titus Wormer.
+Under the ISC licence (https://opensource.org/license/isc): Lucide (c) Lucide Contributors, in part from Feather (MIT) (c) Cole Bemis.
+Under the BSD 3-Clause licence (https://opensource.org/license/bsd-3-clause): highlight.js (c) 2006 Ivan Sagalaev */`;
 
 /** Leaves out what only matters across origins, and puts a packed file beside each that is served. */
 function packed() {

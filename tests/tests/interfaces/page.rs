@@ -218,6 +218,18 @@ fn settings_arrays_copies_and_dependencies_have_their_views() {
 
 #[test]
 #[ignore = "needs Chromium and Node.js"]
+fn a_connection_and_a_channel_are_created_and_a_past_date_is_run() {
+    browse_by("http", "first_setup", || Cluster::start(1, Options::default()));
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn a_long_log_has_levels_colours_and_links() {
+    browse_by("http", "long_log", || Cluster::start(1, Options::default()));
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
 fn people_sign_in_at_a_real_provider() {
     browse_by("http", "sign_on", with_worker_only_node);
 }

@@ -11,4 +11,6 @@ const code = await compile({ definitions: schemas }, "Api", {
   unreachableDefinitions: true,
   format: false,
 });
-writeFileSync(new URL("../src/api/schemas.ts", import.meta.url), code);
+const settings = Object.entries(schemas.Settings.properties).map(([name, setting]) => [name, setting.description]);
+const descriptions = `export const SETTING_DESCRIPTIONS: Record<string, string> = ${JSON.stringify(Object.fromEntries(settings))};\n`;
+writeFileSync(new URL("../src/api/schemas.ts", import.meta.url), code + descriptions);

@@ -13,6 +13,7 @@ import { readMe, startRights } from "./rights";
 import { replaceAddress, startRouter } from "./router";
 import { startTheme } from "./theme";
 import { Shell } from "./shell";
+import "./code.css";
 import "./style.css";
 
 async function start(): Promise<void> {

@@ -58,6 +58,11 @@ export function mayDescribe({ kind, queue }: { kind: string; queue: string }): b
   return grantsWith("submit").some((grant) => hasQueue(grant, queue) && (grant.kinds?.includes(kind) ?? true));
 }
 
+/** A workflow's files can contain secrets, so only those who can run programs may read them. */
+export function mayReadFiles(): boolean {
+  return grantsWith("submit").some((grant) => grant.kinds?.includes("exec") ?? true);
+}
+
 /** The queues and kinds that the user may submit, in words; `null` if there is no limit. */
 export function submitLimits(): string | null {
   const grants = grantsWith("submit");

@@ -3,6 +3,7 @@
 
 import { useEffect, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
+import { Keyboard, Moon, Sun, SunMoon } from "lucide-preact";
 import { carryToken } from "./api/client";
 import { redirectingTo, places } from "./live/redirect";
 import { cluster } from "./live/data";
@@ -11,6 +12,7 @@ import { shortId } from "./format";
 import { VIEW_KEYS, helpShown } from "./keys";
 import { Menu } from "./menu";
 import { Search } from "./search/box";
+import { IconButton } from "./parts/icon_button";
 import { Badge } from "./parts/widgets";
 import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
 import { AccountButton, AccountDialog } from "./parts/account";
@@ -62,9 +64,11 @@ const TITLES: Record<Where["view"], string> = {
   submit: "Submit a job",
   cursors: "Cursors",
   failures: "Failures",
-  output: "Search of output",
+  output: "Search output",
   unknown: "Not found",
 };
+
+const THEME_ICONS = { system: SunMoon, light: Sun, dark: Moon };
 
 export function Shell() {
   const { view, id } = where.value;
@@ -104,7 +108,7 @@ function Body({ view, id }: { view: string; id: string }) {
   if (!mayOpen(view))
     return (
       <p>
-        Your roles do not allow this view. <a href={hrefOf("home")}>Home</a>
+        You don't have access to this page. <a href={hrefOf("home")}>Home</a>
       </p>
     );
   switch (view) {
@@ -155,7 +159,7 @@ function Body({ view, id }: { view: string; id: string }) {
     default:
       return (
         <p>
-          There is no such page. <a href={hrefOf("home")}>Home</a>
+          This page doesn't exist. <a href={hrefOf("home")}>Home</a>
         </p>
       );
   }
@@ -182,13 +186,9 @@ function Top() {
       <Search />
       <span class="grow" />
       <Connection />
-      <button type="button" class="quiet" onClick={nextTheme}>
-        Colours: {theme.value === "system" ? "auto" : theme.value}
-      </button>
+      <IconButton icon={THEME_ICONS[theme.value]} label={`Theme: ${theme.value}`} class="quiet" onClick={nextTheme} />
+      <IconButton icon={Keyboard} label="Shortcuts" class="quiet shortcuts" onClick={() => (helpShown.value = true)} />
       <AccountButton />
-      <button type="button" class="quiet shortcuts" onClick={() => (helpShown.value = true)}>
-        Shortcuts
-      </button>
     </header>
   );
 }

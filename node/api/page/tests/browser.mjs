@@ -14,10 +14,12 @@ import { chromium } from "playwright-core";
 import { walk } from "./walk.mjs";
 import { alerts } from "./alerts.mjs";
 import { cursors } from "./cursors.mjs";
+import { firstSetup } from "./first_setup.mjs";
 import { history } from "./history.mjs";
 import { hostile } from "./hostile.mjs";
 import { list } from "./list.mjs";
 import { live } from "./live.mjs";
+import { longLog } from "./long_log.mjs";
 import { manage } from "./manage.mjs";
 import { onCall } from "./on_call.mjs";
 import { schedules } from "./schedules.mjs";
@@ -108,6 +110,8 @@ const parts = {
   cursors,
   sign_on: signOn,
   on_call: onCall,
+  first_setup: firstSetup,
+  long_log: longLog,
   tour,
 };
 // `RELAIS_PAGE_PART` is for whoever works on one part.

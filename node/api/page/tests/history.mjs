@@ -74,7 +74,7 @@ async function backfill({ node, page, open, click, tab, shows, has, check }) {
 async function markAStep({ page, click, shows, check }) {
   await page.getByRole("link", { name: "2 Mar 2025: 1 failed" }).click();
   await click("Zoom in");
-  await shows("125 %");
+  await shows("125%");
 
   await click("Mark as done …");
   await shows("report gets null as the result of count");

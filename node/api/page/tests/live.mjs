@@ -95,7 +95,7 @@ async function followed(given, page) {
   const before = await total();
   await until("the job to write on", async () => (await total()) > before + 300);
   assert.equal((await numbers(page)).at(-1), paused, "nothing moves while it is paused");
-  await page.getByRole("button", { name: "Go on" }).click();
+  await page.getByRole("button", { name: "Resume" }).click();
   await until("what was written meanwhile", async () => (await numbers(page)).at(-1) > paused + 20);
   await keepsFollowing(page);
   await page.fill("#log-search", `line ${paused + 10}`);

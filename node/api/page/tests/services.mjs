@@ -34,6 +34,7 @@ export async function services(given) {
     // After a while the service has an alert, whose row takes the place of its line.
     await page.locator('[aria-labelledby=attention] a[href="/services/trainer"]').first().click();
     await page.locator("#service-state[data-state=down]").waitFor();
+    if (look === "narrow") await page.getByRole("button", { name: "Menu" }).click();
     await page.getByRole("link", { name: "Services", exact: true }).click();
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
     assert.match(await page.locator("#service-trainer").innerText(), /gpu/);

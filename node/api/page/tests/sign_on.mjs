@@ -132,8 +132,8 @@ async function rights(world) {
   ]) {
     await page.goto(world.node.url + path);
     await shows(page, "main", words);
-    const offered = await page.locator("main button, main a.button").allInnerTexts();
-    const ofOutput = path.startsWith("jobs/") ? ["Copy", "Download", "Pause", "↑", "↓"] : [];
+    const offered = await page.locator("main button:not(.log-tools *), main a.button").allInnerTexts();
+    const ofOutput = path.startsWith("jobs/") ? ["Copy"] : [];
     assert.deepEqual(
       offered.filter((label) => !ofOutput.includes(label)),
       [],

@@ -85,7 +85,7 @@ export async function tour(given) {
     ["home", "", "3 failed"],
     ["alerts", "alerts", "n/a is no amount"],
     ["workflows", "workflows", "120 workflows"],
-    ["new-workflow", `workflows/${NAMES[0]}`, "Turn"],
+    ["new-workflow", `workflows/${NAMES[0]}`, "Step "],
     ["workflow", `workflows/${FAILING[0]}`, "Whole run"],
     ["runs", "runs", "Remarks"],
     ["run", `runs/${runs.get(FAILING[0])}`, "n/a is no amount"],

@@ -432,13 +432,33 @@ const tests = {
       curl({ method: "POST", url: "http://n/v1/jobs", body: { a: 1 }, hasToken: false }),
       `curl -sS http://n/v1/jobs --json '{"a":1}'`,
     );
-    const { shown, textOf } = await server.ssrLoadModule("/src/live/log.ts");
+    const { textOf } = await server.ssrLoadModule("/src/live/log.ts");
     const decoder = new TextDecoder();
     assert.equal(
       ["YcM=", "qWI="].map((base64) => textOf({ base64 }, decoder)).join(""),
       "aéb",
       "a character in two events",
     );
+  },
+  async linesOfOutputHaveLevelsAndColours() {
+    const { errorLine, levelOf, piecesOf, shown } = await server.ssrLoadModule("/src/live/log_text.ts");
+    for (const [line, level] of [
+      ["2026-12-24 10:00:00 INFO retrying after ERROR", "info"],
+      ['{"time":1,"level":"error","msg":"no"}', "error"],
+      ["psql: error: connection refused", "error"],
+      ["KeyError: 'address'", "error"],
+      ["\u001b[33mWARN\u001b[0m slow", "warning"],
+      ["0 errors, and no error rate", null],
+    ])
+      assert.equal(levelOf(line), level, line);
+
+    assert.deepEqual(piecesOf("\u001b[2K\u001b[91m<b>\u001b[30;40m&"), [
+      { text: "<b>", classes: "ansi-red" },
+      { text: "&", classes: "" },
+    ]);
+    assert.equal(errorLine("ERROR no disk\ncleaned up\n", "cleaned up\n"), "ERROR no disk");
+    assert.equal(errorLine("bad amount\npaid\n", "bad amount\n"), "bad amount");
+    assert.equal(errorLine("INFO started\nno rows\n", "INFO started\n"), "no rows");
     assert.equal(shown("10 %\r20 %\r\u001b[32mdone\u001b[0m\r"), "done");
   },
 };

@@ -90,7 +90,7 @@ async function keptFiles(given) {
   const { context, seen } = await given.watched({});
   const page = await context.newPage();
   await page.goto(new URL("/workflows/pay", node.url).href);
-  await page.getByRole("img", { name: "check: approval" }).waitFor();
+  await page.getByRole("button", { name: "check: approval" }).waitFor();
   await page.getByRole("button", { name: "Start: pay" }).click();
   await page.fill("textarea[name=shops]", "nice, east\n lyon\n");
   await page.getByRole("button", { name: "Start", exact: true }).click();

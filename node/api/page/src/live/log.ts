@@ -6,6 +6,7 @@ import { RequestError, send, errorText } from "../api/client";
 import { follow } from "../api/stream";
 import type { LogGap, LogOutput } from "../api/types";
 import { bytes } from "../format";
+import { LEVEL_CHARS, type Level, LINE_CHARS_MAX, levelOf } from "./log_text";
 
 export type LogStream = "merged" | "stdout" | "stderr";
 export type LogState = "following" | "paused" | "ended" | "broken";
@@ -13,25 +14,19 @@ export type LogState = "following" | "paused" | "ended" | "broken";
 export interface LogLine {
   stream: "stdout" | "stderr" | "note";
   text: string;
+  level: Level | null;
+  attempt: number;
+  /** Its number within the attempt. Notes have none. */
+  number: number | null;
+  /** When the node received its first character. */
+  time?: string | undefined;
 }
 
-const LINES_MAX = 20_000;
+const LINES_MAX = 100_000;
 /** Bytes of the output's end that a log begins with. */
-const TAIL = 512 << 10;
-const LINE_CHARS_MAX = 4_000;
+const TAIL = 8 << 20;
 const RETRY_MS = 1_000;
 const SILENCE_MS = 40_000;
-
-// The escape sequences of terminals. The text between them is kept.
-// oxlint-disable-next-line no-control-regex
-const ESCAPES = /\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g;
-
-/** A line as a terminal would end up showing it. */
-export function shown(text: string): string {
-  const plain = text.replace(ESCAPES, "").replace(/\r$/, "");
-  const last = plain.slice(plain.lastIndexOf("\r") + 1);
-  return last.length > LINE_CHARS_MAX ? `${last.slice(0, LINE_CHARS_MAX)} …` : last;
-}
 
 /** The text of an event. A character may be split between two events, so each stream needs its own decoder. */
 export function textOf(event: LogOutput, decoder: TextDecoder): string {
@@ -56,6 +51,7 @@ export class JobLog {
   private reason = "";
   private open: Record<"stdout" | "stderr", LogLine | null> = { stdout: null, stderr: null };
   private attemptShown = 0;
+  private linesOfAttempt = 0;
   private last: string | null = null;
   private stop: AbortController | null = null;
   private drawing = false;
@@ -72,6 +68,7 @@ export class JobLog {
     if (followed) {
       query.set("follow", "true");
       query.set("tail", String(TAIL));
+      query.set("timestamps", "true");
     }
     return `v1/jobs/${encodeURIComponent(this.job)}/logs?${query}`;
   }
@@ -79,6 +76,11 @@ export class JobLog {
   /** Whether the log begins after the beginning of the output. */
   get isCut(): boolean {
     return this.dropped > 0 || this.length.value > TAIL;
+  }
+
+  /** Without the beginning of the output, the real line numbers are unknown. */
+  get hasNumbers(): boolean {
+    return this.length.value <= TAIL;
   }
 
   start(): void {
@@ -153,6 +155,7 @@ export class JobLog {
     if (event.attempt !== this.attemptShown) {
       if (this.attemptShown > 0) this.note(`attempt ${event.attempt}`);
       this.attemptShown = event.attempt;
+      this.linesOfAttempt = 0;
       this.open = { stdout: null, stderr: null };
     }
     const pieces = textOf(event, this.decoders[event.stream]).split("\n");
@@ -160,10 +163,15 @@ export class JobLog {
       const ends = place < pieces.length - 1;
       const line = this.open[event.stream];
       if (line !== null) {
-        if (line.text.length < LINE_CHARS_MAX * 4) line.text += piece;
+        const lengthBefore = line.text.length;
+        if (lengthBefore < LINE_CHARS_MAX * 4) line.text += piece;
+        if (lengthBefore < LEVEL_CHARS) line.level = levelOf(line.text);
         this.measured(line);
       } else if (ends || piece !== "") {
-        this.open[event.stream] = this.push({ stream: event.stream, text: piece });
+        this.linesOfAttempt += 1;
+        const { stream, attempt, time } = event;
+        const number = this.linesOfAttempt;
+        this.open[stream] = this.push({ stream, attempt, time, number, text: piece, level: levelOf(piece) });
       }
       if (ends) this.open[event.stream] = null;
     });
@@ -173,7 +181,7 @@ export class JobLog {
   private skip(gap: LogGap): void {
     this.open[gap.stream] = null;
     this.note(
-      `${bytes(gap.bytes)} of ${gap.stream} are missing here: of long output, only the beginning and the end are kept`,
+      `${bytes(gap.bytes)} of ${gap.stream} are missing here, because only the beginning and the end of long output are kept`,
     );
   }
 
@@ -184,7 +192,7 @@ export class JobLog {
   }
 
   private note(text: string): void {
-    this.push({ stream: "note", text });
+    this.push({ stream: "note", text, level: null, attempt: this.attemptShown, number: null });
     this.drawn();
   }
 

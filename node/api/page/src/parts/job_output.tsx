@@ -4,7 +4,7 @@ import { requestText } from "../api/client";
 import { readJob } from "../api/job";
 import type { ExactJob } from "../api/types";
 import { type Resource, useResource } from "../live/resource";
-import { LogView } from "./logview";
+import { LogView } from "./log/view";
 import { ErrorMessage } from "./widgets";
 
 const POLL_MS = 2_000;

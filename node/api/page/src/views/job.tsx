@@ -36,7 +36,7 @@ import {
 } from "../parts/widgets";
 import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
-import { LogView } from "../parts/logview";
+import { LogView } from "../parts/log/view";
 import { Timeline, where } from "../parts/timeline";
 import { Json, Result } from "../parts/values";
 import { textsOf, Warnings } from "../parts/warnings";

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../api/client";
-import type { GroupSubmitted, Job, Schedule } from "../api/types";
+import type { GroupSubmitted, Job, Schedule, WorkflowPage } from "../api/types";
 import { count, plural } from "../format";
 import { useResource } from "../live/resource";
 import { confirmed, done, showNotice } from "../parts/dialogs";
@@ -13,6 +13,7 @@ import { swap, where } from "../router";
 import { Details } from "./schedules/details";
 import { pathOf, ScheduleForm } from "./schedules/form";
 import { hrefOfRun, needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
+import { WorkflowTable } from "./workflows/table";
 
 /** The end of a run is no event of its schedule. */
 const POLL_MS = 5_000;
@@ -35,6 +36,9 @@ export function Schedules() {
     POLL_MS,
     { debounceMs: 1_000 },
   );
+  const workflows = useResource<WorkflowPage>("v1/workflows?consistency=local", ["schedule.", "reset"], POLL_MS, {
+    debounceMs: 1_000,
+  });
   if (value.value === null)
     return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
   if (edited.value !== null) {
@@ -46,17 +50,21 @@ export function Schedules() {
   }
   const all = value.value.schedules;
   const name = where.value.query.get("name") ?? "";
-  const rows = all.filter((row) => row.name.includes(name.trim().toLowerCase())).sort((a, b) => rank(a) - rank(b));
-  const troubled = all.filter(needsAttention).length;
+  const matches = (row: { name: string }) => row.name.includes(name.trim().toLowerCase());
+  const rows = all.filter(matches).sort((a, b) => rank(a) - rank(b));
+  const scheduled = workflows.value.value?.workflows.filter(hasSchedule) ?? [];
+  const workflowRows = scheduled.filter(matches);
+  const total = all.length + scheduled.length;
+  const troubled = [...all, ...scheduled].filter(needsAttention).length;
   return (
     <>
       <div class="bar">
         <p class="figure">
-          {all.length > 0 && plural(all.length, "schedule")}
+          {total > 0 && plural(total, "schedule")}
           {troubled > 0 && `, ${count(troubled)} ${troubled === 1 ? "needs" : "need"} attention`}
         </p>
         <div class="buttons">
-          {all.length > 0 && (
+          {total > 0 && (
             <input
               type="search"
               aria-label="Find a schedule"
@@ -75,12 +83,15 @@ export function Schedules() {
         </div>
       </div>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {all.length === 0 && (
+      {total === 0 && (
         <Empty title="No schedules yet">
-          <p>A schedule submits a job at the times of a cron expression, or at an interval.</p>
+          <p>
+            A schedule runs a job at regular times. Click <b>New schedule</b>, or import your cron jobs with{" "}
+            <code>relais import crontab</code>.
+          </p>
         </Empty>
       )}
-      {all.length > 0 && rows.length === 0 && <Empty title="No schedule has such a name" />}
+      {total > 0 && rows.length + workflowRows.length === 0 && <Empty title="No matching schedules" />}
       {rows.length > 0 && (
         <DataTable label="Schedules">
           <table class="schedules">
@@ -111,8 +122,19 @@ export function Schedules() {
           </button>
         </p>
       )}
+      {workflows.error.value && <ErrorMessage what={workflows.error.value} onAgain={workflows.again} />}
+      {workflowRows.length > 0 && (
+        <>
+          <h2 class="section">Scheduled workflows</h2>
+          <WorkflowTable label="Scheduled workflows" rows={workflowRows} onChange={workflows.again} />
+        </>
+      )}
     </>
   );
+}
+
+function hasSchedule({ on }: { on?: unknown }): boolean {
+  return Boolean((on as { schedule?: unknown } | null)?.schedule);
 }
 
 function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; onEdit: () => void }) {

@@ -1,27 +1,43 @@
 // What admins set up: the settings of the cluster, secrets, connections, channels, tokens and logins. Each has a tab.
 
+import { useSignal } from "@preact/signals";
+import { Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { requestJson } from "../api/client";
-import type { ChannelTest, Definition, Login, Token } from "../api/types";
+import { SETTING_DESCRIPTIONS } from "../api/schemas";
+import type { Definition, Login, Token } from "../api/types";
 import { useResource } from "../live/resource";
-import { confirmed, done } from "../parts/dialogs";
+import { confirmed, done, showNotice } from "../parts/dialogs";
 import { Ago, DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
 import { describeGrants, may, mayEverywhere, mayManage } from "../rights";
 import { hrefOf, where } from "../router";
+import { DefinitionForm, type DefinitionTab } from "./settings/form";
+import { test } from "./settings/tests";
 
 const POLL_MS = 10_000;
-/** The tabs, each with the command that creates such a thing. */
+/** The tabs, each with what it says while it is empty. */
 const TABS: Record<string, string> = {
-  cluster: "cluster set",
-  secrets: "secrets set",
-  connections: "connections set",
-  channels: "channels set",
-  tokens: "token create",
-  logins: "sign-on set",
+  cluster: "",
+  secrets: "A secret is a password or a key. Relais stores it encrypted, and masks it in output.",
+  connections: "A connection tells Relais how to reach a database or a file store.",
+  channels: "A channel is a destination for alerts, such as email or Slack.",
+  tokens: "Create one with `relais token create`.",
+  logins: "People appear here after they sign in. Set up single sign-on with `relais sign-on set`.",
 };
+const DEFINITION_TABS: DefinitionTab[] = ["secrets", "connections", "channels"];
 const ADMIN_TABS = ["tokens", "logins"];
 /** The fields of a definition that have a column of their own, or are not worth one. */
-const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_at", "last_used_by", "warnings"];
+const COMMON = [
+  "name",
+  "version",
+  "queues",
+  "nodes",
+  "updated_at",
+  "last_used_at",
+  "last_used_by",
+  "used_by",
+  "warnings",
+];
 
 /** The names of the columns, and the cells of each row. The first cell names the row, and the last one has its buttons. */
 type Table = [string[], ComponentChildren[][]];
@@ -45,9 +61,6 @@ export function Settings() {
         </ul>
       </nav>
       <Tab key={tab} tab={tab} />
-      <p class="note">
-        <code>relais {TABS[tab]} --help</code> explains how to set them.
-      </p>
     </>
   );
 }
@@ -62,7 +75,40 @@ function Tab({ tab }: { tab: string }) {
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value === null) return <Loading what={tab} />;
   const [columns, rows] = tableOf(tab, value, again);
-  if (rows.length === 0) return <Empty title={`No ${tab} yet`} />;
+  const creatable = may("admin") && DEFINITION_TABS.find((one) => one === tab);
+  return (
+    <>
+      {creatable && <NewButton tab={creatable} onChange={again} />}
+      {rows.length === 0 ? (
+        <Empty title={`No ${tab} yet`}>
+          <p>
+            <Prose text={TABS[tab] ?? ""} />
+          </p>
+        </Empty>
+      ) : (
+        <SettingsTable tab={tab} table={[columns, rows]} />
+      )}
+    </>
+  );
+}
+
+function NewButton({ tab, onChange }: { tab: DefinitionTab; onChange: () => void }) {
+  const isOpen = useSignal(false);
+  const close = () => {
+    isOpen.value = false;
+    onChange();
+  };
+  return (
+    <div class="bar end">
+      <button type="button" class="primary" onClick={() => (isOpen.value = true)}>
+        <Plus /> New {tab.slice(0, -1)}
+      </button>
+      {isOpen.value && <DefinitionForm tab={tab} onClose={close} />}
+    </div>
+  );
+}
+
+function SettingsTable({ tab, table: [columns, rows] }: { tab: string; table: Table }) {
   return (
     <DataTable label={`Table of ${tab}`}>
       <table>
@@ -133,7 +179,9 @@ function change(
       title: `${verb} ${name}?`,
       body: (
         <>
-          <p>{effect}</p>
+          <p>
+            <Prose text={effect} />
+          </p>
           {field}
         </>
       ),
@@ -152,10 +200,16 @@ function change(
 function ofCluster(settings: Record<string, unknown>, again: () => void): Table {
   const row = ([name, value]: [string, unknown]) => {
     const send = (text: string) => requestJson("v1/cluster/settings", { method: "PATCH", body: { [name]: text } });
+    const description = SETTING_DESCRIPTIONS[name] ?? "";
     return [
-      name,
+      <div key="name" class="setting">
+        {name}
+        <small>
+          <Prose text={description} />
+        </small>
+      </div>,
       String(value),
-      change("Change", name, "The change applies to all nodes at once.", send, again, {
+      change("Change", name, description, send, again, {
         type: "text",
         value: String(value),
       }),
@@ -209,20 +263,29 @@ function ofLogins(logins: Login[], again: () => void): Table {
   return [["Person", "Grants", "Expires"], logins.map(row)];
 }
 
+/** Writes the value of a field in words instead of JSON. */
+function describe(value: unknown): string {
+  if (Array.isArray(value)) return value.map(describe).join(", ");
+  if (typeof value !== "object" || value === null) return String(value);
+  return Object.entries(value)
+    .map(([field, inner]) => `${field} ${describe(inner)}`)
+    .join(" ");
+}
+
+function startTest(tab: string, definition: Definition): void {
+  showNotice(`Testing ${definition.name}…`);
+  void done(() => test(tab, definition));
+}
+
 function ofDefinitions(tab: string, all: Definition[], again: () => void): Table {
   const row = (one: Definition) => {
     const path = `v1/${tab}/${encodeURIComponent(one.name)}`;
     const own = Object.entries({ ...one.nodes, ...one }).filter(([field]) => !COMMON.includes(field));
     const fields = own.map(([field, value]) => (
       <span key={field} class="block">
-        {field}: {typeof value === "string" ? value : JSON.stringify(value)}
+        <span class="muted">{field}:</span> {describe(value)}
       </span>
     ));
-    const test = async () => {
-      const { error } = await requestJson<ChannelTest>(`${path}:test`, { method: "POST" });
-      if (error !== null) throw new Error(error);
-      return `${one.name} has taken a message.`;
-    };
     const warnings = one.warnings?.map(({ detail }) => (
       <small key={detail} class="field-error">
         <Prose text={detail} />
@@ -230,8 +293,8 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
     ));
     const actions = mayManage(one.queues) && (
       <>
-        {tab === "channels" && (
-          <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>
+        {tab !== "secrets" && (
+          <button type="button" aria-label={`Test ${one.name}`} onClick={() => startTest(tab, one)}>
             Test
           </button>
         )}
@@ -260,11 +323,12 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
         <small>version {one.version}</small>
         {warnings}
       </div>,
+      one.used_by?.map((user) => `${user.kind} ${user.name}`).join(", "),
       one.queues.join(", ") || "all",
       <Ago key="changed" at={one.updated_at} />,
       <Ago key="used" at={one.last_used_at} />,
       actions,
     ];
   };
-  return [["Name", "Details", "Queues", "Changed", "Last used"], all.map(row)];
+  return [["Name", "Details", "Used by", "Queues", "Changed", "Last used"], all.map(row)];
 }

@@ -3,13 +3,10 @@
 import type { Workflow, WorkflowPage } from "../api/types";
 import { count, plural } from "../format";
 import { useResource } from "../live/resource";
-import { Lacks } from "../parts/lacks";
-import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
-import { may } from "../rights";
-import { hrefOf, hrefOfWorkflow, setInQuery, where } from "../router";
-import { needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
-import { Links } from "./workflows/links";
-import { PauseButton, StartButton } from "./workflows/start";
+import { Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { hrefOf, setInQuery, where } from "../router";
+import { needsAttention } from "./schedules/runs";
+import { WorkflowTable } from "./workflows/table";
 
 const POLL_MS = 5_000;
 const IN_TROUBLE = "needs attention";
@@ -35,20 +32,15 @@ export function Workflows() {
   if (value.value === null)
     return error.value === null ? <Loading what="workflows" /> : <ErrorMessage what={error.value} onAgain={again} />;
 
-  // Schedules and plain copies have cursors, too, so the link is also there without a workflow.
-  const cursors = (
-    <a class="button" href={hrefOf("cursors")}>
-      Cursors
-    </a>
-  );
   const all = value.value.workflows;
   if (all.length === 0) {
     return (
       <Empty title="No workflows yet">
-        <p>
-          A workflow is a file with steps. <code>relais apply FILE</code> stores it.
+        <p>A workflow is a YAML file that lists steps. To create an example and deploy it, run:</p>
+        <pre>{"relais init my-project\nrelais apply my-project"}</pre>
+        <p class="note">
+          Looking for the <a href={hrefOf("cursors")}>cursors</a> of scheduled copies?
         </p>
-        <p>{cursors}</p>
       </Empty>
     );
   }
@@ -59,7 +51,11 @@ export function Workflows() {
     .toSorted((a, b) => Number(needsAttention(b)) - Number(needsAttention(a)));
   return (
     <>
-      <p class="ways">{cursors}</p>
+      <p class="ways">
+        <a class="button" href={hrefOf("cursors")}>
+          Cursors
+        </a>
+      </p>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <form class="filter" role="search" aria-label="Filter workflows" onSubmit={(event) => event.preventDefault()}>
         <label class="search">
@@ -79,33 +75,13 @@ export function Workflows() {
         </p>
       </form>
       {rows.length === 0 ? (
-        <Empty title="No workflow matches">
+        <Empty title="No matching workflows">
           <p>
             <a href={hrefOf("workflows")}>Show all workflows</a>
           </p>
         </Empty>
       ) : (
-        <DataTable label="Workflows">
-          <table class="schedules">
-            <thead>
-              <tr>
-                <th scope="col">Workflow</th>
-                <th scope="col">Status</th>
-                <th scope="col">Last runs</th>
-                <th scope="col">Last success</th>
-                <th scope="col">Next</th>
-                <th scope="col">
-                  <span class="offscreen">Actions</span>
-                </th>
-              </tr>
-            </thead>
-            <tbody>
-              {rows.map((row) => (
-                <Row key={row.name} row={row} onChange={again} />
-              ))}
-            </tbody>
-          </table>
-        </DataTable>
+        <WorkflowTable label="Workflows" rows={rows} onChange={again} />
       )}
     </>
   );
@@ -124,35 +100,5 @@ function Choice({ label, field, values }: { label: string; field: string; values
         ))}
       </select>
     </label>
-  );
-}
-
-function Row({ row, onChange }: { row: Workflow; onChange: () => void }) {
-  return (
-    <tr>
-      <th scope="row">
-        <a href={hrefOfWorkflow(row.name)}>{row.name}</a>
-        {row.project && <span class="count">{row.project}</span>}
-        <small>{row.description ?? row.times}</small>
-        <Links of={row} />
-      </th>
-      <td class="schedule-status">
-        <Badge word={row.status} tone={STATUS_TONE[row.status]} />
-        <Lacks of={row} />
-      </td>
-      <td class="schedule-runs">
-        <Strip row={{ ...row, runs: row.backfill_runs ?? row.runs }} href={hrefOfWorkflow(row.name)} />
-      </td>
-      <td class="when">
-        <Ago at={row.last_success_at} tick={POLL_MS} />
-      </td>
-      <td class="when">
-        <Ago at={row.next[0]} tick={POLL_MS} />
-      </td>
-      <td class="acts">
-        {may("run", ...(row.queues ?? [])) && <StartButton workflow={row.name} label="Start" />}
-        <PauseButton workflow={row} onChange={onChange} />
-      </td>
-    </tr>
   );
 }

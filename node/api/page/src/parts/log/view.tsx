@@ -1,246 +1,182 @@
-// The output of a job: followed, paused, searched, downloaded.
+// The output of a job, with the tools to follow, search and download it.
 
 import { useComputed, useSignal } from "@preact/signals";
-import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
-import { download } from "../api/download";
-import { JobLog, type LogLine, type LogState, type LogStream, shown } from "../live/log";
-import { bytes, count } from "../format";
-import { done } from "./dialogs";
+import { ChevronDown, ChevronUp, Clock, Download, Pause, Play, TextWrap, TriangleAlert } from "lucide-preact";
+import { useEffect, useMemo } from "preact/hooks";
+import { download } from "../../api/download";
+import { bytes, count } from "../../format";
+import { JobLog, type LogState, type LogStream } from "../../live/log";
+import { where } from "../../router";
+import { done } from "../dialogs";
+import { IconButton } from "../icon_button";
+import { type Goal, Lines } from "./lines";
 
-const LINE_PX = 20;
-const OVERSCAN = 20;
+const STREAMS: LogStream[] = ["merged", "stdout", "stderr"];
 const STATE_WORDS: Record<LogState, string> = {
   following: "Following the output",
   paused: "Paused",
   ended: "End of output",
-  broken: "The output can't be read",
+  broken: "Can't read the output",
 };
 
-interface LogOf {
+interface Props {
   job: string;
   attempts: number[];
 }
 
-export function LogView({ job, attempts }: LogOf) {
-  const attempt = useSignal<number | null>(null);
-  const stream = useSignal<LogStream>("merged");
+/** What a link to a line has put in the address. */
+function linkedPlace(): { attempt: number | null; stream: LogStream; line: number | null } {
+  const query = where.value.view === "job" ? where.value.query : new URLSearchParams();
+  const number = (name: string) => (/^[1-9]\d{0,8}$/.test(query.get(name) ?? "") ? Number(query.get(name)) : null);
+  const stream = STREAMS.find((one) => one === query.get("stream")) ?? "merged";
+  return { attempt: number("attempt"), stream, line: number("line") };
+}
+
+export function LogView({ job, attempts }: Props) {
+  const linked = linkedPlace();
+  const attempt = useSignal(linked.attempt);
+  const stream = useSignal(linked.stream);
+  const wraps = useSignal(true);
+  const showsTimes = useSignal(false);
+  const goal = useSignal<Goal | null>(null);
+
   const log = useMemo(() => new JobLog(job, attempt.value, stream.value), [job, attempt.value, stream.value]);
   useEffect(() => {
+    goal.value = null;
     log.start();
     return () => log.end();
   }, [log]);
-  const search = useSearch(log);
+
+  void log.turn.value;
+  const jumpTo = (place: number) => (goal.value = place < 0 ? null : { line: log.dropped + place });
+  const firstError = log.lines.findIndex((line) => line.level === "error");
+
+  const mayBeLinked = linked.line !== null && log.hasNumbers && stream.value === linked.stream;
+  const linkedLine = mayBeLinked
+    ? log.lines.findIndex((line) => line.number === linked.line && line.attempt === (linked.attempt ?? line.attempt))
+    : -1;
+  useEffect(() => {
+    if (linkedLine >= 0) jumpTo(linkedLine);
+  }, [log, linked.line, linkedLine >= 0]);
+
+  const needle = useSignal("");
   const state = log.state.value;
   return (
     <>
       <div class="log-tools">
-        {state === "following" && (
-          <button type="button" onClick={() => log.pause()}>
-            Pause
+        <Search key={`${attempt.value} ${stream.value}`} log={log} needle={needle} onJump={jumpTo} />
+        {firstError >= 0 && (
+          <button type="button" onClick={() => jumpTo(firstError)}>
+            <TriangleAlert /> First error
           </button>
         )}
-        {(state === "paused" || state === "broken") && (
-          <button type="button" class="primary" onClick={() => log.start()}>
-            Go on
-          </button>
-        )}
-        <label class="offscreen" for="log-search">
-          Search the output
-        </label>
-        <input
-          id="log-search"
-          type="search"
-          placeholder="Search the output"
-          value={search.text.value}
-          onInput={(event) => search.find(event.currentTarget.value)}
-          onKeyDown={(event) => {
-            if (event.key === "Enter") search.step(event.shiftKey ? -1 : 1);
-          }}
-        />
-        <button
-          type="button"
-          onClick={() => search.step(-1)}
-          disabled={search.hits.value.length === 0}
-          aria-label="Match before"
-        >
-          ↑
-        </button>
-        <button
-          type="button"
-          onClick={() => search.step(1)}
-          disabled={search.hits.value.length === 0}
-          aria-label="Next match"
-        >
-          ↓
-        </button>
-        <span class="muted" role="status">
-          {search.text.value !== "" &&
-            (search.hits.value.length === 0
-              ? "no match"
-              : `${search.at.value + 1} of ${count(search.hits.value.length)}`)}
-        </span>
         <span class="grow" />
-        <label class="inline">
-          Output
-          <select value={stream.value} onChange={(event) => (stream.value = event.currentTarget.value as LogStream)}>
-            <option value="merged">both</option>
-            <option value="stdout">stdout</option>
-            <option value="stderr">stderr</option>
-          </select>
-        </label>
+        <select
+          aria-label="Stream"
+          value={stream.value}
+          onChange={(event) => (stream.value = event.currentTarget.value as LogStream)}
+        >
+          {STREAMS.map((one) => (
+            <option key={one} value={one}>
+              {one === "merged" ? "All output" : one}
+            </option>
+          ))}
+        </select>
         {attempts.length > 1 && (
-          <label class="inline">
-            Attempt
-            <select
-              value={attempt.value ?? ""}
-              onChange={(event) =>
-                (attempt.value = event.currentTarget.value === "" ? null : Number(event.currentTarget.value))
-              }
-            >
-              <option value="">newest</option>
-              {attempts.map((one) => (
-                <option key={one} value={one}>
-                  {one}
-                </option>
-              ))}
-            </select>
-          </label>
+          <select
+            aria-label="Attempt"
+            value={attempt.value ?? ""}
+            onChange={(event) => (attempt.value = Number(event.currentTarget.value) || null)}
+          >
+            <option value="">Latest attempt</option>
+            {attempts.map((one) => (
+              <option key={one} value={one}>
+                Attempt {one}
+              </option>
+            ))}
+          </select>
         )}
-        <button type="button" onClick={() => void done(() => download(log.path(false), fileName(log)))}>
-          Download
-        </button>
+        <span class="tool-group">
+          {state === "following" && <IconButton icon={Pause} label="Pause" onClick={() => log.pause()} />}
+          {(state === "paused" || state === "broken") && (
+            <IconButton icon={Play} label="Resume" class="primary" onClick={() => log.start()} />
+          )}
+          <IconButton
+            icon={TextWrap}
+            label="Wrap lines"
+            pressed={wraps.value}
+            onClick={() => (wraps.value = !wraps.value)}
+          />
+          <IconButton
+            icon={Clock}
+            label="Show timestamps"
+            pressed={showsTimes.value}
+            onClick={() => (showsTimes.value = !showsTimes.value)}
+          />
+          <IconButton
+            icon={Download}
+            label="Download"
+            onClick={() => void done(() => download(log.path(false), fileName(log)))}
+          />
+        </span>
       </div>
-      <Lines log={log} goal={search.goal.value} needle={search.text.value} />
+      <Lines log={log} goal={goal.value} needle={needle.value} wraps={wraps.value} showsTimes={showsTimes.value} />
       <p class="note" id="log-state" data-state={state}>
         <span role="status">{STATE_WORDS[state]}</span>
-        {log.error.value && `; ${log.error.value}`}
-        {log.isCut && "; the output before this is only in the download"}
-        {log.missing.value > 0 && `; ${bytes(log.missing.value)} from the middle are no longer stored`}
+        {log.error.value && `: ${log.error.value}`}
+        {log.isCut && ". Download it to see the earlier lines"}
+        {log.missing.value > 0 && `. ${bytes(log.missing.value)} from the middle are no longer stored`}
       </p>
     </>
   );
 }
 
-function useSearch(log: JobLog) {
-  const text = useSignal("");
-  const at = useSignal(0);
-  const goal = useSignal<{ line: number; turn: number } | null>(null);
-  const hits = useComputed(() => {
+interface SearchProps {
+  log: JobLog;
+  needle: { value: string };
+  /** Gets the position of a line, or -1 if nothing matches. */
+  onJump: (place: number) => void;
+}
+
+function Search({ log, needle, onJump }: SearchProps) {
+  const current = useSignal(0);
+  const matches = useComputed(() => {
     void log.turn.value;
-    const needle = text.value.toLowerCase();
-    if (needle === "") return [];
-    const found: number[] = [];
-    log.lines.forEach((line, place) => {
-      if (line.text.toLowerCase().includes(needle)) found.push(place);
-    });
-    return found;
+    const wanted = needle.value.toLowerCase();
+    if (wanted === "") return [];
+    return log.lines.flatMap((line, place) => (line.text.toLowerCase().includes(wanted) ? [place] : []));
   });
-  const show = (place: number) => {
-    at.value = place;
-    const line = hits.value[place];
-    if (line !== undefined) goal.value = { line, turn: performance.now() };
-  };
-  return {
-    text,
-    at,
-    goal,
-    hits,
-    find: (needle: string) => {
-      text.value = needle;
-      show(0);
-    },
-    step: (by: number) => {
-      const all = hits.value.length;
-      if (all > 0) show((at.value + by + all) % all);
-    },
-  };
-}
 
-function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn: number } | null; needle: string }) {
-  const box = useRef<HTMLDivElement>(null);
-  const sticks = useRef(true);
-  const lastTop = useRef(0);
-  const first = useSignal(0);
-  const turn = log.turn.value;
-  const lines = log.lines;
-  const look = () => {
-    const element = box.current;
-    if (element === null) return;
-    first.value = Math.max(0, Math.floor(element.scrollTop / LINE_PX) - OVERSCAN);
-    const isAtEnd = element.scrollHeight - element.scrollTop - element.clientHeight < LINE_PX * 1.5;
-    // The event of a scroll comes a frame late, when there may be more lines. So only scrolling up stops the following.
-    sticks.current = isAtEnd || (sticks.current && element.scrollTop >= lastTop.current);
-    lastTop.current = element.scrollTop;
+  const total = matches.value.length;
+  const show = (match: number) => {
+    current.value = match;
+    onJump(matches.value[match] ?? -1);
   };
-  // In the same step as the drawing: when old lines are dropped, the browser scrolls up, which must not pass for the reader.
-  useLayoutEffect(() => {
-    // New lines must not scroll a match out of sight.
-    const showsMatch = goal !== null && needle !== "";
-    if (!sticks.current || showsMatch || box.current === null) return;
-    box.current.scrollTop = box.current.scrollHeight;
-    look();
-  }, [turn, lines.length]);
-  useEffect(() => {
-    const element = box.current;
-    if (goal === null || element === null) return;
-    element.scrollTop = Math.max(0, goal.line * LINE_PX - element.clientHeight / 2);
-  }, [goal]);
-  const end = Math.min(lines.length, first.value + 40 + 2 * OVERSCAN);
-  const places: number[] = [];
-  for (let place = first.value; place < end; place += 1) places.push(place);
+  const step = (by: number) => total > 0 && show((current.value + by + total) % total);
   return (
-    <div class="log" role="region" aria-label="Lines of output" tabIndex={0} ref={box} onScroll={look}>
-      {lines.length === 0 && <p class="muted">{log.state.value === "ended" ? "It wrote nothing." : "Nothing yet."}</p>}
-      <div class="log-lines" style={{ height: `${lines.length * LINE_PX}px`, minWidth: `${log.longest}ch` }}>
-        {places.map((place) => (
-          <Line
-            key={place + log.dropped}
-            line={lines[place]}
-            place={place}
-            isGoal={goal?.line === place}
-            needle={needle}
-          />
-        ))}
-      </div>
-    </div>
-  );
-}
-
-function Line({
-  line,
-  place,
-  isGoal,
-  needle,
-}: {
-  line: LogLine | undefined;
-  place: number;
-  isGoal: boolean;
-  needle: string;
-}) {
-  if (line === undefined) return null;
-  return (
-    <div
-      class={`log-line ${line.stream}${isGoal ? " goal" : ""}`}
-      style={{ transform: `translateY(${place * LINE_PX}px)` }}
-    >
-      {line.stream === "stderr" && <span class="offscreen">stderr: </span>}
-      {marked(shown(line.text), needle)}
-    </div>
-  );
-}
-
-function marked(text: string, needle: string) {
-  const at = needle === "" ? -1 : text.toLowerCase().indexOf(needle.toLowerCase());
-  if (at < 0) return text;
-  return (
-    <>
-      {text.slice(0, at)}
-      <mark>{text.slice(at, at + needle.length)}</mark>
-      {text.slice(at + needle.length)}
-    </>
+    <span class="tool-group log-search">
+      <input
+        id="log-search"
+        type="search"
+        aria-label="Search the output"
+        placeholder="Search the output"
+        value={needle.value}
+        onInput={(event) => {
+          needle.value = event.currentTarget.value;
+          show(0);
+        }}
+        onKeyDown={(event) => event.key === "Enter" && step(event.shiftKey ? -1 : 1)}
+      />
+      {total > 1 && <IconButton icon={ChevronUp} label="Previous match" onClick={() => step(-1)} />}
+      {total > 1 && <IconButton icon={ChevronDown} label="Next match" onClick={() => step(1)} />}
+      <span class="muted" role="status">
+        {needle.value !== "" && (total === 0 ? "No matches" : `${current.value + 1} of ${count(total)}`)}
+      </span>
+    </span>
   );
 }
 
 function fileName(log: JobLog): string {
-  return `${log.job}${log.attempt === null ? "" : `.${log.attempt}`}${log.stream === "merged" ? "" : `.${log.stream}`}.log`;
+  const attempt = log.attempt === null ? "" : `.${log.attempt}`;
+  return `${log.job}${attempt}${log.stream === "merged" ? "" : `.${log.stream}`}.log`;
 }

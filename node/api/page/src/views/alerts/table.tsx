@@ -1,13 +1,16 @@
 // Alerts as a table: the work, the cause, the age and one action, grouped by workflow.
 
 import { useSignal } from "@preact/signals";
-import type { Alert } from "../../api/types";
+import { requestJson } from "../../api/client";
+import type { Alert, WorkflowRun } from "../../api/types";
 import { count, gist } from "../../format";
-import { shown as shownLine } from "../../live/log";
 import { useResource } from "../../live/resource";
+import { done } from "../../parts/dialogs";
 import { Ago, Badge, DataTable, Prose } from "../../parts/widgets";
-import { may, mayEverywhere } from "../../rights";
+import { may, mayAnswer, mayEverywhere } from "../../rights";
+import { answer } from "../workflows/answer";
 import { dismiss, dismissGroup, inWords, silence } from "./actions";
+import { readErrorLine } from "./cause";
 import { hrefOfAlert, hrefOfGroup } from "./links";
 
 const TICK_MS = 5_000;
@@ -87,10 +90,28 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
 }
 
 /** An exit code is seldom the cause. A list of alerts has no output, so each one is read by itself. */
-function LastLine({ id }: { id: string }) {
-  const output = useResource<Alert>(`v1/alerts/${id}?consistency=local`, [], OUTPUT_POLL_MS).value.value?.output ?? "";
-  const line = shownLine(output.trim().split("\n").at(-1) ?? "");
-  return line === "" ? null : <small class="mono call">{line}</small>;
+function ErrorLine({ id }: { id: string }) {
+  const line = useResource(`v1/alerts/${id}?consistency=local`, [], OUTPUT_POLL_MS, { read: readErrorLine }).value
+    .value;
+  return line ? <small class="mono call">{line}</small> : null;
+}
+
+function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void }) {
+  const { work, whole, step, queue, summary } = alert;
+  if (work !== "approval" || !whole || !step || !may("run", ...(queue ? [queue] : []))) return null;
+
+  const ask = async () => {
+    const run = await requestJson<WorkflowRun>(`v1/runs/${whole}?without_results=true`);
+    const approval = run.steps[step]?.approval;
+    if (approval && !mayAnswer(approval)) throw new Error("Somebody else must answer this step.");
+    answer(run, step, "Approve", onChange);
+    return null;
+  };
+  return (
+    <button type="button" class="primary" aria-label={`Approve: ${summary}`} onClick={() => void done(ask)}>
+      Approve
+    </button>
+  );
 }
 
 function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: boolean }) {
@@ -116,13 +137,14 @@ function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: bo
               <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />{" "}
               <Prose text={gist(alert.error)} />
             </div>
-            {isNearTop && at < rowsMax && alert.event === "failed" && <LastLine key={alert.count} id={alert.id} />}
+            {isNearTop && at < rowsMax && alert.event === "failed" && <ErrorLine key={alert.count} id={alert.id} />}
           </td>
           <td class="when">
             <Ago at={alert.since} tick={TICK_MS} />
             {alert.count > 1 && <small>{count(alert.count)} times</small>}
           </td>
           <td class="acts">
+            <ApproveButton alert={alert} onChange={onChange} />
             {mayChange(alert) && (
               <button
                 type="button"

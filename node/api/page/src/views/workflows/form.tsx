@@ -5,6 +5,7 @@ import { errorText, requestJson } from "../../api/client";
 import type { ParamSpec, WorkflowRun } from "../../api/types";
 import { ErrorMessage } from "../../parts/widgets";
 import { go, hrefOfWorkflowRun } from "../../router";
+import type { Clock } from "./history";
 
 function isNumber({ type }: ParamSpec): boolean {
   return type === "integer" || type === "number";
@@ -132,9 +133,11 @@ export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Re
 export function RunForm({
   path,
   params,
+  clock,
   onCancel,
 }: {
   path: string;
+  clock: Clock;
   params: Record<string, ParamSpec>;
   onCancel?: () => void;
 }) {
@@ -142,11 +145,13 @@ export function RunForm({
   const isBusy = useSignal(false);
   const start = async (form: HTMLFormElement) => {
     const given = new FormData(form);
+    // No parameter's name begins with a colon.
+    const date = String(given.get(":date"));
     isBusy.value = true;
     try {
       const run = await requestJson<WorkflowRun>(`${path}:run`, {
         method: "POST",
-        body: { params: valuesOf(params, given) },
+        body: { params: valuesOf(params, given), time: date === "" ? undefined : clock.startOf(date) },
       });
       go(hrefOfWorkflowRun(run.id));
     } catch (thrown) {
@@ -167,6 +172,13 @@ export function RunForm({
         {Object.entries(params).map(([name, param]) => (
           <Field key={name} name={name} param={param} />
         ))}
+        <label>
+          <span>
+            Run date <span class="muted">(optional)</span>
+          </span>
+          <input name=":date" type="date" min="1970-01-02" max="9999-12-30" />
+          <small>In {clock.zone}. Leave it empty to use the current time.</small>
+        </label>
       </div>
       <div class="buttons">
         {onCancel && (

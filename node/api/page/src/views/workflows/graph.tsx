@@ -1,7 +1,9 @@
 // The steps of a run or of a workflow as a graph that can be zoomed, moved and turned.
 
 import { useSignal } from "@preact/signals";
+import { Maximize, RotateCw, ZoomIn, ZoomOut } from "lucide-preact";
 import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
+import { IconButton } from "../../parts/icon_button";
 import { toneOf } from "../../parts/widgets";
 import { BOX_HEIGHT, type Drawing, isBetterSideways, NAME_CHARS, place } from "./layout";
 import { useSize } from "./size";
@@ -10,7 +12,7 @@ import { type Box, signOf } from "./steps";
 const ZOOM_STEP = 1.25;
 const ZOOM_MAX = 2.5;
 /** A graph that would have to be smaller begins at this size, around the chosen step. */
-const ZOOM_READABLE = 0.7;
+const ZOOM_READABLE = 0.4;
 /** In pixels. */
 const SCROLLBAR = 18;
 
@@ -75,19 +77,11 @@ export function Graph({ version, ...props }: Props & { version: string }) {
 
   const tools = (
     <div class="buttons graph-tools">
-      <button type="button" aria-label="Zoom out" onClick={() => zoomBy(1 / ZOOM_STEP)}>
-        −
-      </button>
-      <span class="figure">{Math.round(zoom * 100)} %</span>
-      <button type="button" aria-label="Zoom in" onClick={() => zoomBy(ZOOM_STEP)}>
-        +
-      </button>
-      <button type="button" onClick={() => (wanted.value = fitting)}>
-        Fit
-      </button>
-      <button type="button" onClick={turn}>
-        Turn
-      </button>
+      <IconButton icon={ZoomOut} label="Zoom out" onClick={() => zoomBy(1 / ZOOM_STEP)} />
+      <span class="figure">{Math.round(zoom * 100)}%</span>
+      <IconButton icon={ZoomIn} label="Zoom in" onClick={() => zoomBy(ZOOM_STEP)} />
+      <IconButton icon={Maximize} label="Fit" onClick={() => (wanted.value = fitting)} />
+      <IconButton icon={RotateCw} label="Rotate" onClick={turn} />
     </div>
   );
   return (
@@ -104,10 +98,13 @@ export function Graph({ version, ...props }: Props & { version: string }) {
         {room > 0 && <Picture {...props} drawing={drawing} zoom={zoom} />}
       </div>
       <div class="ends">
-        <small>
-          {zoom > fitting && "Drag to see the rest. "}
-          {drawing.edges.some((edge) => edge.condition !== "succeeded") &&
-            "A dashed edge has another condition than success."}
+        <small class="edge-legend">
+          {drawing.edges.some((edge) => edge.condition !== "succeeded") && (
+            <>
+              <span>after success</span>
+              <span class="other">other condition</span>
+            </>
+          )}
         </small>
         {tools}
       </div>

@@ -76,6 +76,14 @@ export class Clock {
   date(time: string | number): string {
     return this.minute(time).slice(0, 10);
   }
+
+  /** Returns the first moment of a date, which isn't midnight where the clocks skip it. */
+  startOf(date: string): string {
+    const quarterHourMs = DAY_MS / 96;
+    let time = Date.parse(date) - DAY_MS;
+    while (this.date(time) < date) time += quarterHourMs;
+    return new Date(time).toISOString();
+  }
 }
 
 /** The time of a run as the command line and alerts show it. During an upgrade, a node of 0.7.0 tells only the time in UTC. */

@@ -6,6 +6,7 @@ import type { ParamSpec, Workflow } from "../../api/types";
 import { Dialog, done } from "../../parts/dialogs";
 import { may } from "../../rights";
 import { RunForm } from "./form";
+import { Clock } from "./history";
 
 interface Props {
   workflow: string;
@@ -19,8 +20,8 @@ function pathOf(workflow: string): string {
 }
 
 export function StartButton({ workflow, label, values = {} }: Props) {
-  const params = useSignal<Record<string, ParamSpec> | null>(null);
-  const close = () => (params.value = null);
+  const form = useSignal<{ params: Record<string, ParamSpec>; clock: Clock } | null>(null);
+  const close = () => (form.value = null);
 
   const open = () =>
     done(async () => {
@@ -30,7 +31,7 @@ export function StartButton({ workflow, label, values = {} }: Props) {
         name,
         { ...param, default: earlier.get(name) ?? param.default },
       ]);
-      params.value = Object.fromEntries(filled);
+      form.value = { params: Object.fromEntries(filled), clock: new Clock(newest) };
       return null;
     });
 
@@ -39,10 +40,10 @@ export function StartButton({ workflow, label, values = {} }: Props) {
       <button type="button" aria-label={`${label}: ${workflow}`} onClick={open}>
         {label}
       </button>
-      {params.value !== null && (
+      {form.value !== null && (
         <Dialog title={`Start ${workflow}?`} onClose={close}>
-          <p class="dialog-body">This starts a new run of the newest version, for the current time.</p>
-          <RunForm path={pathOf(workflow)} params={params.value} onCancel={close} />
+          <p class="dialog-body">This starts a new run of the latest version.</p>
+          <RunForm path={pathOf(workflow)} {...form.value} onCancel={close} />
         </Dialog>
       )}
     </>

@@ -1,9 +1,7 @@
 // One step of a run: why it ended as it did, its output, result and files, and what a person can do about it.
 
-import { requestJson } from "../../api/client";
 import { type Attempt, ENDED, type RunStep, type WorkflowRun } from "../../api/types";
 import { bytes, count, moment, plural, span } from "../../format";
-import { confirmed } from "../../parts/dialogs";
 import { OutputOf, useJobOnly } from "../../parts/job_output";
 import { where } from "../../parts/timeline";
 import { Result } from "../../parts/values";
@@ -11,34 +9,12 @@ import { Badge, ErrorMessage, Prose } from "../../parts/widgets";
 import { may, mayAnswer } from "../../rights";
 import { hrefOf, hrefOfJob } from "../../router";
 import { startNow } from "../job/waiting";
+import { answer } from "./answer";
 import { Children } from "./children";
 import { continueRun } from "./continue";
 import { KeptFiles } from "./kept_files";
 import { canBeMarked, markDone } from "./mark";
 import { stateOf } from "./steps";
-
-function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onChange: () => void): void {
-  let comment = "";
-  confirmed({
-    title: `${verb} ${name}?`,
-    body: (
-      <>
-        <p>{run.steps[name]?.approval?.text}</p>
-        <label>
-          Comment (optional)
-          <input maxLength={500} onInput={(event) => (comment = event.currentTarget.value)} />
-        </label>
-      </>
-    ),
-    verb: `${verb} it`,
-    danger: verb === "Reject",
-    act: async () => {
-      await requestJson(`v1/runs/${run.id}:${verb.toLowerCase()}`, { method: "POST", body: { step: name, comment } });
-      onChange();
-      return `${name} is ${verb === "Approve" ? "approved" : "rejected"}.`;
-    },
-  });
-}
 
 interface Props {
   run: WorkflowRun;

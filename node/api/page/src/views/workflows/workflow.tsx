@@ -10,14 +10,13 @@ import { STATUS_TONE } from "../schedules/runs";
 import { BackfillForm } from "./backfill";
 import { Calendar } from "./calendar";
 import { CursorsView } from "./cursors";
-import { Graph } from "./graph";
 import { Grid } from "./grid";
 import { hrefOfTab } from "./history";
 import { Links } from "./links";
+import { Plan } from "./plan";
 import { RunsView } from "./runs";
 import { Versions } from "./source";
 import { PauseButton, StartButton } from "./start";
-import { plannedSteps } from "./steps";
 import { Trends } from "./trends";
 
 const POLL_MS = 3_000;
@@ -87,11 +86,7 @@ export function WorkflowView({ name }: { name: string }) {
           ))}
         </ul>
       </nav>
-      {tab === "graph" && (
-        <div class="panel plan">
-          <Graph steps={plannedSteps(workflow)} version={workflow.version} />
-        </div>
-      )}
+      {tab === "graph" && <Plan workflow={workflow} />}
       {tab === "grid" && <Grid workflow={workflow} />}
       {tab === "runs" && <RunsView workflow={name} />}
       {tab === "calendar" && <Calendar workflow={workflow} />}

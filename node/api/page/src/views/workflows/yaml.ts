@@ -40,3 +40,27 @@ function nested(json: string, indent: string): string {
 export function yamlOf(json: string): string {
   return nested(json, "").trimStart();
 }
+
+/** Changes the JSON text of each member of an object. */
+function withMembers(json: string, change: (value: string, name: string) => string): string {
+  return `{${[...members(json)].map(([name, value]) => `${JSON.stringify(name)}:${change(value, name)}`).join(",")}}`;
+}
+
+/** A stored step has the size and the hash of each file, where its author wrote only the path. */
+function withPaths(step: string): string {
+  const pathOf = (file: string) => members(file).get("path") ?? file;
+  return withMembers(step, (value, name) => (name === "files" ? `[${items(value).map(pathOf).join(",")}]` : value));
+}
+
+export function yamlOfStep(json: string): string {
+  return yamlOf(withPaths(json));
+}
+
+export function yamlOfWorkflow(json: string): string {
+  return yamlOf(
+    withMembers(json, (value, name) => {
+      if (name === "steps") return withMembers(value, withPaths);
+      return name === "defaults" ? withPaths(value) : value;
+    }),
+  );
+}

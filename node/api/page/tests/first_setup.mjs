@@ -1,0 +1,118 @@
+// A new cluster is set up in the browser alone: a secret, a connection and a channel. Then a workflow is read, started for a past
+// date and approved.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { ask, axe, harmless, quiet } from "./common.mjs";
+
+const WORKFLOW = {
+  on: { schedule: { cron: "0 3 1 1 *", time_zone: "Asia/Kolkata" } },
+  steps: {
+    build: { files: [{ path: "build.sh", content: "# <b>Builds</b> it\necho built\n" }], command: ["sh", "build.sh"] },
+    check: { needs: ["build"], approval: "Publish ${{ run.date }}?" },
+  },
+};
+
+async function definitions({ page, open, click, shoot }, directory, receiverUrl) {
+  const dialog = page.getByRole("dialog");
+  const field = (label) => dialog.getByLabel(new RegExp(`^${label}`));
+
+  await open("/settings?tab=secrets");
+  await click("New secret");
+  await field("Name").fill("signing");
+  await field("Value").fill("a key that is long enough\n");
+  await click("Save");
+  await page.getByRole("rowheader", { name: "signing" }).waitFor();
+
+  await open("/settings?tab=connections");
+  await click("New connection");
+  await shoot("new-connection");
+  await field("Name").fill("share");
+  await field("Type").selectOption("Directory");
+  await field("Path").fill(`${directory}/missing`);
+  await click("Save and test");
+  await dialog.getByText("share failed on 1 of 1 node").waitFor();
+  await field("Path").fill(directory);
+  await click("Save and test");
+  await dialog.getByText("share works on 1 node").waitFor();
+  await click("Close");
+
+  await click("New connection");
+  await field("Name").fill("share");
+  await field("Type").selectOption("Directory");
+  await field("Path").fill("/elsewhere");
+  await click("Save");
+  await dialog.getByText("already exists").waitFor();
+  await click("Cancel");
+
+  await open("/settings?tab=channels");
+  await click("New channel");
+  await field("Name").fill("ops");
+  await field("Type").selectOption("Webhook");
+  await field("URL").fill(receiverUrl);
+  await click("Save and test");
+  await dialog.getByText("Sent a test message to ops").waitFor();
+}
+
+async function workflow({ page, open, click, shoot }) {
+  await open("/schedules");
+  await page.getByRole("link", { name: "release", exact: true }).click();
+  await page.getByRole("button", { name: /^check / }).click();
+  await page.getByLabel("Definition of check").getByText("Publish").waitFor();
+  await shoot("plan");
+
+  await page.getByRole("link", { name: "source" }).click();
+  await page.getByLabel("The definition").waitFor();
+  assert.match(await page.innerText(".source"), /files: \[build\.sh\]/);
+  await page.getByLabel("File").selectOption("build.sh");
+  await page.locator(".source .hljs-comment", { hasText: "<b>Builds</b>" }).waitFor();
+  await shoot("source-file");
+
+  await click("Start: release");
+  await page.getByLabel("Run date").fill("2024-03-15");
+  await click("Start");
+  await page.locator("#run-state").waitFor();
+  const id = new URL(page.url()).pathname.split("/").at(-1);
+
+  await open("/alerts");
+  await page.getByRole("button", { name: /^Approve: / }).click();
+  await page.getByRole("dialog").getByText("Publish 2024-03-15?").waitFor();
+  await click("Approve it");
+  return id;
+}
+
+export async function firstSetup(given) {
+  const [node] = given.nodes;
+  let messages = 0;
+  const receiver = createServer((_, response) => {
+    messages += 1;
+    response.end();
+  }).listen(0, "127.0.0.1");
+  await once(receiver, "listening");
+
+  const { context, seen } = await given.watched();
+  const page = await context.newPage();
+  const tools = {
+    page,
+    open: (path) => page.goto(new URL(path, node.url).href),
+    click: (name) => page.getByRole("button", { name, exact: true }).click(),
+    shoot: async (name) => {
+      await axe(page, name);
+      await page.screenshot({ path: `${given.out}/${name}.png` });
+    },
+  };
+
+  await definitions(tools, given.out, `http://127.0.0.1:${receiver.address().port}/`);
+  assert.equal(messages, 1);
+  assert.equal((await ask(node, "/v1/connections/share")).path, given.out);
+  assert.deepEqual((await ask(node, "/v1/alerts")).alerts, [], "the failed test has alerted nobody");
+
+  await ask(node, "/v1/workflows/release", { method: "PUT", body: WORKFLOW });
+  const run = await ask(node, `/v1/runs/${await workflow(tools)}?wait=60s`);
+  assert.deepEqual([run.state, run.time], ["succeeded", "2024-03-14T18:30:00.000Z"]);
+
+  harmless();
+  quiet(seen);
+  receiver.close();
+  await context.close();
+}
