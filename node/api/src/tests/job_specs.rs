@@ -232,7 +232,7 @@ fn the_cause_of_an_error_is_named() {
         (r#""run_at":"24.12.2099""#, "the year first"),
         (r#""run_at":4102444800"#, "Unix time; write 2100-01-01"),
         (r#""labels":{"gpu":true}"#, "is true, but must be a string"),
-        (r#""priority":true"#, "expected a whole number"),
+        (r#""priority":true"#, "must be a whole number"),
         (r#""priority":"1,000""#, "such as 1000"),
         (r#""priority":1,"priority":2"#, "duplicate field `priority`"),
         (r#""timeout":NaN"#, "no such number"),

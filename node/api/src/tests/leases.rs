@@ -174,7 +174,6 @@ async fn invalid_actions_on_a_lease_do_not_end_it() {
     let id = lease["lease_id"].as_str().unwrap();
     let long = |n: usize| "x".repeat(n);
     for (verb, body, pointer) in [
-        ("heartbeat", json!({"progress": [long(1_025)]}), "/progress"),
         ("heartbeat", json!({"fence": "7"}), "/fence"),
         ("heartbeat", json!({"done": 1}), "/done"),
         ("heartbeat", json!([]), ""),

@@ -10,7 +10,7 @@ import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 
 const highlighter = createLowlight({ bash, json, python, sql, yaml });
-/** Highlighting a longer text would freeze the page. */
+/** Highlighting a longer text would freeze the browser. */
 const HIGHLIGHTED_CHARS_MAX = 100_000;
 
 type Token = ReturnType<typeof highlighter.highlight>["children"][number];
