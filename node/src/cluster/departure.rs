@@ -151,7 +151,9 @@ impl Departure {
     /// Returns whether another node could take over an instance. If the whole cluster is stopping, taking turns gains nothing.
     fn has_staying_peer(&self) -> bool {
         let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
-        self.node.ledger.read().nodes().any(|row| row.id != self.node.id && stays(row.node_state))
+        // A node without a vote may have no ledger, and so can't know.
+        !self.node.election.view().is_voter
+            || self.node.ledger.read().nodes().any(|row| row.id != self.node.id && stays(row.node_state))
     }
 
     /// Kills the running jobs and leaves the cluster. Returns when the dispatcher has confirmed it, or can't.

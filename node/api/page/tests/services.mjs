@@ -26,6 +26,10 @@ export async function services(given) {
     const { context, seen } = await given.watched(options);
     const page = await context.newPage();
     const click = (name) => page.getByRole("button", { name, exact: true }).click();
+    const openFromMenu = async (name) => {
+      if (look === "narrow") await page.getByRole("button", { name: "Menu" }).click();
+      await page.getByRole("link", { name, exact: true }).click();
+    };
     const hasStatus = (name, status) =>
       page.locator(`#service-${name} .schedule-status`).getByText(status, { exact: true }).waitFor();
     await deploy({ env: { LOOK: look } });
@@ -34,8 +38,7 @@ export async function services(given) {
     // After a while the service has an alert, whose row takes the place of its line.
     await page.locator('[aria-labelledby=attention] a[href="/services/trainer"]').first().click();
     await page.locator("#service-state[data-state=down]").waitFor();
-    if (look === "narrow") await page.getByRole("button", { name: "Menu" }).click();
-    await page.getByRole("link", { name: "Services", exact: true }).click();
+    await openFromMenu("Services");
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
     assert.match(await page.locator("#service-trainer").innerText(), /gpu/);
     await page.getByText("has failed and was rolled back").waitFor();
@@ -60,7 +63,7 @@ export async function services(given) {
     await click("Start it");
     await page.locator("#service-state[data-state=healthy]").waitFor();
     await ask(node, "/v1/leases", { method: "POST", body: { worker: "mail-1", tasks: ["mail.send"] } });
-    await page.getByRole("link", { name: "Nodes", exact: true }).click();
+    await openFromMenu("Nodes");
     await page.getByRole("row", { name: /mail-1.*mail\.send/ }).waitFor();
     await page.screenshot({ path: `${given.out}/workers-${look}.png`, fullPage: true });
     quiet(seen);
