@@ -148,7 +148,7 @@ impl Departure {
         }
     }
 
-    /// Returns whether another node could take over an instance. If the whole cluster is stopping, taking turns gains nothing.
+    /// Returns whether another node could take over an instance. If the whole cluster is stopping, waiting gains nothing.
     fn has_staying_peer(&self) -> bool {
         let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
         // A node without a vote may have no ledger, and so can't know.

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 pub(super) struct OtherObject {
     kind: &'static str,
     name: String,
-    /// Whether it can still start work by itself: a service, or a schedule or a workflow with triggers that isn't paused.
+    /// Whether it can still start work automatically: a service, or a schedule or a workflow with triggers that isn't paused.
     is_active: bool,
 }
 

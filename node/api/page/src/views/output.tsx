@@ -8,6 +8,7 @@ import { plural, shortId } from "../format";
 import { Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
 import { hrefOfJob, setInQuery } from "../router";
 import { asked, Filter, query, Ways } from "./jobs/filter";
+import { marked } from "../parts/marked";
 
 const SCOPES = ["workflow", "run"];
 const UNSEARCHED_SHOWN = 100;
@@ -170,18 +171,6 @@ function Lines({ lines, needle }: { lines: LogMatch[]; needle: string }) {
         </p>
       ))}
     </li>
-  );
-}
-
-function marked(text: string, needle: string) {
-  const at = needle === "" ? -1 : text.toLowerCase().indexOf(needle.toLowerCase());
-  if (at < 0) return text;
-  return (
-    <>
-      {text.slice(0, at)}
-      <mark>{text.slice(at, at + needle.length)}</mark>
-      {text.slice(at + needle.length)}
-    </>
   );
 }
 

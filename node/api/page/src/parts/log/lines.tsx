@@ -1,4 +1,4 @@
-// The scrolling lines of a log. Only a few blocks of lines are in the document, and spacers stand in for the rest. Wrapped lines
+// The scrolling lines of a log. Only a few blocks of lines are in the document, and spacers fill the rest. Wrapped lines
 // differ in height, so each block is measured when it is drawn.
 
 import { useSignal } from "@preact/signals";
@@ -7,6 +7,7 @@ import { instant, moment } from "../../format";
 import type { JobLog, LogLine } from "../../live/log";
 import { piecesOf } from "../../live/log_text";
 import { hrefOfJob } from "../../router";
+import { marked } from "../marked";
 
 const LINE_PX = 20;
 /** A log drops its oldest lines in multiples of this. */
@@ -150,17 +151,5 @@ function Line({ log, line, isGoal, needle, showsTime }: LineProps) {
         ))}
       </span>
     </div>
-  );
-}
-
-function marked(text: string, needle: string) {
-  const at = needle === "" ? -1 : text.toLowerCase().indexOf(needle.toLowerCase());
-  if (at < 0) return text;
-  return (
-    <>
-      {text.slice(0, at)}
-      <mark>{text.slice(at, at + needle.length)}</mark>
-      {text.slice(at + needle.length)}
-    </>
   );
 }
