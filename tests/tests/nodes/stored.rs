@@ -181,6 +181,10 @@ impl Opened {
                     let alerts = answer["alerts"].as_array_mut().expect("alerts");
                     alerts.retain(|alert| alert["subject"] != "service" || alert["error"] != "the cluster is paused");
                 }
+                // Reminders also fall due during the pause, and are queued behind the stored messages.
+                if let Some(stored) = shown["undelivered"].as_array() {
+                    answer["undelivered"].as_array_mut().expect("messages").truncate(stored.len());
+                }
                 // A restore can end a run at any moment, which changes the command again.
                 found = difference(&answer, &self.with_working_commands(shown));
                 found.is_none().then_some(())
