@@ -153,6 +153,20 @@ fn a_test_says_why_a_channel_does_not_work() {
 }
 
 #[test]
+fn a_message_about_a_failed_run_quotes_the_error_rather_than_the_last_line() {
+    let cluster = Cluster::start(1, Options::default());
+    let receiver = Receiver::start();
+    put(&cluster, "secrets/url", &json!({"value": receiver.url("/slack")}));
+    put(&cluster, "channels/ops", &json!({"type": "slack", "url": {"secret": "url"}}));
+    let script = "echo 'ERROR: 12,50 is not a number' >&2; echo 'invoice 1042 is paid'; exit 1";
+    put(&cluster, "workflows/payments", &json!({"alert": {"to": ["ops"]}, "steps": {"book": {"run": script}}}));
+    cluster.retry_until_accepted("POST", "/v1/workflows/payments:run", &json!({}));
+
+    let message = cluster.until("the message", |_| received(&receiver, "/slack", slack).pop());
+    assert!(message.contains("\nCause: ERROR: 12,50 is not a number\n"), "{message}");
+}
+
+#[test]
 fn the_cluster_reports_lost_nodes_a_lost_majority_and_its_backups_and_sends_heartbeats() {
     let mut cluster = Cluster::start(3, Options::default());
     let receiver = Receiver::start();

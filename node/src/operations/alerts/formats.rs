@@ -163,6 +163,7 @@ mod tests {
             summary.entries.push(Entry {
                 state,
                 local_time: None,
+                error_line: None,
                 item: None,
                 question: None,
                 command,

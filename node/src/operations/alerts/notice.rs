@@ -1,5 +1,6 @@
 //! The text of a message, as all channels show it. It has users' text, so each [format](super::formats) must escape it.
 
+use super::error_line::error_line;
 use crate::base::node::Node;
 use crate::jobs::channels::markup::printable;
 use relais_core::ledger::Ledger;
@@ -8,12 +9,15 @@ use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::alert_state::{AlertState, WorkKind};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
 use relais_protocol::spec::Origin;
 use serde_json::Value;
 
 const QUESTION_CHARS: usize = 1_000;
 /// The most characters of an item, and of the headline and the error of each further alert. Teams takes 28 KB in all.
 const BRIEF_CHARS: usize = 300;
+/// Limits the search for a failed step in a run with very many items.
+const STEPS_SEARCHED: usize = 1_000;
 const LEFT_OUT: &str = "(left out, because the receiver has refused the whole message)";
 
 /// How much a message says.
@@ -42,6 +46,7 @@ pub(super) struct Notice {
 pub(super) struct Entry {
     pub(super) state: AlertState,
     pub(super) local_time: Option<String>,
+    pub(super) error_line: Option<String>,
     pub(super) item: Option<String>,
     pub(super) question: Option<String>,
     pub(super) command: Option<String>,
@@ -52,6 +57,7 @@ impl Entry {
     fn of(ledger: &Ledger, page: &str, state: &AlertState, extent: Extent) -> Self {
         let job = if extent == Extent::Headlines { None } else { state.alert.cause.job.and_then(|id| ledger.job(id)) };
         let current = state.current();
+        let may_quote_output = extent == Extent::Whole && current.event == AlertEvent::Failed;
         let shown = match (state.work.kind, &current.subject) {
             (WorkKind::Scan, _) => None,
             // The cause can be a step, but the page is that of its run.
@@ -66,6 +72,7 @@ impl Entry {
         Self {
             state: state.clone(),
             local_time: ledger.local_time_of_alert(state),
+            error_line: job.as_ref().filter(|_| may_quote_output).and_then(|job| error_line_of(ledger, job)),
             item: job.as_ref().and_then(item_of),
             question: if state.work.kind == WorkKind::Approval { job.as_ref().and_then(question_of) } else { None },
             command: ledger.next_command_for(state),
@@ -86,6 +93,7 @@ impl Entry {
 
         let jobs = self.several_jobs();
         let known = [
+            ("Cause", &self.error_line),
             ("Question", &self.question),
             ("Run for", &self.local_time),
             ("Parameters", &facts.params),
@@ -110,12 +118,28 @@ impl Entry {
         let error = self.state.current().cause.text;
         let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.summary())];
         lines.push(format!("{:.BRIEF_CHARS$}", self.question.as_ref().unwrap_or(&error).replace('\n', " ")));
+        lines.extend(self.error_line.as_ref().map(|line| format!("Cause: {line}")));
         lines.extend(self.command.as_ref().map(|command| format!("Next: {command}")));
         if self.question.is_some() {
             lines.push(self.link.clone());
         }
         paragraph(lines)
     }
+}
+
+fn output_tail_of(job: &Job) -> Option<&[u8]> {
+    Some(&job.attempts.last()?.end.as_ref()?.output_tail)
+}
+
+fn error_line_of(ledger: &Ledger, job: &Job) -> Option<String> {
+    let output = output_tail_of(job).filter(|output| !output.is_empty())?;
+    // A run has a copy of its failed step's output, but only the step knows which parts came from stderr.
+    let mut steps = ledger.step_jobs(job.id, JobKind::Exec).take(STEPS_SEARCHED);
+    let step = steps.find(|step| output_tail_of(step) == Some(output));
+    let parts = step.as_ref().unwrap_or(job).attempts.last()?.fields.output_parts();
+
+    let line = error_line(output, parts.map_or(&[], Vec::as_slice))?;
+    Some(format!("{line:.BRIEF_CHARS$}"))
 }
 
 fn item_of(job: &Job) -> Option<String> {
