@@ -12,13 +12,13 @@ export const VIEW_KEYS: readonly [string, View, string][] = [
   ["s", "schedules", "Schedules"],
   ["v", "services", "Services"],
   ["l", "alerts", "Alerts"],
-  ["o", "cluster", "Overview of the cluster"],
+  ["o", "cluster", "Cluster overview"],
   ["n", "nodes", "Nodes"],
   ["q", "queues", "Queues"],
   ["f", "failovers", "Failovers"],
   ["a", "audit", "Audit"],
   ["t", "settings", "Settings"],
-  ["c", "submit", "Submit (create a job)"],
+  ["c", "submit", "Submit a job"],
 ];
 
 export const helpShown = signal(false);

@@ -84,7 +84,7 @@ export function Shell() {
   return (
     <>
       <a class="skip" href="#main">
-        Skip to the content
+        Skip to content
       </a>
       <Top />
       <Menu />
@@ -202,7 +202,7 @@ function Connection() {
   const state = link.value;
   const isOld = ["live", "polling"].includes(state) && cluster.value?.dispatcher === null;
   const said = isOld
-    ? "old data"
+    ? "stale data"
     : describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
   // Read aloud when it changes, and not every second.
   return (
@@ -223,8 +223,8 @@ function OldData() {
   return (
     <div class="trouble" id="old-data" role="alert">
       <p>
-        This page shows old data, because {servingNode()} reaches no dispatcher. What it shows as running or healthy may
-        have ended.
+        This page may be out of date because {servingNode()} can't reach a dispatcher. Anything shown as running or
+        healthy may have stopped.
       </p>
       <p>{cluster.value.reason}</p>
     </div>
@@ -237,14 +237,14 @@ function Gone() {
     return (
       <div class="trouble" role="alert">
         <p>
-          {servingNode()} does not answer. Moving to {redirectingTo.value} …
+          {servingNode()} isn't responding. Switching to {redirectingTo.value}…
         </p>
       </div>
     );
   if (silentSince.value === null || link.value !== "lost" || places.value.length === 0) return null;
   return (
     <div class="trouble" role="alert">
-      <p>{servingNode()} does not answer. The page shows its last data. Continue at another node:</p>
+      <p>{servingNode()} isn't responding, so this page may be out of date. Switch to another node:</p>
       <ul class="places">
         {places.value.map((one) => (
           <li key={one.name}>
@@ -276,13 +276,13 @@ function Help() {
       <dl class="keys">
         {key(["/"], "Search")}
         {VIEW_KEYS.filter(([, view]) => mayOpen(view)).map(([letter, , what]) => key(["g", letter], what))}
-        {key(["j"], "Next job of the list")}
-        {key(["k"], "Previous job of the list")}
-        {key(["?"], "This help")}
+        {key(["j"], "Next job in the list")}
+        {key(["k"], "Previous job in the list")}
+        {key(["?"], "Show this help")}
       </dl>
       <label class="check">
         <input type="checkbox" checked={keysOn.value} onChange={(event) => switchKeys(event.currentTarget.checked)} />{" "}
-        Use single keys
+        Enable single-key shortcuts
       </label>
       <div class="buttons">
         <button type="button" class="primary" onClick={close}>

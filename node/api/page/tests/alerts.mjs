@@ -48,7 +48,7 @@ export async function alerts(given) {
   await until("nothing to scroll sideways", () =>
     page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
   );
-  await click("End the silence");
+  await click("End silence");
   await until("no silence", async () => (await ask(node, "/v1/silences")).silences.length === 0);
 
   await click("Dismiss: the run of workflow taxes");
@@ -56,9 +56,9 @@ export async function alerts(given) {
   await until("no row of the workflow", async () => (await taxes.count()) === 0);
   assert.equal((await ask(node, "/v1/alerts?dismissed=true")).alerts[0].note, "filed on paper");
 
-  await click("Dismiss all of queue shop");
+  await click("Dismiss all for queue shop");
   await confirm("Dismiss", "printed again");
-  await page.getByText("No alert is open").waitFor();
+  await page.getByText("No open alerts").waitFor();
   quiet(seen);
   await context.close();
   harmless();

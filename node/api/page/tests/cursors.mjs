@@ -42,12 +42,12 @@ export async function cursors(given) {
   await click("link", "Cursors");
   await row(/^archive/).waitFor();
   await page.reload();
-  await row(/^inbox.*2021-03-01T12.*has read up to 2021-03-03T12/).waitFor();
+  await row(/^inbox.*2021-03-01T12.*read up to 2021-03-03T12/).waitFor();
   await axe(page, "cursors");
   await page.screenshot({ path: `${given.out}/cursors.png`, fullPage: true });
 
   await row(/^archive/)
-    .getByRole("link", { name: "Show the copy" })
+    .getByRole("link", { name: "View job" })
     .click();
   await page.getByText(/^from 2021-03-01T12.* up to 2021-03-03T12/).waitFor();
   await click("link", "Cursor archive");
@@ -63,17 +63,17 @@ export async function cursors(given) {
 
   await click("button", "Set inbox");
   await page.getByLabel("New time").fill("yesterday");
-  await click("button", "Set it");
+  await click("button", "Set cursor");
   await page.getByRole("dialog").getByText("must be a time").waitFor();
   await axe(page, "the dialog that sets a cursor");
   await page.getByLabel("New time").fill("2021-02-01");
-  await click("button", "Set it");
-  await row(/^inbox.*2021-02-01T00.*set by/).waitFor();
+  await click("button", "Set cursor");
+  await row(/^inbox.*2021-02-01T00.*set manually/).waitFor();
   assert.match(await stored(), /^2021-02-01T00/);
 
   await page.setViewportSize({ width: 390, height: 844 });
   await click("button", "Reset inbox");
-  await click("button", "Reset it");
+  await click("button", "Reset cursor");
   // In a narrow window, each cell begins with the name of its column.
   await row(/inbox.*the start/).waitFor();
   assert.equal(await stored(), null);

@@ -62,7 +62,7 @@ async function workflow({ page, open, click, shoot }) {
   await shoot("plan");
 
   await page.getByRole("link", { name: "source" }).click();
-  await page.getByLabel("The definition").waitFor();
+  await page.getByLabel("Workflow YAML").waitFor();
   assert.match(await page.innerText(".source"), /files: \[build\.sh\]/);
   await page.getByLabel("File").selectOption("build.sh");
   await page.locator(".source .hljs-comment", { hasText: "<b>Builds</b>" }).waitFor();
@@ -77,8 +77,45 @@ async function workflow({ page, open, click, shoot }) {
   await open("/alerts");
   await page.getByRole("button", { name: /^Approve: / }).click();
   await page.getByRole("dialog").getByText("Publish 2024-03-15?").waitFor();
-  await click("Approve it");
+  await page.getByRole("dialog").getByRole("button", { name: "Approve", exact: true }).click();
   return id;
+}
+
+async function editKeepsOtherSettings({ page, open, click }, node) {
+  const password = { secret: "signing" };
+  const settings = { host: "localhost", database: "erp", user: "etl", password, timeout: "5s", queues: ["etl"] };
+  const body = { type: "postgres", nodes: { zone: "eu" }, ...settings };
+  const before = await ask(node, "/v1/connections/erp", { method: "PUT", body });
+
+  await open("/settings?tab=connections");
+  await click("Edit erp");
+  await page.getByLabel("Database").fill("erp_2027");
+  await click("Save");
+  await page.getByText("Saved erp.").waitFor();
+
+  const after = await ask(node, "/v1/connections/erp");
+  assert.deepEqual(after, { ...before, database: "erp_2027", version: 2, updated_at: after.updated_at });
+}
+
+/** The forms list their fields themselves. A node names every unknown field, even in a definition that is otherwise invalid. */
+async function nodeKnowsEveryField({ page, open, click }, node) {
+  for (const kind of ["connection", "channel"]) {
+    await open(`/settings?tab=${kind}s`);
+    await click(`New ${kind}`);
+    const dialog = page.getByRole("dialog");
+    const types = await dialog.getByLabel("Type").evaluate((select) => [...select.options].map(({ value }) => value));
+    assert.ok(types.length >= 5);
+
+    for (const type of types) {
+      await dialog.getByLabel("Type").selectOption(type);
+      const names = await dialog.locator("[name]:not([name^=':'])").evaluateAll((all) => all.map(({ name }) => name));
+      const body = JSON.stringify({ type, ...Object.fromEntries([...names, "zzz"].map((name) => [name, ""])) });
+      const request = { method: "PUT", headers: { "Content-Type": "application/json" }, body };
+      const { errors } = await (await fetch(new URL(`/v1/${kind}s/probe`, node.url), request)).json();
+      const unknown = errors.filter(({ detail }) => /unknown/.test(detail)).map(({ pointer }) => pointer);
+      assert.deepEqual(unknown, ["/zzz"], type);
+    }
+  }
 }
 
 export async function firstSetup(given) {
@@ -107,9 +144,16 @@ export async function firstSetup(given) {
   assert.equal((await ask(node, "/v1/connections/share")).path, given.out);
   assert.deepEqual((await ask(node, "/v1/alerts")).alerts, [], "the failed test has alerted nobody");
 
+  await editKeepsOtherSettings(tools, node);
+  await nodeKnowsEveryField(tools, node);
+
   await ask(node, "/v1/workflows/release", { method: "PUT", body: WORKFLOW });
   const run = await ask(node, `/v1/runs/${await workflow(tools)}?wait=60s`);
   assert.deepEqual([run.state, run.time], ["succeeded", "2024-03-14T18:30:00.000Z"]);
+
+  await tools.open(`/runs/${run.id}`);
+  await tools.click("Run again: release");
+  assert.equal(await page.getByLabel("Run date").inputValue(), "2024-03-15");
 
   harmless();
   quiet(seen);

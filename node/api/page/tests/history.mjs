@@ -48,11 +48,11 @@ async function backfill({ node, page, open, click, tab, shows, has, check }) {
   await open("/workflows/sales?tab=backfill");
   await page.getByLabel("First date").fill("2025-03-01");
   await page.getByLabel("Last date").fill("2025-03-07");
-  await page.getByLabel("Runs at a time").fill("7");
+  await page.getByLabel("Concurrent runs").fill("7");
   await check("backfill");
-  await click("List the runs …");
+  await click("Preview runs…");
   await shows("Start 7 runs?");
-  await click("Start the backfill");
+  await click("Start backfill");
   await until(
     "the end of all runs",
     async () => (await ask(node, "/v1/runs?state=succeeded,failed")).runs.length === 7,
@@ -76,14 +76,14 @@ async function markAStep({ page, click, shows, check }) {
   await click("Zoom in");
   await shows("125%");
 
-  await click("Mark as done …");
+  await click("Mark as done…");
   await shows("report gets null as the result of count");
-  await click("Mark it and continue");
-  await shows("Write in the note");
+  await click("Mark as done and resume");
+  await shows("Add a note");
   await page.getByLabel("Note").fill(MARKUP);
   await page.getByLabel("Result of count").fill("412");
   await check("mark");
-  await click("Mark it and continue");
+  await click("Mark as done and resume");
 
   await page.locator("#run-state[data-state=succeeded]").getByText("1 step marked as done").waitFor();
   await shows(`: ${MARKUP}`);
@@ -104,19 +104,19 @@ async function continueTheOthers({ node, page, open, click, tab, shows, has, che
   await shows("count marked as done");
   await check("runs");
   // In the zone of this browser, each run is for the evening before. The page keeps to the zone of the workflow.
-  await page.getByLabel("Last day").fill("2025-03-04");
+  await page.getByLabel("To", { exact: true }).fill("2025-03-04");
   await shows("2025-03-04 00:00 UTC");
   await has(".runs tbody tr", 4);
-  await click("Continue all failed …");
-  await shows("1 of 1 run will go on");
+  await click("Retry all failed…");
+  await shows("1 of 1 run will be retried");
   await check("continue-many");
-  await click("Continue them");
-  await shows("1 run continued");
+  await click("Retry runs");
+  await shows("Retrying 1 run");
 
   await open("/runs?state=failed");
   await page.getByLabel("Select the run").check();
-  await click("Continue 1 selected …");
-  await click("Continue them");
+  await click("Retry 1 selected…");
+  await click("Retry runs");
   await until("seven successes", async () => (await ask(node, "/v1/runs?state=succeeded")).runs.length === 7);
 }
 
@@ -127,7 +127,7 @@ async function summary({ node, page, open, shows, has, check }) {
     route.fulfill({ status: 404, json: { detail: "only its summary is left" } }),
   );
   await open(`/runs/${run.id}`);
-  await shows("Only this summary is left");
+  await shows("Run summary");
   await has(".summary tbody tr", 3);
   await check("summary");
 }
@@ -159,14 +159,14 @@ async function failures({ node, page, open, click, shows, has, check }) {
   await page.getByRole("link", { name: "Grouped failures" }).click();
   await shows(MARKUP);
   await check("failures");
-  await click("Retry 2 …");
+  await click("Retry 2…");
   await click("Retry 2 jobs");
   await has(".failure-groups > li", 1);
 }
 
 async function output({ page, open, click, shows, has, check }) {
   await open("/output?workflow=sales");
-  await page.getByLabel("Text in the output").fill("NO ROWS");
+  await page.getByLabel("Text to find").fill("NO ROWS");
   await click("Search");
   await has(".matches mark", 3);
   await shows(`2025-03-04 ${MARKUP}`);

@@ -40,7 +40,7 @@ export async function hostile(given) {
   const coded = encodeURIComponent(SCRIPT);
   const views = [
     ["/", "3 of 3"],
-    ["/", "2 jobs of the last 24 hours"],
+    ["/", "2 jobs failed in the last 24 hours"],
     ["/nodes", node.name],
     ["/jobs", SCRIPT],
     ["/jobs", IMAGE],

@@ -32,7 +32,7 @@ async function submitted(given, page) {
   const gate = resolve(given.out, `gate-${process.pid}`);
   await page.getByLabel("Shell command").fill(`while [ ! -e '${gate}' ]; do sleep 0.1; done; echo from the form`);
   await page.getByLabel("Name", { exact: true }).fill("by-the-form");
-  await page.getByRole("button", { name: "Submit the job" }).click();
+  await page.getByRole("button", { name: "Submit job" }).click();
   const is = async (state) => (await page.getAttribute("#job-state", "data-state")) === state;
   await until("the running job on its own page", () => is("running"));
   writeFileSync(gate, "");
@@ -106,8 +106,8 @@ async function followed(given, page) {
   const around = await numbers(page);
   for (let place = 1; place < around.length; place += 1)
     assert.equal(around[place], around[place - 1] + 1, "no line is left out");
-  await page.getByRole("button", { name: "Cancel …" }).click();
-  await page.locator("dialog").getByRole("button", { name: "Cancel it", exact: true }).click();
+  await page.getByRole("button", { name: "Cancel…" }).click();
+  await page.locator("dialog").getByRole("button", { name: "Cancel job", exact: true }).click();
   await until("the cancel", async () => (await page.getAttribute("#job-state", "data-state")) === "cancelled");
   await until("the end of the log", async () => (await page.getAttribute("#log-state", "data-state")) === "ended");
   const [download] = await Promise.all([
@@ -128,7 +128,7 @@ async function retried(given, page) {
   await page.goto(new URL("/jobs?state=failed&name=bulk-", given.nodes[0].url).href);
   await until("five failed jobs", async () => (await page.locator("[data-row]").count()) === 5);
   await mark(page);
-  await page.getByRole("button", { name: "Retry all …" }).click();
+  await page.getByRole("button", { name: "Retry all…" }).click();
   await until("the count", async () => (await page.innerText("dialog h2")) === "Retry 5 jobs?");
   await page.screenshot({ path: `${given.out}/bulk.png` });
   await page.locator("dialog").getByRole("button", { name: "Retry 5 jobs", exact: true }).click();
@@ -144,12 +144,12 @@ async function drained(given, page) {
   await page.goto(new URL("/nodes", given.nodes[0].url).href);
   const name = given.nodes[1].name;
   await page.getByRole("button", { name: `Drain ${name}`, exact: true }).click();
-  await page.locator("dialog").getByRole("button", { name: "Drain it", exact: true }).click();
+  await page.locator("dialog").getByRole("button", { name: "Drain node", exact: true }).click();
   await until("the node to be shown as draining", async () =>
     (await text(page, `[data-node=${name}]`)).includes("draining"),
   );
   await page.getByRole("button", { name: `Undrain ${name}` }).click();
-  await page.locator("dialog").getByRole("button", { name: "Undrain it", exact: true }).click();
+  await page.locator("dialog").getByRole("button", { name: "Undrain node", exact: true }).click();
   await until("the node to be shown as online", async () =>
     (await text(page, `[data-node=${name}]`)).includes("online"),
   );
@@ -258,7 +258,7 @@ async function majorityDies(given, page) {
 
   for (const node of others) await given.act("kill", node.name);
   await until("the warning", () => warning.isVisible());
-  assert.match(await text(page, "#link"), /old data/);
+  assert.match(await text(page, "#link"), /stale data/);
   await page.screenshot({ path: `${given.out}/old-data.png` });
 
   for (const node of others) await given.act("start", node.name);

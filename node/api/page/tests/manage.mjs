@@ -62,10 +62,10 @@ async function selected(given, page) {
   await until("the selection", async () => (await page.innerText("#selection")).startsWith("2 jobs selected"));
   await axe(page, "selected jobs");
   await page.screenshot({ path: `${given.out}/selected.png` });
-  await confirm(page, "Retry …", "Retry 2 jobs?");
+  await confirm(page, "Retry…", "Retry 2 jobs?");
   await until("second attempts of two jobs", async () => (await attempts()) === "pick-1 2, pick-2 2, pick-3 1");
   await page.getByLabel("Select pick-3").check();
-  await confirm(page, "Delete …", "Delete 1 job?");
+  await confirm(page, "Delete…", "Delete 1 job?");
   await until("two jobs", async () => (await page.locator("[data-row]").count()) === 2);
 }
 
@@ -75,7 +75,7 @@ async function exact(given, page) {
   await page.getByLabel("Kind", { exact: true }).selectOption("external");
   await page.getByLabel("Payload (JSON)").fill('{"z": 899999999999999990, "a": [1.10, 12345678901234567890]}');
   assert.match(await page.innerText(".command pre"), /899999999999999990.*12345678901234567890/s);
-  await page.getByRole("button", { name: "Submit the job" }).click();
+  await page.getByRole("button", { name: "Submit job" }).click();
   const shown = await until("the payload", async () =>
     (await page.innerText("[aria-labelledby=payload] pre")).replace(/\s/g, ""),
   );
@@ -105,7 +105,7 @@ async function copied(given, page) {
   await until("the command in the form", async () => (await page.inputValue("#field-command")) === "sh x.sh");
   await axe(page, "the clone of a job");
   await page.getByLabel("Command and arguments").fill("sh -e x.sh");
-  await page.getByRole("button", { name: "Submit the job" }).click();
+  await page.getByRole("button", { name: "Submit job" }).click();
   const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
   const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
   assert.deepEqual(
@@ -122,7 +122,7 @@ async function grace(given, page) {
   await open(given, page, `/submit?like=${id}`);
   await until("the command in the form", async () => (await page.inputValue("#field-command")) === "true");
   await page.getByLabel("Kind", { exact: true }).selectOption("noop");
-  await page.getByRole("button", { name: "Submit the job" }).click();
+  await page.getByRole("button", { name: "Submit job" }).click();
   const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
   const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
   assert.deepEqual([clone.state, clone.kind, clone.grace], ["succeeded", "noop", null]);
@@ -141,7 +141,7 @@ async function scheduled(given, page) {
   await page.route("**/v1/schedules:preview", (route) => route.fulfill({ json: words }));
   await open(given, page, "/schedules");
   await page.getByRole("button", { name: "New schedule" }).click();
-  await page.getByLabel("Name of the schedule").fill("by-hand");
+  await page.getByLabel("Schedule name").fill("by-hand");
   await page.getByLabel("Cron expression").fill("30 2 * * *");
   await until("the words of the API", async () =>
     /The words of the API\s+A warning of the API/.test(await page.innerText("#preview")),
@@ -150,13 +150,13 @@ async function scheduled(given, page) {
   await page.screenshot({ path: `${given.out}/schedule-form.png`, fullPage: true });
   await page.getByLabel("Shell command").fill("echo 1");
   await page.getByLabel("Cron expression").fill("61 * * * *");
-  await page.getByRole("button", { name: "Save the schedule" }).click();
+  await page.getByRole("button", { name: "Save schedule" }).click();
   await until(
     "the error beside the field",
     async () => (await page.getAttribute("#schedule-cron", "aria-invalid")) === "true",
   );
   await page.getByLabel("Cron expression").fill("30 2 * * *");
-  await page.getByRole("button", { name: "Save the schedule" }).click();
+  await page.getByRole("button", { name: "Save schedule" }).click();
   await until("the schedule in the list", async () => (await page.locator("#schedule-by-hand").count()) === 1);
   assert.deepEqual((await ask(given.nodes[0], "/v1/schedules/by-hand")).job.payload, {
     command: ["sh", "-c", "echo 1"],
@@ -165,11 +165,11 @@ async function scheduled(given, page) {
   const job = page.getByLabel("Job (JSON)");
   await until("the job as JSON", async () => (await job.inputValue()).includes("echo 1"));
   await job.fill('{"kind": "external", "payload": {"n": 899999999999999990}}');
-  await page.getByLabel("Missed times").selectOption("once");
+  await page.getByLabel("Missed runs").selectOption("once");
   await page.getByLabel("Cron expression").fill("");
   await page.getByLabel("Or an interval").fill("90m");
-  await page.getByLabel("Not on these dates").fill("12-25, 12-26");
-  await page.getByRole("button", { name: "Save the schedule" }).click();
+  await page.getByLabel("Skip these dates").fill("12-25, 12-26");
+  await page.getByRole("button", { name: "Save schedule" }).click();
   await until("the change", async () =>
     (await (await fetch(new URL("/v1/schedules/by-hand", given.nodes[0].url))).text()).includes("899999999999999990"),
   );
@@ -177,7 +177,7 @@ async function scheduled(given, page) {
   assert.deepEqual([missed, every, skip_dates], ["once", "1h30m", ["12-25", "12-26"]]);
   await page.getByRole("button", { name: "by-hand", exact: true }).click();
   await page.getByRole("button", { name: "Delete by-hand" }).click();
-  await page.locator("dialog").getByRole("button", { name: "Delete it" }).click();
+  await page.locator("dialog").getByRole("button", { name: "Delete schedule" }).click();
   await until("the end of the schedule", async () =>
     (await ask(given.nodes[0], "/v1/schedules")).schedules.every((one) => one.name !== "by-hand"),
   );
@@ -204,7 +204,7 @@ async function failed(given, page) {
     body: { kind: "exec", payload: { command: ["false"] } },
   });
   const { groups } = await ask(given.nodes[0], "/v1/jobs:count");
-  await page.getByRole("link", { name: `${groups.failed} jobs of the last 24 hours have failed` }).click();
+  await page.getByRole("link", { name: `${groups.failed} jobs failed in the last 24 hours` }).click();
   await page.locator(".failure-groups").waitFor();
 }
 
@@ -214,9 +214,9 @@ async function startedEarly(given, page) {
     body: { kind: "noop", payload: {}, delay: "24h" },
   });
   await open(given, page, `/jobs/${id}`);
-  await page.getByRole("button", { name: "Priority …" }).click();
-  await page.getByLabel("Priority, from 0 to 100").fill("90");
-  await page.getByRole("button", { name: "Change it" }).click();
+  await page.getByRole("button", { name: "Priority…" }).click();
+  await page.getByLabel("Priority (0–100").fill("90");
+  await page.getByRole("button", { name: "Change priority" }).click();
   await until("the new priority", async () => /Priority\s+90/.test(await page.innerText(".facts")));
 
   await page.getByRole("button", { name: "Start now" }).click();
@@ -233,7 +233,7 @@ async function unknownOutcome(given, page) {
 
   await open(given, page, "/jobs?state=failed&name=payment");
   await page.getByLabel("Select payment").check();
-  await page.getByRole("button", { name: "Retry …", exact: true }).click();
+  await page.getByRole("button", { name: "Retry…", exact: true }).click();
   await until("a warning for the selection", warns);
 
   await open(given, page, `/jobs/${id}`);
@@ -288,17 +288,17 @@ async function many(given, page) {
 async function removed(given, page) {
   const { name } = given.nodes[2];
   await open(given, page, `/nodes/${name}`);
-  const button = page.getByRole("button", { name: "Remove …" });
+  const button = page.getByRole("button", { name: "Remove…" });
   await button.click();
   await until("the question", async () =>
     (await page.innerText("dialog")).includes("To let jobs finish, drain it first"),
   );
   await axe(page, "the question before a removal");
   await page.screenshot({ path: `${given.out}/remove.png` });
-  await page.getByRole("button", { name: "Go back" }).click();
+  await page.getByRole("button", { name: "Cancel", exact: true }).click();
   assert.equal((await ask(given.nodes[0], "/v1/nodes")).nodes.length, 3, "nothing happens without a yes");
   await button.click();
-  await page.locator("dialog").getByRole("button", { name: "Remove it", exact: true }).click();
+  await page.locator("dialog").getByRole("button", { name: "Remove node", exact: true }).click();
   await until("the list without the node", async () => (await page.locator("tr[data-node]").count()) === 2);
   assert.equal(new URL(page.url()).pathname, "/nodes");
   assert.ok((await ask(given.nodes[0], "/v1/nodes")).nodes.every((one) => one.name !== name));

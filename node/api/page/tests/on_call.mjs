@@ -49,8 +49,8 @@ async function fourClicks({ node, page, send, out, program }) {
   await page.screenshot({ path: `${out}/bad-file.png` });
 
   await send("PUT", "workflows/payments", payments("true"));
-  await page.getByRole("button", { name: "Continue", exact: true }).click();
-  await page.getByRole("button", { name: "Continue it" }).click();
+  await page.getByRole("button", { name: "Retry", exact: true }).click();
+  await page.getByRole("button", { name: "Retry run" }).click();
   await page.locator("#run-state[data-state=succeeded]").waitFor();
   assert.equal((await send("GET", `runs/${run.id}`)).steps.fetch.attempts, 1);
 
@@ -74,7 +74,7 @@ async function noFileRunsAScript({ node, page, send }) {
   assert.equal((await page.innerText(".preview pre")).trim(), SCRIPT);
 
   await page.getByRole("button", { name: /^chart.svg/ }).click();
-  const picture = page.getByRole("img", { name: "The picture chart.svg" });
+  const picture = page.getByRole("img", { name: "Preview of chart.svg" });
   await until("the picture", () => picture.evaluate((image) => image.naturalWidth === 90));
   assert.match(await picture.getAttribute("src"), /^data:/, "in a tab of its own, it does not have the page's origin");
   assert.equal(await page.evaluate(() => window.taken), undefined);

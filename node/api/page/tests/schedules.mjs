@@ -55,7 +55,7 @@ export async function schedules(given) {
       `${look}: nothing scrolls sideways`,
     );
     await page.screenshot({ path: `${given.out}/200-schedules-${look}.png` });
-    await page.getByLabel("Find a schedule").fill("s");
+    await page.getByLabel("Search schedules").fill("s");
     await page.getByRole("button", { name: "send-bills", exact: true }).click();
     await until("its history", async () => (await page.locator(".schedule-history li").count()) >= 6);
     assert.ok((await page.innerText(".schedule-details")).includes(MARKUP));

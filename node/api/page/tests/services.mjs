@@ -41,7 +41,7 @@ export async function services(given) {
     await openFromMenu("Services");
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
     assert.match(await page.locator("#service-trainer").innerText(), /gpu/);
-    await page.getByText("has failed and was rolled back").waitFor();
+    await page.getByText("failed and was rolled back").waitFor();
     await page.getByRole("link", { name: "mailer", exact: true }).click();
     await page.locator(".log", { hasText: "no mail server" }).waitFor();
     await page.goBack();
@@ -57,10 +57,10 @@ export async function services(given) {
     await click("Roll back");
     await until("the rollback", async () => (await ask(node, "/v1/services/history")).deploy.restores === 1);
     await click("Stop history");
-    await click("Stop it");
+    await page.getByRole("dialog").getByRole("button", { name: "Stop", exact: true }).click();
     await until("no instance", async () => (await ask(node, "/v1/services/history")).instances.length === 0);
     await click("Start history");
-    await click("Start it");
+    await page.getByRole("dialog").getByRole("button", { name: "Start", exact: true }).click();
     await page.locator("#service-state[data-state=healthy]").waitFor();
     await ask(node, "/v1/leases", { method: "POST", body: { worker: "mail-1", tasks: ["mail.send"] } });
     await openFromMenu("Nodes");

@@ -61,7 +61,10 @@ export async function settings(given) {
   const confirm = async (button, value) => {
     await page.getByRole("button", { name: button, exact: true }).click();
     if (value !== undefined) await page.getByLabel("New value").fill(value);
-    await page.getByRole("button", { name: `${button.split(" ")[0]} it` }).click();
+    await page
+      .getByRole("dialog")
+      .getByRole("button", { name: button.split(" ")[0], exact: true })
+      .click();
   };
 
   await open("copy", `/jobs/${copy.id}`, "verified by");
@@ -83,11 +86,11 @@ export async function settings(given) {
   await shows("No connections yet");
   await open("tokens", "/settings?tab=tokens", "rack-7");
   await confirm("Revoke rack-7");
-  await shows("rack-7 is revoked");
+  await shows("Revoked rack-7");
   assert.ok((await ask(node, "/v1/tokens")).tokens.every((token) => token.name !== "rack-7"));
   await page.goto(new URL("/settings", node.url).href);
   await confirm("Change retention", "30d");
-  await shows("retention is changed");
+  await shows("Changed retention");
   assert.equal((await ask(node, "/v1/cluster/settings")).retention, "30d");
   await open("channels", "/settings?tab=channels", "type: webhook");
   await page.getByRole("button", { name: "Test pager" }).click();

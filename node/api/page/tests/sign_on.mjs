@@ -119,7 +119,7 @@ async function rights(world) {
   });
 
   const page = await openAs(world, "ada", `/jobs/${own.id}`);
-  await button(page, "Cancel …").waitFor();
+  await button(page, "Cancel…").waitFor();
   await shows(page, "main", "tenant-7");
   await shows(page, "main", "index-7: waits 1h");
   assert.doesNotMatch(await text(page, "nav.side"), /Audit/);
@@ -166,12 +166,12 @@ async function approvals(world) {
   const starter = await openAs(world, "ada", "/workflows/pay");
   await button(starter, "Start: pay").click();
   await button(starter, "Start").click();
-  await shows(starter, "main", "Somebody else must answer");
+  await shows(starter, "main", "You aren't an approver");
   assert.equal(await button(starter, "Approve").count(), 0);
 
   const other = await openAs(world, "di", starter.url());
   await button(other, "Approve").click();
-  await button(other, "Approve it").click();
+  await button(other.getByRole("dialog"), "Approve").click();
   await until("the approval in the audit trail", async () => {
     const { entries } = await world.send("GET", "/v1/audit");
     return entries.some((entry) => entry.action === "approveStep" && entry.token === "di@example.com");
@@ -182,7 +182,7 @@ async function approvals(world) {
 
 async function refusals(world) {
   const stranger = await open(world, "/?code=foreign&state=foreign");
-  await shows(stranger, "dialog", "not begun in this tab");
+  await shows(stranger, "dialog", "didn't start in this tab");
   await signIn(world, stranger, "cy");
   await shows(stranger, "dialog", "no rule gives cy@example.com access");
   await close(stranger);
@@ -253,8 +253,8 @@ async function terminalWithBrowser(world) {
 async function teamAdmin(world) {
   await world.send("PUT", "/v1/queues/etl", { concurrency: 8 });
   const page = await openAs(world, "di", "/queues");
-  await button(page, "Edit limits of etl").click();
-  assert.equal(await button(page, "Edit limits of mail").count(), 0);
+  await button(page, "Edit limits for etl").click();
+  assert.equal(await button(page, "Edit limits for mail").count(), 0);
   await page.locator("dialog input").first().fill("2");
   await button(page, "Save").click();
   await shows(page, "main", "ceiling: 8 at once");
@@ -270,16 +270,16 @@ async function administration(world) {
   const page = await openAs(world, "root", "/queues");
   await shows(page, "main", "2 at once per share");
   await shows(page, "main", "tenant-8: 1 queued");
-  await button(page, "Edit limits of mail").click();
+  await button(page, "Edit limits for mail").click();
   await button(page, "Save").click();
-  await shows(page, "body", "mail is changed");
+  await shows(page, "body", "Saved mail");
   const after = await world.send("GET", "/v1/queues/mail");
   assert.deepEqual([after.per_share, after.service_slots], [before.per_share, 3]);
 
   await page.goto(`${world.node.url}settings?tab=logins`);
   await button(page, "Revoke di@example.com").click();
-  await button(page, "Revoke it").click();
-  await shows(page, "body", "is revoked");
+  await button(page.getByRole("dialog"), "Revoke").click();
+  await shows(page, "body", "Revoked di@example.com");
   assert.doesNotMatch((await world.asAdmin(["sign-on", "logins"])).stdout, /di@/);
   await close(page);
 }

@@ -87,7 +87,7 @@ export async function tour(given) {
     ["workflows", "workflows", "120 workflows"],
     ["new-workflow", `workflows/${NAMES[0]}`, "Step "],
     ["workflow", `workflows/${FAILING[0]}`, "Whole run"],
-    ["runs", "runs", "Remarks"],
+    ["runs", "runs", "Notes"],
     ["run", `runs/${runs.get(FAILING[0])}`, "n/a is no amount"],
     ["jobs", "jobs", "shown"],
     ["services", "services", "2 of 2 healthy"],

@@ -17,6 +17,7 @@ async function furnish(node) {
     method: "PUT",
     body: { cron: "0 30 2 * * *", time_zone: "Europe/Paris", job: { kind: "exec", payload: { command: ["true"] } } },
   });
+  await ask(node, "/v1/cluster:handover", { method: "POST", body: {} });
   const jobs = [];
   for (let number = 1; number <= 24; number += 1) {
     jobs.push({
@@ -50,7 +51,7 @@ function views(job, name) {
   return [
     ["home", "/", "nightly-report"],
     ["cluster", "/cluster", "3 of 3"],
-    ["alerts", "/alerts", "No alert is open"],
+    ["alerts", "/alerts", "No open alerts"],
     ["nodes", "/nodes", "dispatcher+worker"],
     ["node", `/nodes/${name}`, "notebook"],
     ["jobs", "/jobs", "render-film"],
@@ -61,8 +62,8 @@ function views(job, name) {
     ["failovers", "/failovers", "without a dispatcher"],
     ["audit", "/audit", "nightly-report"],
     ["settings", "/settings", "retention_count"],
-    ["submit", "/submit", "The same as a command"],
-    ["no-job", "/jobs/01a00000-0000-7000-8000-000000000000", "There is no such job"],
+    ["submit", "/submit", "Equivalent commands"],
+    ["no-job", "/jobs/01a00000-0000-7000-8000-000000000000", "Job not found"],
     ["no-such-group", "/jobs?name=no-job-has-this-name", "No matching jobs"],
   ];
 }
@@ -138,8 +139,8 @@ async function dialogs(given, node, job) {
   const page = await context.newPage();
   const open = [
     ["/nodes", "Drain n", "Drain n"],
-    ["/jobs", "Cancel all …", "Cancel "],
-    ["/queues", "Edit limits of reports", "Queue reports"],
+    ["/jobs", "Cancel all…", "Cancel "],
+    ["/queues", "Edit limits for reports", "Queue reports"],
     ["/schedules", "Run now: nightly-report", "Run nightly-report now?"],
     ["/", "Token", "API token"],
     ["/", "Shortcuts", "Keyboard shortcuts"],
@@ -162,7 +163,7 @@ async function dialogs(given, node, job) {
   // The form says what is wrong while one types, and shows the same as a curl.
   await page.goto(new URL("/submit", node.url).href);
   await page.getByLabel("Priority").fill("101");
-  await page.getByRole("button", { name: "Submit the job" }).click();
+  await page.getByRole("button", { name: "Submit job" }).click();
   await until("what is wrong", async () =>
     (await page.innerText("#main")).includes("must be a whole number from 0 to 100"),
   );
@@ -192,12 +193,12 @@ async function keyboard(given, node) {
   await page.waitForURL("**/nodes");
   await page.keyboard.type("?");
   await until("the help", async () => (await page.innerText("dialog h2")) === "Keyboard shortcuts");
-  await page.getByLabel("Use single keys").uncheck();
+  await page.getByLabel("Enable single-key shortcuts").uncheck();
   await page.keyboard.press("Escape");
   await page.keyboard.type("gj");
   assert.equal(new URL(page.url()).pathname, "/nodes", "keys that are off do nothing");
   await page.getByRole("button", { name: "Shortcuts" }).click();
-  await page.getByLabel("Use single keys").check();
+  await page.getByLabel("Enable single-key shortcuts").check();
   await page.keyboard.press("Escape");
   await page.keyboard.type("/");
   await page.keyboard.type("NIGHTLY");

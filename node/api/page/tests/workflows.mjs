@@ -51,7 +51,7 @@ async function children(given) {
   await page.goto(new URL("/workflows/outlook", node.url).href);
   await page.locator(".note", { hasText: /Still needs chain for .* has ended as failed/ }).waitFor();
   await page.goto(new URL("/workflows", node.url).href);
-  const follows = page.locator(".workflow-links", { hasText: "Follows" }).getByRole("link", { name: "chain" });
+  const follows = page.locator(".workflow-links", { hasText: "Upstream" }).getByRole("link", { name: "chain" });
   await follows.waitFor();
   await axe(page, "workflows with links");
   await page.screenshot({ path: `${given.out}/links.png`, fullPage: true });
@@ -63,12 +63,12 @@ async function children(given) {
   await page.screenshot({ path: `${given.out}/children.png`, fullPage: true });
 
   await page.getByRole("link", { name: "shop name=nice" }).click();
-  await page.getByRole("link", { name: "the step shops" }).click();
-  await page.getByRole("list", { name: "Children of shops" }).waitFor();
+  await page.getByRole("link", { name: "step shops" }).click();
+  await page.getByRole("list", { name: "Child runs of shops" }).waitFor();
   await put("shop", shop("true"));
-  await page.getByRole("button", { name: "Continue", exact: true }).click();
+  await page.getByRole("button", { name: "Retry", exact: true }).click();
   assert.match(await page.innerText(".planned-steps"), /shops\.count/);
-  await page.getByRole("button", { name: "Continue it" }).click();
+  await page.getByRole("button", { name: "Retry run" }).click();
   await page.locator("#run-state[data-state=succeeded]").waitFor();
   quiet(seen);
   await context.close();
@@ -163,13 +163,13 @@ export async function workflows(given) {
       });
       return (await answer.json()).version;
     }, JSON.stringify(mended));
-    await click("Continue");
+    await click("Retry");
     assert.match(await page.innerText(".planned-steps"), /publish: it comes after/);
     assert.doesNotMatch(await page.innerText(".planned-steps"), /prepare/);
     await shoot("continue");
-    await click("Continue it");
+    await click("Retry run");
     await click("Approve");
-    await click("Approve it");
+    await page.getByRole("dialog").getByRole("button", { name: "Approve", exact: true }).click();
     await hasState("succeeded");
     const run = await ask(node, `/v1/runs/${id}`);
     assert.deepEqual(run.params, { region: "us", day: "2026-12-24", limit: 1000, note: MARKUP, publish: true });

@@ -143,7 +143,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
     });
   } catch (error) {
     if (options.signal?.aborted) throw error;
-    throw new RequestError("the node does not answer", 0, null);
+    throw new RequestError("the node isn't responding", 0, null);
   }
   readNodeHeaders(response);
   if (response.ok) return response;
@@ -156,7 +156,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
 }
 
 function promptForToken(refusal: string): void {
-  const said = token.peek() === null ? (tokenPrompt.peek() ?? "This cluster asks who you are.") : refusal;
+  const said = token.peek() === null ? (tokenPrompt.peek() ?? "This cluster requires you to sign in.") : refusal;
   // A wrong token is not sent again and again: each time would count as a guess.
   if (token.peek() !== null) setToken(null);
   if (!isDismissed) tokenPrompt.value = said;
@@ -191,7 +191,7 @@ async function failed(response: Response): Promise<RequestError> {
   } catch {
     // The error may come from a proxy, which sends no problem document.
   }
-  const message = problem?.detail ?? `the answer was ${response.status} ${response.statusText}`;
+  const message = problem?.detail ?? `the node responded with ${response.status} ${response.statusText}`;
   return new RequestError(message, response.status, problem);
 }
 

@@ -31,8 +31,8 @@ export async function finishLogin(replaceAddress: (href: string) => void): Promi
   const pending = JSON.parse(sessionStorage.getItem(PENDING_KEY) ?? "null") as Pending | null;
   sessionStorage.removeItem(PENDING_KEY);
   replaceAddress(pending?.returnTo ?? ROOT.href);
-  if (pending === null) return "This login was not begun in this tab. Sign in again.";
-  if (error !== undefined) return `The provider has not signed you in: ${error_description ?? error}`;
+  if (pending === null) return "This sign-in didn't start in this tab. Sign in again.";
+  if (error !== undefined) return `Your identity provider rejected the sign-in: ${error_description ?? error}`;
 
   try {
     const body = { redirect_uri: ROOT.href, verifier: pending.verifier, code, state: state ?? "", iss };

@@ -120,13 +120,13 @@ export function describeConnection(state: ConnectionState, heard: number, now: n
     case "connecting":
       return "connecting";
     case "live":
-      return now - heard > SILENCE_MS ? `no word for ${Math.round((now - heard) / 1_000)} s` : "live";
+      return now - heard > SILENCE_MS ? `no response for ${Math.round((now - heard) / 1_000)} s` : "live";
     case "polling":
       return "live, every 2 s";
     case "lost":
       return `reconnecting, ${old}`;
     case "denied":
-      return "a token is needed";
+      return "sign-in required";
   }
 }
 

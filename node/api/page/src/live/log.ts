@@ -181,7 +181,7 @@ export class JobLog {
   private skip(gap: LogGap): void {
     this.open[gap.stream] = null;
     this.note(
-      `${bytes(gap.bytes)} of ${gap.stream} are missing here, because only the beginning and the end of long output are kept`,
+      `${bytes(gap.bytes)} of ${gap.stream} omitted (only the beginning and the end of long output are stored)`,
     );
   }
 

@@ -34,11 +34,11 @@ const LEVELS: Record<string, Level> = {
   trace: "debug",
 };
 const NAMES = Object.keys(LEVELS).join("|");
-/** `ERROR` anywhere. In lower case, the word is too common for that. */
-const UPPER_CASE_LEVEL = new RegExp(`\\b(${NAMES.toUpperCase()})\\b`);
+/** `ERROR` anywhere, except in a count such as `ERROR=0`. In lower case, the word is too common for that. */
+const UPPER_CASE_LEVEL = new RegExp(`\\b(${NAMES.toUpperCase()})\\b(?!=)`);
 /** `level=error`, `"level": "error"`, `[error]`, and `error:` at the start or after a program's name. */
 const LABELLED_LEVEL = new RegExp(`(?:level"?\\s?[=:]\\s?"?|\\[|(?:^|: )(?=\\w+(?:\\[\\w+\\])?:))(${NAMES})\\b`, "i");
-const EXCEPTION = /^(?:Traceback \(|Exception in thread|[\w.]*(?:Error|Exception)(?::|$))/;
+const EXCEPTION = /^(?:Traceback \(|Exception in thread|[\w.]*(?:Error|Exception)(?::|$))|\b[A-Z]\w+ Error in /;
 
 /** After a carriage return, a terminal overwrites the line. */
 function lastVersion(text: string): string {

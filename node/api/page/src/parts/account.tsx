@@ -40,7 +40,7 @@ function SignedIn({ person, said }: { person: Me; said: string }) {
       <p>Roles: {describeGrants(person.grants)}</p>
       <p>Groups: {person.groups.join(", ") || "none"}</p>
       <p role="status">
-        The login ends at {moment(person.expires_at)}. <Prose text={said} />
+        Your session expires at {moment(person.expires_at)}. <Prose text={said} />
       </p>
       <div class="buttons">
         <button type="button" onClick={close}>
@@ -101,14 +101,14 @@ function SignIn({ said }: { said: string }) {
         </label>
         {!hasSignOn.value && (
           <p class="note">
-            To create a token, run <code>relais token create --role admin</code> on the machine of a node. The roles{" "}
-            <code>read</code> and <code>submit</code> allow less.
+            To create a token, run <code>relais token create --role admin</code> on any node. For less access, use the{" "}
+            <code>read</code> or <code>submit</code> role.
           </p>
         )}
         <div class="buttons">
           {token.value !== null && (
             <button type="button" onClick={() => use(null)}>
-              Forget the token
+              Forget token
             </button>
           )}
           <button type="button" onClick={dismissToken}>

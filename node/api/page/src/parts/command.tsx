@@ -24,14 +24,14 @@ async function put(text: string): Promise<boolean> {
 export function Command({ label, text }: { label: string; text: string }) {
   const [state, setState] = useState("Copy");
   const copy = async () => {
-    setState((await put(text)) ? "Copied" : "Select it by hand");
+    setState((await put(text)) ? "Copied" : "Couldn't copy");
     setTimeout(() => setState("Copy"), 2_000);
   };
   return (
     <figure class="command">
       <figcaption>
         <span>{label}</span>
-        <button type="button" class="quiet" onClick={copy} aria-label={`Copy the ${label} command`}>
+        <button type="button" class="quiet" onClick={copy} aria-label={`Copy command: ${label}`}>
           {state}
         </button>
       </figcaption>

@@ -115,7 +115,8 @@ export function Confirmation() {
       )}
       <div class="buttons">
         <button type="button" onClick={close} disabled={busy}>
-          Go back
+          {" "}
+          {asked.verb.startsWith("Cancel") ? "Go back" : "Cancel"}{" "}
         </button>
         <button type="button" class={asked.danger ? "danger" : "primary"} onClick={act} disabled={busy}>
           {asked.verb}
@@ -134,7 +135,7 @@ export function NoticeBar() {
           <span>
             <Prose text={said.text} />
           </span>
-          {said.href && <a href={said.href}>Show it</a>}
+          {said.href && <a href={said.href}>View</a>}
           <button type="button" class="quiet" aria-label="Dismiss" onClick={() => (notice.value = null)}>
             ×
           </button>

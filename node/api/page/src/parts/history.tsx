@@ -26,7 +26,7 @@ export function useHistory(range: string, node?: string): HistoryResource {
 
 export function RangeChoice({ range }: { range: Signal<string> }) {
   return (
-    <div class="buttons" role="group" aria-label="Time range of the charts">
+    <div class="buttons" role="group" aria-label="Chart time range">
       {RANGES.map(([value, label]) => (
         <button type="button" key={value} aria-pressed={range.value === value} onClick={() => (range.value = value)}>
           {label}
@@ -63,7 +63,7 @@ export function HistoryPanel({ id, title, resource, lines, words, empty, text, t
     return (
       <Panel title={title} id={id}>
         <Empty title="No history yet">
-          <p>{history.recorded_by} adds a value every 10 seconds.</p>
+          <p>{history.recorded_by} records a sample every 10 seconds.</p>
         </Empty>
       </Panel>
     );
@@ -178,7 +178,7 @@ export function DurationChart({ id, title, resource, of, empty }: Durations) {
       text={span}
       tick={brief}
       words={(history) =>
-        `last: half within ${span(last(of(history).p50))}, 95 % within ${span(last(of(history).p95))}`
+        `latest: median ${span(last(of(history).p50))}, 95th percentile ${span(last(of(history).p95))}`
       }
       lines={(history) => [
         { label: "50 %", colour: "--chart-calm", values: of(history).p50 },

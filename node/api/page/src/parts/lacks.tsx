@@ -6,7 +6,7 @@ export function Lacks({ of }: { of: { lacks?: string[] } }) {
   if (of.lacks === undefined) return null;
   return (
     <small class="schedule-warning">
-      <Prose text={`lacks ${of.lacks.join(", ")}`} />
+      <Prose text={`missing ${of.lacks.join(", ")}`} />
     </small>
   );
 }

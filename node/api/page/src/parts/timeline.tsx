@@ -58,7 +58,7 @@ export function Timeline({ job }: { job: Job }) {
       </div>
       <figcaption class="muted">
         <span>{instant(job.created_at)}</span>
-        <span>{waited !== null && `${span(waited)} until the first start`}</span>
+        <span>{waited !== null && `${span(waited)} before the first attempt`}</span>
         <span>{job.finished_at === null ? "now" : instant(job.finished_at)}</span>
       </figcaption>
     </figure>

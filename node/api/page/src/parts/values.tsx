@@ -80,7 +80,7 @@ export function Result({ kind, text }: { kind: string; text: string }) {
         />
       )}
       <small>
-        {rows.length > ROWS_MAX && `The first ${ROWS_MAX} of `}
+        {rows.length > ROWS_MAX && `Showing the first ${ROWS_MAX} of `}
         {plural(rows.length, "row")}
         {changed > 0 && `; ${plural(changed, "row")} changed`}
       </small>

@@ -5,6 +5,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
 import { now } from "../api/client";
 import type { JobState, NodeStatus } from "../api/types";
+import { Check, CircleDot, Minus, TriangleAlert, X } from "lucide-preact";
 import { forPeople, moment, relative, progressShare, span } from "../format";
 import { progressText } from "../copy_job";
 
@@ -41,9 +42,17 @@ export function toneOf(word: string): Tone {
   return TONES[word] ?? "calm";
 }
 
-/** A word with a coloured dot. The word alone must be enough. */
-export function Badge({ word, tone }: { word: string; tone?: Tone }) {
-  return <span class={`badge ${tone ?? toneOf(word)}`}>{word.replace("_", " ")}</span>;
+const TONE_ICONS = { ok: Check, warn: TriangleAlert, bad: X, busy: CircleDot, calm: Minus };
+
+/** A word with a coloured icon. The word alone must be enough. */
+export function Badge({ word, tone = toneOf(word) }: { word: string; tone?: Tone }) {
+  const Icon = TONE_ICONS[tone];
+  return (
+    <span class={`badge ${tone}`}>
+      <Icon />
+      {word.replace("_", " ")}
+    </span>
+  );
 }
 
 export function StateBadge({ state }: { state: JobState | NodeStatus }) {
@@ -102,7 +111,7 @@ export function Loading({ what }: { what: string }) {
   return (
     <p class="loading" role="status">
       <span class="spin" aria-hidden="true" />
-      Loading {what} …
+      Loading {what}…
     </p>
   );
 }

@@ -37,7 +37,7 @@ export function Search() {
   const text = typed.value.trim();
   const lastResort: Hit = WHOLE_ID.test(text)
     ? { kind: "id", name: text, href: hrefOfRun(text) }
-    : { kind: "jobs", name: `All jobs with “${text}”`, href: hrefOf("jobs", { search: text }) };
+    : { kind: "jobs", name: `All jobs matching “${text}”`, href: hrefOf("jobs", { search: text }) };
   const hits = [...matching(names.value, text), ...useHitsOfNode(text), lastResort];
   const isOpen = hasFocus.value && text !== "";
 
@@ -69,7 +69,7 @@ export function Search() {
         id="search"
         role="combobox"
         autoComplete="off"
-        placeholder="Find anything by name or id"
+        placeholder="Search by name or ID"
         aria-label="Find anything"
         aria-autocomplete="list"
         aria-expanded={isOpen}
@@ -88,7 +88,7 @@ export function Search() {
       <ul
         id="search-hits"
         role="listbox"
-        aria-label="Found"
+        aria-label="Search results"
         hidden={!isOpen}
         onMouseDown={(event) => event.preventDefault()}
       >

@@ -29,18 +29,19 @@ export function Alerts() {
     <>
       {error !== null && <ErrorMessage what={error} onAgain={again} />}
       {page.alerts.length === 0 ? (
-        <Empty title="No alert is open">
+        <Empty title="No open alerts">
           <p>
-            A single job has an alert only if it has a channel. <a href={hrefOf("failures")}>Failed jobs</a> lists them
-            all.
+            A standalone job only opens an alert if a channel is configured for it. See{" "}
+            <a href={hrefOf("failures")}>all failed jobs</a>.
           </p>
         </Empty>
       ) : (
         <>
           <AlertTable alerts={page.alerts} rowsMax={ROWS_PER_GROUP} onChange={again} />
           <p class="note">
-            {page.total > page.alerts.length && `These are the newest of ${plural(page.total, "alert")}. `}
-            An alert closes by itself when its work succeeds.
+            {page.total > page.alerts.length &&
+              `Showing the newest ${page.alerts.length} of ${plural(page.total, "alert")}. `}
+            Alerts close automatically when the job or run succeeds.
           </p>
         </>
       )}
@@ -59,10 +60,10 @@ export function Alerts() {
                 {may("submit") && (
                   <button
                     type="button"
-                    aria-label={`End the silence of ${inWords(target)}`}
+                    aria-label={`End silence for ${inWords(target)}`}
                     onClick={() => endSilence(target, again)}
                   >
-                    End the silence
+                    End silence
                   </button>
                 )}
               </li>
@@ -77,7 +78,7 @@ export function Alerts() {
 function Undelivered({ messages }: { messages: UndeliveredAlert[] }) {
   return (
     <Panel
-      title="Not delivered yet"
+      title="Undelivered messages"
       id="undelivered"
       side={<span class="figure">{plural(messages.length, "message")}</span>}
     >
@@ -86,7 +87,7 @@ function Undelivered({ messages }: { messages: UndeliveredAlert[] }) {
           <li key={at}>
             <b>{message.channel}</b>
             <span>
-              <Prose text={message.error ?? "is being sent"} />
+              <Prose text={message.error ?? "sending"} />
             </span>
             <span class="muted">
               <Ago at={message.created_at} />

@@ -34,7 +34,8 @@ export function Audit() {
             plural(entries.length, "entry", "entries")
           ) : (
             <>
-              The newest {count(entries.length)} entries. <code>relais audit -o csv</code> has all.
+              Showing the newest {count(entries.length)} entries. To export them all, run{" "}
+              <code>relais audit -o csv</code>.
             </>
           )}
         </p>

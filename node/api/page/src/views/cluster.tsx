@@ -60,7 +60,7 @@ function Standing() {
           <dt>Dispatcher</dt>
           <dd id="dispatcher">
             {now.dispatcher ?? "none"}
-            <small title={`epoch ${now.epoch}, generation ${now.generation}`}>hands out the jobs</small>
+            <small title={`epoch ${now.epoch}, generation ${now.generation}`}>assigns jobs to nodes</small>
           </dd>
         </div>
         <div class="stat">
@@ -82,7 +82,7 @@ function Standing() {
           <dd>{slots ? `${count(slots.used)} of ${count(slots.all)}` : "–"}</dd>
         </div>
         <div class="stat full">
-          <dt>Survives</dt>
+          <dt>Fault tolerance</dt>
           <dd class="prose">
             <Prose text={now.survives} />
           </dd>
@@ -99,7 +99,7 @@ function History() {
   return (
     <>
       <div class="bar">
-        <p class="figure">{recordedBy && `History of the cluster, recorded by ${recordedBy}`}</p>
+        <p class="figure">{recordedBy && `Cluster history, recorded by ${recordedBy}`}</p>
         <RangeChoice range={range} />
       </div>
       <div class="columns">
@@ -107,17 +107,17 @@ function History() {
         <Depth resource={resource} />
         <DurationChart
           id="waits"
-          title="Waiting time before the start"
+          title="Time in queue"
           resource={resource}
           of={(history) => history.wait_ms}
-          empty="No job started in this time"
+          empty="No jobs started in this period"
         />
         <DurationChart
           id="runs"
-          title="Run time of attempts"
+          title="Attempt duration"
           resource={resource}
           of={(history) => history.run_ms}
-          empty="No attempt ended in this time"
+          empty="No attempts finished in this period"
         />
       </div>
     </>
@@ -194,7 +194,7 @@ function Succession() {
   return (
     <Panel title="Next dispatcher" id="succession" side={<a href={hrefOf("failovers")}>Failovers</a>}>
       {order.length === 0 ? (
-        <Empty title="Unknown on this node" />
+        <Empty title="Not known on this node" />
       ) : (
         <ol class="succession">
           {order.map((one) => (

@@ -23,11 +23,16 @@ export function Failovers() {
   );
   if (value.value === null)
     return error.value === null ? <Loading what="failovers" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  const all = value.value.failovers;
+  // A cluster's first election replaced no dispatcher.
+  const all = value.value.failovers.filter((one) => one.cause !== "start" || one.epoch > 1);
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {all.length === 0 && <Empty title="No failovers yet" />}
+      {all.length === 0 && (
+        <Empty title="No failovers yet">
+          <p>When another node takes over as dispatcher, the timeline appears here.</p>
+        </Empty>
+      )}
       {all.map((one) => (
         <One key={`${one.generation}.${one.epoch}`} one={one} />
       ))}
@@ -71,7 +76,7 @@ function One({ one }: { one: Failover }) {
               </li>
             ))}
           </ul>
-          {one.fates_left_out > 0 && <p class="note">{plural(one.fates_left_out, "more job")} not in this list.</p>}
+          {one.fates_left_out > 0 && <p class="note">{plural(one.fates_left_out, "more job")} not shown.</p>}
         </details>
       )}
     </section>

@@ -31,7 +31,7 @@ function Groups({ filter }: { filter: string }) {
   if (page === null) return <Loading what="failures" />;
 
   const retry = (group: FailureGroup) => {
-    const about = { words: `${group.name}, with errors like: ${gist(group.error)}`, onChange: again };
+    const about = { words: `${group.name}, with errors such as: ${gist(group.error)}`, onChange: again };
     void bulk("retry", new URLSearchParams(`${filter}&failure=${group.id}`), about);
   };
   return (
@@ -49,12 +49,12 @@ function Groups({ filter }: { filter: string }) {
         </ul>
       )}
       <p class="note">
-        Errors that differ only in ids and numbers are in one group.
-        {page.more_groups > 0 && ` Left out ${plural(page.more_groups, "smaller group")}.`}
+        Errors that differ only in IDs and numbers are grouped together.
+        {page.more_groups > 0 && ` ${plural(page.more_groups, "smaller group")} not shown.`}
         {page.left_out > 0 && (
           <>
             {" "}
-            Left out {plural(page.left_out, "job")} of workflows and services; see the{" "}
+            This list excludes {plural(page.left_out, "job")} from workflows and services. See the{" "}
             <a href={hrefOf("runs", { state: "failed" })}>failed runs</a>.
           </>
         )}
@@ -92,7 +92,7 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
       </div>
       {may("submit", group.queue) && (
         <button type="button" onClick={onRetry}>
-          Retry {count(group.count)} …
+          Retry {count(group.count)}…
         </button>
       )}
     </li>

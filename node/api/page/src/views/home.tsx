@@ -43,8 +43,8 @@ export function Home() {
           title={mayEverywhere("read") ? "No workflows or schedules yet" : "Your queues have no workflows or schedules"}
         >
           <p>
-            <code>relais init</code> writes a first project. <code>relais dev --demo</code> starts a cluster with
-            examples.
+            Run <code>relais init</code> to create your first project, or <code>relais dev --demo</code> to explore a
+            cluster with examples.
           </p>
         </Empty>
       )}

@@ -120,7 +120,7 @@ export function JobView({ id }: { id: string }) {
     if (failed === null) return <Loading what="the job" />;
     if (failed instanceof RequestError && failed.status === 404)
       return (
-        <Empty title="There is no such job">
+        <Empty title="Job not found">
           <p>
             <Prose text={failed.message} />
           </p>
@@ -188,7 +188,9 @@ export function JobView({ id }: { id: string }) {
         <Panel title="Result" id="result">
           {one.exact.result === null ? (
             <Empty title="No result">
-              <p>A job can write one to the file in RELAIS_RESULT_FILE.</p>
+              <p>
+                To return a result, write JSON to <code>$RELAIS_RESULT_FILE</code>.
+              </p>
             </Empty>
           ) : (
             <Result kind={one.kind} text={one.exact.result} />
@@ -198,8 +200,8 @@ export function JobView({ id }: { id: string }) {
       {(one.exact.metadata !== "{}" || one.exact.input !== null) && (
         <div class="columns">
           {one.exact.input !== null && (
-            <Panel title="Input from the array" id="input">
-              <Json text={one.exact.input} label="Input from the array" />
+            <Panel title="Array item" id="input">
+              <Json text={one.exact.input} label="Array item" />
             </Panel>
           )}
           {one.exact.metadata !== "{}" && (
@@ -209,7 +211,7 @@ export function JobView({ id }: { id: string }) {
           )}
         </div>
       )}
-      <Panel title="The same as a command" id="same">
+      <Panel title="Equivalent commands" id="same">
         <Commands job={one} canRetry={why.value?.can_retry ?? false} />
       </Panel>
     </>
@@ -250,14 +252,14 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
   const group = value.value;
   if (group === null) return null;
   if (group.nodes) return <NodeOutcomes nodes={group.nodes} />;
-  const said = `${count(group.ended)} of ${plural(group.total, "job")} ended`;
+  const said = `${count(group.ended)} of ${plural(group.total, "job")} finished`;
   return (
     <p class="job-progress">
       <b>Array: </b>
       <span class="progress">
         <Meter part={group.ended} whole={group.total} label={said} />
         <span>
-          {said}; {index !== null && `this is number ${count(index)}. `}
+          {said}. {index !== null && `This job has index ${count(index)}. `}
           <a href={hrefOf("jobs", { group: id })}>Show all</a>
         </span>
       </span>
@@ -279,7 +281,7 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
         <p class="mono muted">{job.id}</p>
         {testCommandOf(job) !== null && (
           <p class="note">
-            A <code>relais</code> {testCommandOf(job)} made this job.
+            This job was created by a <code>relais</code> {testCommandOf(job)}.
           </p>
         )}
       </div>
@@ -301,7 +303,7 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
         {mayChange && waits(job) && <WaitingActions job={job} />}
         {!ENDED.has(job.state) && mayChange && (
           <button type="button" onClick={() => cancelJob(job)}>
-            Cancel …
+            Cancel…
           </button>
         )}
         {mayDescribe(job) && (
@@ -316,19 +318,17 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
 
 function retryJob(job: JobRow, warnings: string[]): void {
   confirmed({
-    title: "Run this job again?",
+    title: "Retry this job?",
     body: (
       <>
-        <p>
-          It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.
-        </p>
+        <p>The job will be queued again, and its retry count starts over.</p>
         <Warnings texts={warnings} />
       </>
     ),
-    verb: "Retry it",
+    verb: "Retry job",
     act: async () => {
       await requestJson(pathOf(job.id, ":retry"), { method: "POST" });
-      return "The job is queued again.";
+      return "Queued the job again.";
     },
   });
 }
@@ -340,7 +340,9 @@ function cancelJob(job: JobRow): void {
     body: (
       <>
         <p>
-          {job.state === "running" ? `It runs on ${job.node ?? job.worker} and is told to stop.` : "It will not start."}
+          {job.state === "running"
+            ? `The job is running on ${job.node ?? job.worker} and will be stopped.`
+            : "The job won't start."}
         </p>
         <label>
           Reason (optional)
@@ -348,31 +350,32 @@ function cancelJob(job: JobRow): void {
         </label>
       </>
     ),
-    verb: "Cancel it",
+    verb: "Cancel job",
     danger: true,
     act: async () => {
       const now = await requestJson<JobRow>(pathOf(job.id, ":cancel"), { method: "POST", body: { reason } });
-      return now.state === "cancelled" ? "The job is cancelled." : "The job was told to stop.";
+      return now.state === "cancelled" ? "Cancelled the job." : "Stopping the job.";
     },
   });
 }
 
 function Attempts({ job, forgotten }: { job: JobRow; forgotten: number }) {
-  if (job.attempts.length === 0) return <Empty title={ENDED.has(job.state) ? "It never started" : "Not started yet"} />;
+  if (job.attempts.length === 0) return <Empty title={ENDED.has(job.state) ? "Never started" : "Not started yet"} />;
   return (
     <>
       <Timeline job={job} />
-      <DataTable label="Table of attempts">
+      <DataTable label="Attempt history">
         <table>
           <thead>
             <tr>
               <th scope="col">Attempt</th>
-              <th scope="col">Where</th>
+              <th scope="col">Ran on</th>
               <th scope="col">Outcome</th>
-              <th scope="col">Exit</th>
+              <th scope="col">Exit code</th>
               <th scope="col">Started</th>
               <th scope="col" class="num">
-                Took
+                {" "}
+                Duration{" "}
               </th>
               <th scope="col" class="num">
                 CPU time
@@ -498,7 +501,7 @@ function Facts({ job }: { job: JobRow }) {
       )}
       {fact("Due", job.due_at && <Ago at={job.due_at} />)}
       {fact("Started", job.started_at && moment(job.started_at))}
-      {fact("Ended", job.finished_at && moment(job.finished_at))}
+      {fact("Finished", job.finished_at && moment(job.finished_at))}
       {fact(
         "Waited",
         job.queued_at &&
@@ -507,7 +510,7 @@ function Facts({ job }: { job: JobRow }) {
           span(Date.parse(job.attempts[0].started_at) - Date.parse(job.queued_at)),
       )}
       {fact("Exit code", job.exit_code === null ? null : String(job.exit_code))}
-      {fact("Time limit", job.timeout)}
+      {fact("Timeout", job.timeout)}
       {fact("Grace period", job.grace)}
       {fact("Attempts", `at most ${count(job.retry.max_attempts)} failed, ${count(job.retry.max_lost)} lost`)}
       {fact("Requires", needs.filter(Boolean).join(", "))}
@@ -531,7 +534,7 @@ function Facts({ job }: { job: JobRow }) {
         ),
       )}
       {fact("Group", job.group && <a href={hrefOf("jobs", { group: job.group })}>{job.group}</a>)}
-      {fact("Number in the array", job.array && String(job.array.index))}
+      {fact("Array index", job.array && String(job.array.index))}
       {fact(
         "Labels",
         Object.entries(job.labels)
@@ -541,7 +544,10 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Fencing token", job.attempts.at(-1)?.fence)}
       {fact("Submitted by", job.submitted_by)}
       {fact("Stored on", job.durability === "majority" ? "a majority of the voters" : "one node")}
-      {fact("Ran twice", job.duplicate_executions > 0 ? plural(job.duplicate_executions, "duplicate execution") : null)}
+      {fact(
+        "Duplicates",
+        job.duplicate_executions > 0 ? plural(job.duplicate_executions, "duplicate execution") : null,
+      )}
     </dl>
   );
 }
@@ -550,25 +556,25 @@ function Commands({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
   const hasToken = token.value !== null;
   return (
     <>
-      <Command label="curl, to show it" text={curl({ method: "GET", url: url(pathOf(job.id)), hasToken })} />
-      <Command label="relais, to show it" text={relais("job", job.id)} />
-      <Command label="relais, to follow its output" text={relais("logs", "-f", job.id)} />
+      <Command label="View (curl)" text={curl({ method: "GET", url: url(pathOf(job.id)), hasToken })} />
+      <Command label="View (CLI)" text={relais("job", job.id)} />
+      <Command label="Follow output (CLI)" text={relais("logs", "-f", job.id)} />
       {canRetry && (
         <Command
-          label="curl, to run it again"
+          label="Retry (curl)"
           text={curl({ method: "POST", url: url(pathOf(job.id, ":retry")), hasToken, body: {} })}
         />
       )}
-      {canRetry && <Command label="relais, to run it again" text={relais("retry", job.id)} />}
+      {canRetry && <Command label="Retry (CLI)" text={relais("retry", job.id)} />}
       {!ENDED.has(job.state) && (
         <Command
-          label="curl, to cancel it"
+          label="Cancel (curl)"
           text={curl({ method: "POST", url: url(pathOf(job.id, ":cancel")), hasToken, body: { reason: "" } })}
         />
       )}
-      {!ENDED.has(job.state) && <Command label="relais, to cancel it" text={relais("cancel", job.id)} />}
+      {!ENDED.has(job.state) && <Command label="Cancel (CLI)" text={relais("cancel", job.id)} />}
       <Command
-        label="curl, to clone it"
+        label="Clone (curl)"
         text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })}
       />
     </>

@@ -94,7 +94,7 @@ function Bulk({ list }: { list: JobRows }) {
         <span role="status">{plural(chosen, "job")} selected:</span>
         {ACTIONS.map((action) => (
           <button type="button" key={action.verb} onClick={() => void actOnSelected(action, list)}>
-            {action.verb} …
+            {action.verb}…
           </button>
         ))}
         <button type="button" class="quiet" onClick={clearSelection}>
@@ -107,10 +107,10 @@ function Bulk({ list }: { list: JobRows }) {
     <div class="bulk">
       <span class="muted">All matching jobs:</span>
       <button type="button" disabled={!mayRetry} onClick={() => void bulk("retry", asked(query.peek()))}>
-        Retry all …
+        Retry all…
       </button>
       <button type="button" disabled={!mayCancel} onClick={() => void bulk("cancel", asked(query.peek()))}>
-        Cancel all …
+        Cancel all…
       </button>
     </div>
   );
@@ -180,7 +180,7 @@ function List({ list }: { list: JobRows }) {
       </p>
       {list.news.value && (
         <button type="button" class="news primary" onClick={() => scrollTo({ top: 0 })}>
-          Newer jobs: to the top
+          Show newer jobs
         </button>
       )}
       <div
@@ -285,10 +285,10 @@ function Foot({ list }: { list: JobRows }) {
   return (
     <p class="foot muted" role="status">
       {list.complete.value
-        ? `${shown}; there are no more`
+        ? `${shown}, end of list`
         : list.state.value === "more"
-          ? `${shown}, loading more …`
-          : `${shown}; scroll for more`}
+          ? `${shown}, loading more…`
+          : `${shown}, scroll for more`}
     </p>
   );
 }

@@ -64,19 +64,19 @@ export function NodeView({ name }: { name: string }) {
         <div class="buttons">
           <NodeActions row={node} onDone={again} />
           <a class="button" href={hrefOf("jobs", { node: node.name })}>
-            All its jobs
+            View jobs
           </a>
           {mayEverywhere("admin") && (
             <button type="button" onClick={() => remove(node)}>
-              Remove …
+              Remove…
             </button>
           )}
         </div>
       </div>
       {node.suspended?.map(({ queue, failures, last_job }) => (
         <p key={queue}>
-          <b>Suspended for queue {queue}</b> after {plural(failures, "failed attempt")} in a row. Single jobs test the
-          node again. <a href={hrefOfJob(last_job)}>Show the last job</a>
+          <b>Suspended for queue {queue}</b> after {plural(failures, "failed attempt")} in a row. The node receives an
+          occasional job to check whether it has recovered. <a href={hrefOfJob(last_job)}>View the last job</a>
         </p>
       ))}
       <div class="columns">
@@ -105,25 +105,25 @@ function remove(node: NodeRow): void {
   const works = isReporting(node) && !(node.draining && node.running === 0);
   const jobs =
     node.running === 0
-      ? "No job runs there now."
-      : `Its ${plural(node.running, "running job")} will be killed, and count as lost.`;
+      ? "No jobs are running on it."
+      : `Its ${plural(node.running, "running job")} will be killed and counted as lost.`;
   confirmed({
     title: `Remove ${node.name} from the cluster?`,
     body: (
       <>
         <p>
-          This is for good: the other nodes refuse it from then on, and another machine can have its name. What only
-          this node has stored is lost to the cluster.
+          This is permanent. The cluster will reject this node, and its name becomes available again. Data that is
+          stored only on this node will be lost.
         </p>
         {works && (
           <p>
             The node is {node.status}. {jobs} To let jobs finish, drain it first.
           </p>
         )}
-        {node.name === servedBy.peek() && <p>This page comes from that node, which stops.</p>}
+        {node.name === servedBy.peek() && <p>This node serves the page you are viewing, and it will shut down.</p>}
       </>
     ),
-    verb: "Remove it",
+    verb: "Remove node",
     danger: true,
     act: async () => {
       await requestJson(`v1/nodes/${encodeURIComponent(node.name)}:remove${works ? "?force=true" : ""}`, {
@@ -131,7 +131,7 @@ function remove(node: NodeRow): void {
       });
       go(hrefOf("nodes"));
       void refresh();
-      return `${node.name} is removed.`;
+      return `Removed ${node.name}.`;
     },
   });
 }
@@ -168,9 +168,9 @@ function Resources({ node }: { node: NodeRow }) {
 }
 
 const SLOTS_FROM: Record<NodeRow["slots_from"], string> = {
-  set: "changed while it ran",
-  start: "from its start",
-  derived: "from its cores and memory",
+  set: "changed at runtime",
+  start: "set at startup",
+  derived: "derived from cores and memory",
 };
 
 function Settings({ node }: { node: NodeRow }) {
@@ -188,13 +188,13 @@ function Settings({ node }: { node: NodeRow }) {
           {node.voter ? ", voter" : ""}
           {node.worker_only ? ", worker-only" : ""}
           {node.ephemeral ? ", ephemeral" : ""}
-          {node.reserved ? ", reserved for work that asks for it" : ""}
+          {node.reserved ? ", reserved for jobs that request it" : ""}
           {node.queues ? `, limited to ${node.queues.join(", ")}` : ""}
         </Fact>
         <Fact name="Slots">
           {count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span>
         </Fact>
-        <Fact name="Isolated from its jobs">{"relais/isolated" in node.labels ? "yes" : "no"}</Fact>
+        <Fact name="Job isolation">{"relais/isolated" in node.labels ? "yes" : "no"}</Fact>
         <Fact name="Labels">{labels || "none"}</Fact>
         <Fact name="Job kinds">{["exec", "http", "noop", "copy", "sql", ...node.kinds].join(", ")}</Fact>
         <Fact name="Address">{node.http || "–"}</Fact>
@@ -205,20 +205,20 @@ function Settings({ node }: { node: NodeRow }) {
         <Fact name="Version">{node.version}</Fact>
       </dl>
       <p class="note">
-        <code>relais node set {node.name} slots=8 label.zone=eu</code> changes slots and labels.
+        To change slots or labels, run <code>relais node set {node.name} slots=8 label.zone=eu</code>.
       </p>
     </>
   );
 }
 
 function Health({ actors }: { actors: NodeActor[] | null }) {
-  if (actors === null) return <Empty title="The node does not answer" />;
+  if (actors === null) return <Empty title="The node isn't responding" />;
   return (
-    <DataTable label="Parts of the node">
+    <DataTable label="Node components">
       <table>
         <thead>
           <tr>
-            <th scope="col">Part</th>
+            <th scope="col">Component</th>
             <th scope="col">State</th>
             <th scope="col" class="num">
               Waiting
@@ -308,7 +308,7 @@ function highest(values: (number | null)[] | undefined): number {
 function History({ name, range }: { name: string; range: string }) {
   const resource = useHistory(range, name);
   const percent = (value: number) => `${Math.round(value)} %`;
-  const empty = "No history of this node";
+  const empty = "No history for this node";
   return (
     <div class="columns">
       <HistoryPanel

@@ -41,7 +41,7 @@ export function Nodes() {
         </p>
         {mayEverywhere("admin") && (
           <button type="button" onClick={() => handOver(null)}>
-            Move the dispatcher role …
+            Hand over dispatcher…
           </button>
         )}
       </div>
@@ -55,7 +55,8 @@ export function Nodes() {
               <th scope="col">Slots</th>
               <th scope="col">CPU</th>
               <th scope="col" class="num">
-                Memory free
+                {" "}
+                Free memory{" "}
               </th>
               <th scope="col" class="num">
                 Network
@@ -67,7 +68,8 @@ export function Nodes() {
                 Round trip
               </th>
               <th scope="col" class="num">
-                Last heard
+                {" "}
+                Last seen{" "}
               </th>
               <th scope="col">
                 <span class="offscreen">Actions</span>
@@ -82,8 +84,7 @@ export function Nodes() {
         </table>
       </DataTable>
       <p class="note">
-        Journal lag is the number of entries behind the most recent node. The round trip is the longest one to a voter.
-        The CPU charts cover the last two minutes.
+        Journal lag: entries behind the most up-to-date node · Round trip: to the slowest voter · CPU: last two minutes
       </p>
       <Workers />
     </>
@@ -199,19 +200,21 @@ function drain(row: NodeRow, on: boolean, onDone?: () => void): void {
     title: on ? `Drain ${row.name}?` : `Undrain ${row.name}?`,
     body: on ? (
       <p>
-        It takes no new jobs.{" "}
-        {row.running === 0 ? "No job runs there." : `Its ${plural(row.running, "running job")} can finish.`}{" "}
-        {row.role === "dispatcher+worker" && "It stays the dispatcher."}
+        The node will stop accepting new jobs.{" "}
+        {row.running === 0
+          ? "No jobs are running on it."
+          : `Its ${plural(row.running, "running job")} will be allowed to finish.`}{" "}
+        {row.role === "dispatcher+worker" && "It remains the dispatcher."}
       </p>
     ) : (
-      <p>It takes new jobs again.</p>
+      <p>The node will accept new jobs again.</p>
     ),
-    verb: on ? "Drain it" : "Undrain it",
+    verb: on ? "Drain node" : "Undrain node",
     act: async () => {
       await requestJson(`v1/nodes/${encodeURIComponent(row.name)}:${on ? "drain" : "undrain"}`, { method: "POST" });
       await refresh();
       onDone?.();
-      return on ? `${row.name} takes no new jobs.` : `${row.name} takes jobs again.`;
+      return on ? `${row.name} is no longer accepting jobs.` : `${row.name} is accepting jobs again.`;
     },
   });
 }
@@ -220,22 +223,22 @@ function handOver(to: string | null): void {
   const now = cluster.peek();
   const best = now?.succession.find((one) => one.name !== now.dispatcher);
   confirmed({
-    title: to === null ? "Move the dispatcher role?" : `Make ${to} the dispatcher?`,
+    title: to === null ? "Hand over the dispatcher role?" : `Make ${to} the dispatcher?`,
     body: (
       <p>
         The role moves from {now?.dispatcher ?? "the dispatcher"} to{" "}
-        {to ?? `the best candidate${best ? `, now ${best.name}` : ""}`}. Running jobs continue. Submits wait for a few
-        milliseconds.
+        {to ?? `the best candidate${best ? ` (currently ${best.name})` : ""}`}. Running jobs continue, and new
+        submissions are delayed by a few milliseconds.
       </p>
     ),
-    verb: "Move the role",
+    verb: "Hand over",
     act: async () => {
       const said = await requestJson<{ dispatcher: string }>("v1/cluster:handover", {
         method: "POST",
         body: to === null ? {} : { to },
       });
       await refresh();
-      return `${said.dispatcher} is the dispatcher.`;
+      return `${said.dispatcher} is now the dispatcher.`;
     },
   });
 }

@@ -55,7 +55,7 @@ export function OutputSearch() {
         }}
       >
         <label class="grow">
-          Text in the output
+          Text to find
           <input name="pattern" type="search" defaultValue={pattern} required />
         </label>
         <button class="primary">Search</button>
@@ -74,7 +74,7 @@ export function OutputSearch() {
         </p>
       ))}
       {pattern === "" ? (
-        <Empty title="What has a job printed?">
+        <Empty title="Search the output of your jobs">
           <p>The newest jobs are searched first.</p>
         </Empty>
       ) : (
@@ -117,7 +117,7 @@ function Results({ search, needle }: { search: string; needle: string }) {
       {pages.value.length > 0 && (
         <p class="bar" role="status" id="found">
           {plural(matches.length, "line")} found in {plural(searched, "searched job")}.
-          {cursor && " More is left to search."}
+          {cursor && " Older jobs haven't been searched yet."}
         </p>
       )}
       <Unsearched all={pages.value.flatMap((page) => page.not_searched)} />
@@ -134,7 +134,7 @@ function Results({ search, needle }: { search: string; needle: string }) {
       ) : (
         cursor && (
           <button type="button" onClick={() => void readOn()}>
-            Search further
+            Keep searching
           </button>
         )
       )}
@@ -179,7 +179,7 @@ function Unsearched({ all }: { all: NotSearched[] }) {
   return (
     <details class="warning">
       <summary>
-        Output of {plural(new Set(all.map((one) => one.job)).size, "job")} was not searched, or only in part
+        Output of {plural(new Set(all.map((one) => one.job)).size, "job")} couldn't be searched completely
       </summary>
       <ul>
         {all.slice(0, UNSEARCHED_SHOWN).map((one, at) => (

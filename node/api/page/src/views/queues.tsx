@@ -55,7 +55,7 @@ export function Queues() {
           </label>
           <p class="figure" role="status">
             {isPart
-              ? `${count(queues.length)} of ${plural(total, "queue")}: first those with jobs that can't run, then those with the most jobs`
+              ? `Showing ${count(queues.length)} of ${plural(total, "queue")}, starting with those that are stuck or busiest`
               : plural(total, "queue")}
           </p>
         </div>
@@ -111,7 +111,7 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
     row.user !== undefined && `runs as ${row.user}`,
     row.ceiling?.concurrency && `ceiling: ${count(row.ceiling.concurrency)} at once`,
     row.ceiling?.rate && `ceiling: ${count(row.ceiling.rate.count)} per ${row.ceiling.rate.per}`,
-    row.trusted === true && "needs no isolation",
+    row.trusted === true && "isolation not required",
     row.service_slots !== undefined && `${plural(row.service_slots, "slot")} for services`,
     row.retention.age !== null && `kept ${row.retention.age}`,
     row.retention.count !== null && `${count(row.retention.count)} kept`,
@@ -159,13 +159,13 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
           </button>
         )}
         {may("admin", row.name) && (
-          <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>
-            Edit …
+          <button type="button" onClick={onEdit} aria-label={`Edit limits for ${row.name}`}>
+            Edit…
           </button>
         )}
         {may("admin", row.name) && (
           <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>
-            Purge …
+            Purge…
           </button>
         )}
       </td>
@@ -191,9 +191,7 @@ async function pause(row: Queue, onChange: () => void): Promise<void> {
   await done(async () => {
     await requestJson(pathOf(row, row.paused ? ":resume" : ":pause"), { method: "POST" });
     onChange();
-    return row.paused
-      ? `${row.name} is resumed.`
-      : `${row.name} is paused: none of its jobs start until it is resumed.`;
+    return row.paused ? `Resumed ${row.name}.` : `Paused ${row.name}. Its jobs won't start until you resume it.`;
   });
 }
 
@@ -201,7 +199,7 @@ function purge(row: Queue, onChange: () => void): void {
   const waiting = row.queued + row.scheduled + row.retrying;
   confirmed({
     title: `Purge queue ${row.name}?`,
-    body: <p>All waiting jobs are cancelled, now {plural(waiting, "job")}. Running jobs continue.</p>,
+    body: <p>This cancels every waiting job in the queue (currently {count(waiting)}). Running jobs continue.</p>,
     verb: `Cancel ${plural(waiting, "waiting job")}`,
     danger: true,
     act: async () => {
@@ -228,12 +226,13 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
   const now = form.value;
   const wrong: Partial<Record<keyof typeof now, string>> = {};
   for (const name of ["concurrency", "rateCount"] as const)
-    if (now[name] !== "" && !WHOLE.test(now[name])) wrong[name] = "must be a whole number from 1, or empty";
+    if (now[name] !== "" && !WHOLE.test(now[name])) wrong[name] = "must be a positive whole number, or empty";
   if (now.keep !== "" && !/^\d+$/.test(now.keep)) wrong.keep = "must be a whole number, or empty";
-  if (!WHOLE.test(now.weight)) wrong.weight = "must be a whole number from 1";
+  if (!WHOLE.test(now.weight)) wrong.weight = "must be a positive whole number";
   for (const name of ["ratePer", "age"] as const)
     if (now[name] !== "" && !isDuration(now[name])) wrong[name] = "must be a duration such as 90s or 1h30m, or empty";
-  if ((now.rateCount === "") !== (now.ratePer === "")) wrong.ratePer ??= "enter both values of the rate, or neither";
+  if ((now.rateCount === "") !== (now.ratePer === ""))
+    wrong.ratePer ??= "enter both the number of starts and the period, or neither";
   const field = (name: keyof typeof now, label: string, hint: string) => (
     <div>
       <label>
@@ -267,7 +266,7 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
       await requestJson(pathOf(queue), { method: "PATCH", body: Object.fromEntries(changed) });
       onChange();
       onClose();
-      showNotice(`${queue.name} is changed.`);
+      showNotice(`Saved ${queue.name}.`);
     } catch (thrown) {
       error.value = errorText(thrown);
     }
@@ -276,12 +275,12 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     <Dialog title={`Queue ${queue.name}`} onClose={onClose}>
       <form onSubmit={save}>
         <div class="fields">
-          {field("concurrency", "Running jobs at most", "no limit")}
+          {field("concurrency", "Maximum running jobs", "no limit")}
           {field("weight", "Weight", "1")}
-          {field("rateCount", "Starts", "no limit")}
-          {field("ratePer", "in any period of", "1s")}
-          {field("age", "Ended jobs are kept for", "cluster default")}
-          {field("keep", "at most this number", "cluster default")}
+          {field("rateCount", "Rate limit: starts", "no limit")}
+          {field("ratePer", "Rate limit: period", "1s")}
+          {field("age", "Keep finished jobs for", "cluster default")}
+          {field("keep", "Maximum finished jobs kept", "cluster default")}
         </div>
         {error.value && (
           <p class="field-error" role="alert">
@@ -290,7 +289,8 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
         )}
         <div class="buttons">
           <button type="button" onClick={onClose}>
-            Go back
+            {" "}
+            Cancel{" "}
           </button>
           <button class="primary">Save</button>
         </div>

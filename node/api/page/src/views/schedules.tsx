@@ -1,6 +1,7 @@
 // The schedules, one in each row: how it fares, its last runs, its next time, and the actions on it.
 
 import { useSignal } from "@preact/signals";
+import { Pause, Play } from "lucide-preact";
 import { requestJson } from "../api/client";
 import type { GroupSubmitted, Job, Schedule, WorkflowPage } from "../api/types";
 import { count, plural } from "../format";
@@ -67,8 +68,8 @@ export function Schedules() {
           {total > 0 && (
             <input
               type="search"
-              aria-label="Find a schedule"
-              placeholder="Find a schedule"
+              aria-label="Search schedules"
+              placeholder="Search schedules"
               value={name}
               onInput={(event) =>
                 swap(new URLSearchParams(event.currentTarget.value === "" ? {} : { name: event.currentTarget.value }))
@@ -99,9 +100,9 @@ export function Schedules() {
               <tr>
                 <th scope="col">Schedule</th>
                 <th scope="col">Status</th>
-                <th scope="col">Last runs</th>
+                <th scope="col">Recent runs</th>
                 <th scope="col">Last success</th>
-                <th scope="col">Next</th>
+                <th scope="col">Next run</th>
                 <th scope="col">
                   <span class="offscreen">Actions</span>
                 </th>
@@ -178,12 +179,12 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
         <td class="acts">
           {may("submit", row.job.queue) && (
             <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>
-              Run now
+              <Play /> Run now
             </button>
           )}
           {may("submit", row.job.queue) && (
             <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>
-              {verb}
+              {row.paused ? <Play /> : <Pause />} {verb}
             </button>
           )}
           {mayDescribe(row.job) && (
@@ -207,13 +208,13 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
 function runNow(row: Schedule, onChange: () => void): void {
   confirmed({
     title: `Run ${row.name} now?`,
-    body: <p>Submits its job once, in addition to the scheduled times.</p>,
+    body: <p>This runs the job once now. Scheduled runs aren't affected.</p>,
     verb: "Run now",
     act: async () => {
       const run = await requestJson<Job | GroupSubmitted>(pathOf(row.name, ":trigger"), { method: "POST" });
       onChange();
-      setTimeout(() => showNotice(`${row.name} was triggered.`, false, hrefOfRun("id" in run ? run.id : run.group)), 0);
-      return `${row.name} was triggered.`;
+      setTimeout(() => showNotice(`Started ${row.name}.`, false, hrefOfRun("id" in run ? run.id : run.group)), 0);
+      return `Started ${row.name}.`;
     },
   });
 }
@@ -221,13 +222,13 @@ function runNow(row: Schedule, onChange: () => void): void {
 function remove(row: Schedule, onChange: () => void): void {
   confirmed({
     title: `Delete ${row.name}?`,
-    body: <p>The schedule stops. Its jobs are kept.</p>,
-    verb: "Delete it",
+    body: <p>The schedule will stop running. Its existing jobs are kept.</p>,
+    verb: "Delete schedule",
     danger: true,
     act: async () => {
       await requestJson(pathOf(row.name), { method: "DELETE" });
       onChange();
-      return `${row.name} is deleted.`;
+      return `Deleted ${row.name}.`;
     },
   });
 }

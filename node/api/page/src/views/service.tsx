@@ -50,9 +50,9 @@ export function ServiceView({ name }: { name: string }) {
 }
 
 function Instances({ all }: { all: Instance[] }) {
-  if (all.length === 0) return <Empty title="No instance runs" />;
+  if (all.length === 0) return <Empty title="No running instances" />;
   return (
-    <DataTable label="Table of instances">
+    <DataTable label="Service instances">
       <table>
         <thead>
           <tr>
@@ -66,7 +66,7 @@ function Instances({ all }: { all: Instance[] }) {
           {all.map((one) => (
             <tr key={one.job}>
               <th scope="row">
-                <a href={hrefOfJob(one.job)} aria-label={`The job of instance ${one.number}`}>
+                <a href={hrefOfJob(one.job)} aria-label={`Job for instance ${one.number}`}>
                   {one.number}
                 </a>
               </th>
@@ -78,7 +78,7 @@ function Instances({ all }: { all: Instance[] }) {
                   </small>
                 )}
                 {one.outdated_secrets.length > 0 && (
-                  <small>Until a restart, it has an older value of {one.outdated_secrets.join(", ")}.</small>
+                  <small>Uses an old value of {one.outdated_secrets.join(", ")} until it restarts.</small>
                 )}
                 {one.error !== null && (
                   <small>
@@ -119,7 +119,8 @@ function Output({ of }: { of: Service }) {
 
   const choice = (
     <label class="inline">
-      Of
+      {" "}
+      Source{" "}
       <select value={shown.label} onChange={(event) => (chosen.value = event.currentTarget.value)}>
         {[...new Set(sources.map(({ label }) => label))].map((label) => (
           <option key={label} value={label}>

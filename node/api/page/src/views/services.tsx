@@ -21,7 +21,7 @@ export function Services() {
     return (
       <Empty title="No services yet">
         <p>
-          A service is a program that Relais keeps running. <code>relais services set</code> creates one.
+          A service is a program that Relais keeps running. Create one with <code>relais services set</code>.
         </p>
       </Empty>
     );

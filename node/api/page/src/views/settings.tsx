@@ -49,7 +49,7 @@ export function Settings() {
   const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? tabs[0] ?? "";
   return (
     <>
-      <nav class="tabs" aria-label="Kinds of settings">
+      <nav class="tabs" aria-label="Settings sections">
         <ul>
           {tabs.map((one) => (
             <li key={one}>
@@ -78,7 +78,11 @@ function Tab({ tab }: { tab: string }) {
   const creatable = may("admin") && DEFINITION_TABS.find((one) => one === tab);
   return (
     <>
-      {creatable && <NewButton tab={creatable} onChange={again} />}
+      {creatable && (
+        <div class="bar end">
+          <FormButton tab={creatable} onChange={again} />
+        </div>
+      )}
       {rows.length === 0 ? (
         <Empty title={`No ${tab} yet`}>
           <p>
@@ -92,19 +96,26 @@ function Tab({ tab }: { tab: string }) {
   );
 }
 
-function NewButton({ tab, onChange }: { tab: DefinitionTab; onChange: () => void }) {
+function FormButton({ tab, existing, onChange }: { tab: DefinitionTab; existing?: Definition; onChange: () => void }) {
   const isOpen = useSignal(false);
+  const open = () => (isOpen.value = true);
   const close = () => {
     isOpen.value = false;
     onChange();
   };
   return (
-    <div class="bar end">
-      <button type="button" class="primary" onClick={() => (isOpen.value = true)}>
-        <Plus /> New {tab.slice(0, -1)}
-      </button>
-      {isOpen.value && <DefinitionForm tab={tab} onClose={close} />}
-    </div>
+    <>
+      {existing ? (
+        <button type="button" aria-label={`Edit ${existing.name}`} onClick={open}>
+          Edit…
+        </button>
+      ) : (
+        <button type="button" class="primary" onClick={open}>
+          <Plus /> New {tab.slice(0, -1)}
+        </button>
+      )}
+      {isOpen.value && <DefinitionForm tab={tab} existing={existing} onClose={close} />}
+    </>
   );
 }
 
@@ -173,7 +184,7 @@ function change(
     const act = async () => {
       await send(text);
       after();
-      return `${name} is ${verb.toLowerCase()}d.`;
+      return `${verb}d ${name}.`;
     };
     confirmed({
       title: `${verb} ${name}?`,
@@ -185,14 +196,14 @@ function change(
           {field}
         </>
       ),
-      verb: `${verb} it`,
+      verb,
       danger: input === undefined,
       act,
     });
   };
   return (
     <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>
-      {verb} …
+      {verb}…
     </button>
   );
 }
@@ -242,7 +253,7 @@ function ofTokens(tokens: Token[], again: () => void): Table {
       limits,
       token.created_by,
       expires,
-      change("Revoke", name, "It stops working at once.", send, again),
+      change("Revoke", name, "The token will stop working immediately.", send, again),
     ];
   };
   return [["Name", "Role", "Grants", "Created by", "Expires"], tokens.map(row)];
@@ -254,7 +265,7 @@ function ofLogins(logins: Login[], again: () => void): Table {
     const revoke = change(
       "Revoke",
       login.name,
-      "All their logins end. They can sign in again as long as a rule lets them.",
+      "This ends all of the person's sessions. They can sign in again if a sign-on rule still allows it.",
       send,
       again,
     );
@@ -298,11 +309,12 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
             Test
           </button>
         )}
+        {(tab === "connections" || tab === "channels") && <FormButton tab={tab} existing={one} onChange={again} />}
         {tab === "secrets" &&
           change(
             "Change",
             one.name,
-            "Attempts that start from now on get it.",
+            "New attempts will use the new value. Running attempts keep the old one.",
             (value) => requestJson(path, { method: "PUT", body: { value } }),
             again,
             { type: "password", value: "" },
@@ -310,7 +322,7 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
         {change(
           "Delete",
           one.name,
-          "Work that needs it will fail.",
+          "Jobs and workflows that use it will fail.",
           () => requestJson(path, { method: "DELETE" }),
           again,
         )}

@@ -71,7 +71,9 @@ export function Submit() {
         method: "POST",
         body: built.value.spec,
       });
-      showNotice(job.deduplicated ? "This job has the same key, so no new one is submitted." : "The job is submitted.");
+      showNotice(
+        job.deduplicated ? "A job with this key already exists, so nothing was submitted." : "Submitted the job.",
+      );
       go(hrefOfJob(job.first_id ?? job.id));
     } catch (error) {
       take(error);
@@ -96,13 +98,13 @@ export function Submit() {
   return (
     <form class="submit" onSubmit={submit} noValidate>
       <div>
-        <Panel title={original.value === null ? "Job" : "Clone of a job"} id="what">
+        <Panel title={original.value === null ? "Job" : "Clone job"} id="what">
           <div class="stack">
             {original.value !== null && (
               <p class="note">
-                The clone has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't
-                change here, such as its user, files and webhook. “(left out)” keeps a hidden value; only an admin can
-                keep one and change what the job does.
+                Anything you don't change here is copied from <a href={hrefOfJob(original.value.id)}>the original</a>,
+                including its user, files and webhook. “(left out)” stands for a hidden value, which is preserved. Only
+                an admin can change what the job does while keeping hidden values.
               </p>
             )}
             <What {...parts} />
@@ -113,7 +115,7 @@ export function Submit() {
         </Panel>
       </div>
       <div class="submit-side">
-        <Panel title="The same as a command" id="same">
+        <Panel title="Equivalent commands" id="same">
           <Command
             label="curl"
             text={curl({ method: "POST", url: url(path), body: built.value.spec, hasToken: token.value !== null })}
@@ -125,7 +127,7 @@ export function Submit() {
           ))}
           <div class="buttons">
             <button class="primary" disabled={busy.value}>
-              {busy.value ? "Submitting …" : "Submit the job"}
+              {busy.value ? "Submitting…" : "Submit job"}
             </button>
           </div>
         </Panel>
@@ -240,16 +242,16 @@ export function What(parts: Parts) {
             Run in a shell (sh -c)
           </label>
           <details>
-            <summary>Environment, folder, standard input</summary>
+            <summary>Environment, working directory and standard input</summary>
             <div class="stack">
               <Field
                 {...parts}
                 name="env"
-                label="Environment: KEY=VALUE on each line"
+                label="Environment (one KEY=VALUE per line)"
                 hint={'PGPASSWORD={"secret": "db-password"}'}
                 lines={3}
               />
-              <Field {...parts} name="cwd" label="Folder" hint="a new private folder" />
+              <Field {...parts} name="cwd" label="Working directory" hint="a new private directory" />
               <Field {...parts} name="stdin" label="Standard input" lines={2} />
             </div>
           </details>
@@ -280,34 +282,28 @@ export function What(parts: Parts) {
           <Field {...parts} name="to" label="Target" hint="lake:orders/{date}/" />
           <Choice {...parts} name="mode" label="Mode">
             <option value="copy">copy new and changed files</option>
-            <option value="sync">sync: also delete files that the source lacks</option>
-            <option value="move">move: delete them from the source</option>
+            <option value="sync">sync: also delete files that aren't in the source</option>
+            <option value="move">move: delete copied files from the source</option>
             <option value="check">check: only compare</option>
           </Choice>
-          <Field
-            {...parts}
-            name="include"
-            label="Only these files: one pattern on each line"
-            hint="**/*.csv"
-            lines={2}
-          />
+          <Field {...parts} name="include" label="Only these files (one pattern per line)" hint="**/*.csv" lines={2} />
           <label class="check">
             <input
               type="checkbox"
               checked={now.dryRun}
               onChange={(event) => change("dryRun", event.currentTarget.checked)}
             />{" "}
-            Dry run: only say what would be done
+            Dry run (only report what would happen)
           </label>
         </>
       )}
       {now.kind === "noop" && (
         <div class="fields">
           <Field {...parts} name="sleep" label="Duration" hint="0s" />
-          <Field {...parts} name="failTimes" label="Failing attempts" hint="0" />
+          <Field {...parts} name="failTimes" label="Attempts that fail" hint="0" />
         </div>
       )}
-      {now.kind === "other" && <Field {...parts} name="otherKind" label="Name of the kind" hint="greet" />}
+      {now.kind === "other" && <Field {...parts} name="otherKind" label="Kind name" hint="greet" />}
       {(now.kind === "other" || now.kind === "external") && (
         <Field {...parts} name="payload" label="Payload (JSON)" lines={6} />
       )}
@@ -323,8 +319,8 @@ export function How({ isScheduled = false, ...parts }: Parts & { isScheduled?: b
         <Field {...parts} name="name" label="Name" hint="nightly-report" />
         <Field {...parts} name="queue" label="Queue" hint="default" list="known-queues" />
         <Field {...parts} name="priority" label="Priority, 0 to 100" hint="50" />
-        <Field {...parts} name="timeout" label="Time limit" hint="none; or 1h30m" />
-        <Field {...parts} name="attempts" label="Maximum number of attempts" hint="1" />
+        <Field {...parts} name="timeout" label="Timeout" hint="none, or e.g. 1h30m" />
+        <Field {...parts} name="attempts" label="Maximum attempts" hint="1" />
         <Field {...parts} name="labels" label="Labels" hint="team=data, zone=eu" />
       </div>
       <datalist id="known-queues">
@@ -338,7 +334,7 @@ export function How({ isScheduled = false, ...parts }: Parts & { isScheduled?: b
         <div class="fields">
           <Field {...parts} name="slots" label="Slots" hint="1" />
           <Field {...parts} name="cpu" label="Cores" hint="not reserved" />
-          <Field {...parts} name="memory" label="Memory" hint="not reserved; or 512MiB" />
+          <Field {...parts} name="memory" label="Memory" hint="not reserved, or e.g. 512MiB" />
           {!isScheduled && <Field {...parts} name="key" label="Idempotency key" hint="none" />}
         </div>
       </details>
@@ -353,12 +349,10 @@ function Start(parts: Parts) {
       <Choice {...parts} name="start" label="Start">
         <option value="now">as soon as possible</option>
         <option value="delay">after a delay</option>
-        <option value="at">at a time</option>
+        <option value="at">at a specific time</option>
       </Choice>
       {now.start === "delay" && <Field {...parts} name="delay" label="Delay" hint="10m" />}
-      {now.start === "at" && (
-        <Field {...parts} name="at" label="Time, in this browser's time zone" type="datetime-local" />
-      )}
+      {now.start === "at" && <Field {...parts} name="at" label="Time (in your time zone)" type="datetime-local" />}
     </div>
   );
 }

@@ -18,7 +18,7 @@ export function Workers() {
               <th scope="col">Name</th>
               <th scope="col">Running</th>
               <th scope="col">Queues</th>
-              <th scope="col">Offers</th>
+              <th scope="col">Kinds and tasks</th>
             </tr>
           </thead>
           <tbody>

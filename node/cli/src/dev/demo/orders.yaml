@@ -1,5 +1,5 @@
 workflow: orders
-description: Adds up the orders of each shop, and stores the totals.
+description: Adds up each shop's orders and stores the totals.
 on: {schedule: {cron: "30 2 * * *"}}
 
 steps:

@@ -1,5 +1,5 @@
 workflow: payments
-description: Books the payments that the bank has reported.
+description: Books the payments from the bank statement.
 on: {schedule: {cron: "0 6 * * *"}}
 
 steps:

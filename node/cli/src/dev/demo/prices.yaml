@@ -1,7 +1,7 @@
 workflow: prices
-description: Changes the price list, after a person has seen the new prices.
+description: Updates the price list once someone approves the new prices.
 params:
-  percent: {type: integer, default: 3, description: The rise of all prices}
+  percent: {type: integer, default: 3, description: Price increase in percent}
 
 steps:
   calculate:

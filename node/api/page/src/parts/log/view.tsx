@@ -49,7 +49,7 @@ export function LogView({ job, attempts }: Props) {
 
   void log.turn.value;
   const jumpTo = (place: number) => (goal.value = place < 0 ? null : { line: log.dropped + place });
-  const firstError = log.lines.findIndex((line) => line.level === "error");
+  const errors = log.lines.flatMap((line, place) => (line.level === "error" ? [place] : []));
 
   const mayBeLinked = linked.line !== null && log.hasNumbers && stream.value === linked.stream;
   const linkedLine = mayBeLinked
@@ -65,11 +65,7 @@ export function LogView({ job, attempts }: Props) {
     <>
       <div class="log-tools">
         <Search key={`${attempt.value} ${stream.value}`} log={log} needle={needle} onJump={jumpTo} />
-        {firstError >= 0 && (
-          <button type="button" onClick={() => jumpTo(firstError)}>
-            <TriangleAlert /> First error
-          </button>
-        )}
+        <ErrorButtons errors={errors} current={goal.value && goal.value.line - log.dropped} onJump={jumpTo} />
         <span class="grow" />
         <select
           aria-label="Stream"
@@ -124,10 +120,37 @@ export function LogView({ job, attempts }: Props) {
       <p class="note" id="log-state" data-state={state}>
         <span role="status">{STATE_WORDS[state]}</span>
         {log.error.value && `: ${log.error.value}`}
-        {log.isCut && ". Download it to see the earlier lines"}
+        {log.isCut && ". Download the output to see earlier lines"}
         {log.missing.value > 0 && `. ${bytes(log.missing.value)} from the middle are no longer stored`}
       </p>
     </>
+  );
+}
+
+interface ErrorButtonsProps {
+  /** The positions of the lines that report an error. */
+  errors: number[];
+  current: number | null;
+  onJump: (place: number) => void;
+}
+
+/** Programs often recover from their first error, so the last one is just as easy to reach. */
+function ErrorButtons({ errors, current, onJump }: ErrorButtonsProps) {
+  const [first, last] = [errors[0], errors.at(-1)];
+  if (first === undefined || last === undefined) return null;
+
+  const next = current !== null && errors.includes(current) ? errors.find((place) => place > current) : undefined;
+  return (
+    <span class="tool-group">
+      <button type="button" onClick={() => onJump(next ?? first)}>
+        <TriangleAlert /> {next === undefined ? "First error" : "Next error"}
+      </button>
+      {last !== first && (
+        <button type="button" onClick={() => onJump(last)}>
+          Last error
+        </button>
+      )}
+    </span>
   );
 }
 

@@ -36,7 +36,7 @@ export function dismiss(what: string, ids: string[], onChange: OnChange): void {
         <p>
           <Prose text={what} />
         </p>
-        <p>This counts for everybody. The work stays undone, and its next failure opens the alert again.</p>
+        <p>This applies to everyone. Nothing is retried, and the next failure reopens the alert.</p>
         <Field label="Note" text={note} />
       </div>
     ),
@@ -57,7 +57,7 @@ export function dismissGroup(group: string, onChange: OnChange): void {
   void done(async () => {
     const { alerts } = await requestJson<AlertPage>(`v1/alerts?target=${group}`);
     dismiss(
-      `The alerts of ${inWords(group)}`,
+      `All alerts for ${inWords(group)}`,
       alerts.filter((one) => one.group === group).map((one) => one.id),
       onChange,
     );
@@ -72,7 +72,7 @@ export function silence(target: string, onChange: OnChange): void {
     title: `Silence ${inWords(target)}?`,
     body: (
       <div class="stack">
-        <p>No channel hears of trouble with its work. Alerts that are still open afterwards are sent then.</p>
+        <p>No messages are sent during the silence. Alerts that are still open when it ends are sent then.</p>
         <div class="fields">
           <Field label="Duration" text={duration} />
           <Field label="Note" text={note} />
@@ -95,6 +95,6 @@ export function endSilence(target: string, onChange: OnChange): void {
   void done(async () => {
     await requestJson("v1/silences:lift", { method: "POST", body: { target } });
     onChange();
-    return "The silence has ended.";
+    return "Ended the silence.";
   });
 }

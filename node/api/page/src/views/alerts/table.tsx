@@ -38,7 +38,7 @@ function workOf({ work, step, local_time, job_name, node, summary }: Alert): str
     case "scheduled_runs":
       return step ? `Step ${step} ${run}` : `Run ${run}`;
     case "approval":
-      return `Approval ${step ?? ""} ${run}`;
+      return `Approval${step ? ` of step ${step}` : ""} ${run}`;
     case "job":
       return `Job ${job_name ?? ""}`;
     case "on_node":
@@ -64,8 +64,8 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
       <table class="alerts">
         <thead>
           <tr>
-            <th scope="col">Belongs to</th>
-            <th scope="col">Work</th>
+            <th scope="col">Source</th>
+            <th scope="col">Alert</th>
             <th scope="col">Cause</th>
             <th scope="col">Since</th>
             <th scope="col">
@@ -93,7 +93,7 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
 function ErrorLine({ id }: { id: string }) {
   const line = useResource(`v1/alerts/${id}?consistency=local`, [], OUTPUT_POLL_MS, { read: readErrorLine }).value
     .value;
-  return line ? <small class="mono call">{line}</small> : null;
+  return line ? <small class="mono call error-line">{line}</small> : null;
 }
 
 function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void }) {
@@ -103,7 +103,7 @@ function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void
   const ask = async () => {
     const run = await requestJson<WorkflowRun>(`v1/runs/${whole}?without_results=true`);
     const approval = run.steps[step]?.approval;
-    if (approval && !mayAnswer(approval)) throw new Error("Somebody else must answer this step.");
+    if (approval && !mayAnswer(approval)) throw new Error("You aren't an approver for this step.");
     answer(run, step, "Approve", onChange);
     return null;
   };
@@ -169,7 +169,7 @@ function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: bo
             {more > 0 && shown.length === alerts.length && <span class="muted">and {count(more)} more</span>}
             {mayChange(first) && (
               <button type="button" class="as-link" onClick={() => dismissGroup(first.group, onChange)}>
-                Dismiss all of {inWords(first.group)}
+                Dismiss all for {inWords(first.group)}
               </button>
             )}
           </td>

@@ -31,7 +31,7 @@ export function attention(
     const tone = cluster.status === "running (limited)" ? "warn" : "bad";
     items.push({ word: cluster.status, tone, text: cluster.reason || "the cluster is not running normally" });
   } else if (cluster !== null && !cluster.high_availability && cluster.nodes.registered > 1) {
-    items.push({ word: "no spare", tone: "warn", text: `${cluster.survives}` });
+    items.push({ word: "no redundancy", tone: "warn", text: `${cluster.survives}` });
   }
   for (const text of cluster?.warnings ?? []) items.push({ word: "warning", tone: "warn", text });
   for (const row of nodes)
@@ -44,7 +44,7 @@ export function attention(
       tone: "warn",
       text: `${row.name} has ${Math.round(row.memory_available_bytes / (1 << 20))} MiB of memory left`,
       href: hrefOfNode(row.name),
-      link: "Show the node",
+      link: "View node",
     });
   }
   for (const row of queues) {
@@ -54,9 +54,9 @@ export function attention(
   const ofTrouble = (word: string, kind: string, name: string, href: string, lacks?: string[]): Item => ({
     word,
     tone: ["failing", "late", "down", "incomplete"].includes(word) ? "bad" : "warn",
-    text: `${kind} ${name}${lacks ? ` lacks ${lacks.join(", ")}` : ""}`,
+    text: `${kind} ${name}${lacks ? ` is missing ${lacks.join(", ")}` : ""}`,
     href,
-    link: `Show the ${kind}`,
+    link: `View ${kind}`,
   });
   for (const { name, status, lacks } of schedules)
     items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name }), lacks));
@@ -93,18 +93,18 @@ function ofNode(row: NodeRow): Item {
     tone,
     text: `${row.name}${row.reason ? `: ${row.reason}` : ""}`,
     href: hrefOfNode(row.name),
-    link: "Show the node",
+    link: "View node",
   };
 }
 
 function ofQueue(row: Queue): Item | null {
-  const link = { href: hrefOf("jobs", { queue: row.name, state: "queued" }), link: "Show its jobs" };
+  const link = { href: hrefOf("jobs", { queue: row.name, state: "queued" }), link: "View jobs" };
   if (row.unschedulable) {
     const { jobs, reason } = row.unschedulable;
     return {
       word: "can't run",
       tone: "bad",
-      text: `no node can run ${plural(jobs, "job")} of queue ${row.name}: ${reason}`,
+      text: `no node can run ${plural(jobs, "job")} in queue ${row.name}: ${reason}`,
       ...link,
     };
   }
@@ -117,11 +117,11 @@ function ofQueue(row: Queue): Item | null {
     };
   }
   if (row.queued > 0 && (row.oldest_age_ms ?? 0) > LONG_WAIT_MS) {
-    const held = row.held_by === null ? "" : `, held by its ${row.held_by} limit`;
+    const held = row.held_by === null ? "" : `, held back by the queue's ${row.held_by} limit`;
     return {
       word: "waiting",
       tone: "warn",
-      text: `the oldest job of queue ${row.name} has waited for ${span(row.oldest_age_ms)}${held}`,
+      text: `the oldest job in queue ${row.name} has been waiting for ${span(row.oldest_age_ms)}${held}`,
       ...link,
     };
   }

@@ -53,14 +53,14 @@ export function Broken({ workflows, schedules, onChange }: Props) {
 
   const hidden = new Set(alerts.map(({ group }) => group)).size - GROUPS_SHOWN;
   const allAlerts = page !== null && page.total > 0 && (
-    <a href={hrefOf("alerts")}>{page.total === 1 ? "1 alert" : `All ${plural(page.total, "alert")}`}</a>
+    <a href={hrefOf("alerts")}>View {plural(page.total, "alert")}</a>
   );
   return (
     <Panel title="Needs attention" id="attention" side={allAlerts}>
       {error !== null && <ErrorMessage what={error} onAgain={changed} />}
       {error === null && !isKnown && <Loading what="alerts" />}
       {error === null && isKnown && alerts.length + others.length === 0 && (
-        <p class="fine">No alert is open, and no queue is blocked.</p>
+        <p class="fine">No open alerts or blocked queues.</p>
       )}
       <ul class="attention">
         {others.slice(0, OTHERS_SHOWN).map((one) => (
@@ -82,7 +82,7 @@ export function Broken({ workflows, schedules, onChange }: Props) {
       {hidden > 0 && (
         <p class="note">
           <a href={hrefOf("alerts")}>
-            More alerts, of {plural(hidden, "other workflow or queue", "other workflows or queues")}
+            More alerts for {plural(hidden, "other workflow or queue", "other workflows or queues")}
           </a>
         </p>
       )}
@@ -111,10 +111,10 @@ function FailedJobs() {
     <p class="failed-jobs" id="failures">
       <a href={hrefOf("failures", { since: "24h" })}>
         {(truncated || more_groups > 0) && "More than "}
-        {plural(failed, "job")} of the last 24 hours {failed === 1 ? "has" : "have"} failed
+        {plural(failed, "job")} failed in the last 24 hours
       </a>
       <span class="muted clip">
-        {groups.length > 1 && "most often "}
+        {groups.length > 1 && "Most common: "}
         {largest.name}: <Prose text={gist(largest.error)} />
       </span>
     </p>

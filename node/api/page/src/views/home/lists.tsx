@@ -28,9 +28,7 @@ export function LastDay({ work }: { work: Work[] }) {
 
   return (
     <Panel title="Last 24 hours" id="last-day" side={<a href={hrefOf("runs")}>All runs</a>}>
-      <p class="figure">
-        {latest.length === 0 ? "Nothing has run." : `The latest run of each workflow and schedule: ${summary}`}
-      </p>
+      <p class="figure">{latest.length === 0 ? "No runs." : `Latest run of each workflow and schedule: ${summary}`}</p>
       <ul class="digest">
         {latest.slice(0, ROWS).map((run) => (
           <li key={run.name}>
@@ -58,11 +56,9 @@ export function Upcoming({ work }: { work: Work[] }) {
   const withinDay = planned.filter(({ at }) => Date.parse(at) <= until).length;
 
   return (
-    <Panel title="Next" id="upcoming">
+    <Panel title="Upcoming" id="upcoming">
       <p class="figure">
-        {planned.length === 0
-          ? "Nothing is scheduled."
-          : `Workflows and schedules that start within 24 hours: ${count(withinDay)}`}
+        {planned.length === 0 ? "Nothing is scheduled." : `${count(withinDay)} due in the next 24 hours`}
       </p>
       <ul class="digest">
         {planned.slice(0, ROWS).map(({ name, href, times, at }) => (

@@ -2,6 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { moment, plural, span } from "../../format";
+import { Legend, type LegendEntry } from "../../parts/legend";
 import { Empty, Panel, useNow } from "../../parts/widgets";
 import { go } from "../../router";
 import { PLACES, toneOfRun } from "../schedules/runs";
@@ -20,6 +21,21 @@ interface Range {
 const HOUR: Range = { label: "± 1 hour", reachMs: HOUR_MS, stepMs: HOUR_MS / 2 };
 const HALF_DAY: Range = { label: "± 12 hours", reachMs: 12 * HOUR_MS, stepMs: 4 * HOUR_MS };
 const DAY: Range = { label: "± 24 hours", reachMs: 24 * HOUR_MS, stepMs: 12 * HOUR_MS };
+
+const bar = (tone: string) => <line class={`run ${tone}`} x1="8" x2="8.1" y1="8" y2="8" />;
+const LEGEND: LegendEntry[] = [
+  [bar("ok"), "succeeded"],
+  [bar("bad"), "failed"],
+  [bar("busy"), "running"],
+  [<circle key="upcoming" cx="8" cy="8" r="4" />, "upcoming"],
+  [<line key="now" class="now" x1="8" x2="8" y2="16" />, "now"],
+  [
+    <text key="more" x="8" y="11">
+      …
+    </text>,
+    "more may exist",
+  ],
+];
 
 /** Places times on the axis, whose middle is now. */
 class Axis {
@@ -83,7 +99,7 @@ export function WorkTimeline({ work }: { work: Work[] }) {
   const rows = rowsOf(work, axis);
 
   const choice = (
-    <div class="buttons" role="group" aria-label="Range of the timeline">
+    <div class="buttons" role="group" aria-label="Timeline range">
       {[HOUR, HALF_DAY, DAY].map((one) => (
         <button type="button" key={one.label} aria-pressed={one === range.value} onClick={() => (range.value = one)}>
           {one.label}
@@ -94,12 +110,12 @@ export function WorkTimeline({ work }: { work: Work[] }) {
   return (
     <Panel title="Timeline" id="work-timeline" side={choice}>
       {rows.length === 0 ? (
-        <Empty title="No run and no scheduled time in this range" />
+        <Empty title="No past or upcoming runs in this range" />
       ) : (
         <ol class="lanes">
           <li class="axis" aria-hidden="true">
-            <span />
-            <svg>
+            <span class="clip muted">{new Intl.DateTimeFormat().resolvedOptions().timeZone}</span>
+            <svg class="lane">
               {axis.ticks().map((time) => (
                 <text key={time} x={axis.at(time)} y="14">
                   {moment(new Date(time).toISOString()).slice(11, 16)}
@@ -112,17 +128,14 @@ export function WorkTimeline({ work }: { work: Work[] }) {
           ))}
         </ol>
       )}
-      <p class="note">
-        The line is now, and the clock is that of {new Intl.DateTimeFormat().resolvedOptions().timeZone}. A bar is a
-        run, and a ring is a coming time. At “…” there may be more.
-      </p>
+      <Legend entries={LEGEND} symbolClass="lane" />
     </Panel>
   );
 }
 
 function Lane({ row: { work, runs, next }, axis }: { row: Row; axis: Axis }) {
   const failed = runs.filter((run) => toneOfRun(run.state) === "bad").length;
-  const label = `${plural(runs.length, "run")}, ${failed} failed, ${plural(next.length, "coming time")}`;
+  const label = `${plural(runs.length, "run")}, ${failed} failed, ${plural(next.length, "upcoming run")}`;
 
   // The API tells only the last runs and the next few times.
   const earliest = runs.length === PLACES ? runs.at(-1)?.time : undefined;
@@ -133,7 +146,7 @@ function Lane({ row: { work, runs, next }, axis }: { row: Row; axis: Axis }) {
       <a class="clip" href={work.href}>
         {work.name}
       </a>
-      <svg role="img" aria-label={label}>
+      <svg class="lane" role="img" aria-label={label}>
         {axis.ticks().map((time) => (
           <line key={time} class="tick" x1={axis.at(time)} x2={axis.at(time)} y2="100%" />
         ))}

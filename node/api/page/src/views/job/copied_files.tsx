@@ -38,7 +38,7 @@ export function CopiedFiles({ job, children }: { job: Job; children: ComponentCh
   return (
     <>
       <div class="copied">
-        <DataTable label="The last files">
+        <DataTable label="Most recent files">
           <table>
             <thead>
               <tr>
@@ -68,7 +68,7 @@ export function CopiedFiles({ job, children }: { job: Job; children: ComponentCh
         </DataTable>
       </div>
       <details open={job.state === "failed"}>
-        <summary>These are the last files. Show the whole output</summary>
+        <summary>Only the most recent files are listed. Show the full output</summary>
         {children}
       </details>
     </>

@@ -5,7 +5,7 @@ import { count, shortId } from "../../format";
 import { StateBadge } from "../../parts/widgets";
 import { hrefOfRun } from "../schedules/runs";
 
-const CONDITIONS = { succeeded: "must succeed", failed: "must fail", finished: "must end" };
+const CONDITIONS = { succeeded: "must succeed", failed: "must fail", finished: "must finish" };
 
 export function Relatives({
   job,

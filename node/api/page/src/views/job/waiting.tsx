@@ -7,7 +7,7 @@ import { confirmed, done } from "../../parts/dialogs";
 export function startNow(id: string): void {
   void done(async () => {
     const job = await requestJson<Job>(`v1/jobs/${id}:start`, { method: "POST" });
-    return job.state === "queued" ? "The job is queued." : "The job has started.";
+    return job.state === "queued" ? "Queued the job." : "Started the job.";
   });
 }
 
@@ -17,7 +17,7 @@ function changePriority(job: Job): void {
     title: "Change the priority?",
     body: (
       <label>
-        Priority, from 0 to 100. Jobs with a higher one start first
+        Priority (0–100; higher starts first)
         <input
           type="number"
           min={0}
@@ -27,11 +27,11 @@ function changePriority(job: Job): void {
         />
       </label>
     ),
-    verb: "Change it",
+    verb: "Change priority",
     act: async () => {
       if (text === "") throw new Error("Enter a number from 0 to 100.");
       await requestJson(`v1/jobs/${job.id}`, { method: "PATCH", body: { priority: Number(text) } });
-      return `The job has the priority ${text}.`;
+      return `Changed the priority to ${text}.`;
     },
   });
 }
@@ -47,7 +47,7 @@ export function WaitingActions({ job }: { job: Job }) {
         </button>
       )}
       <button type="button" onClick={() => changePriority(job)}>
-        Priority …
+        Priority…
       </button>
     </>
   );

@@ -18,9 +18,9 @@ export async function bulk(
   await done(async () => {
     const { matched, left_out, warnings } = await requestJson<BulkResult>(path(true), { method: "POST" });
     const leftOut = (left_out ?? [])
-      .map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`)
+      .map((part) => ` Skipping ${plural(part.count, part.role)}: ${part.reason}.`)
       .join("");
-    if (matched === 0) return `There is no matching job to ${verb}.${leftOut}`;
+    if (matched === 0) return `No matching jobs to ${verb}.${leftOut}`;
     const jobs = plural(matched, "job");
     const said =
       [...filter]
@@ -34,7 +34,7 @@ export async function bulk(
           <p>
             {verb === "retry"
               ? `${jobs} will be queued again.`
-              : `${jobs} will be cancelled. Running jobs are told to stop.`}
+              : `${jobs} will be cancelled. Running jobs will be stopped.`}
             {leftOut} <span class="muted">({about?.words ?? said})</span>
           </p>
           <Warnings texts={textsOf(warnings)} />
@@ -46,8 +46,9 @@ export async function bulk(
         const tally = await requestJson<BulkResult>(path(false), { method: "POST" });
         about?.onChange();
         await refresh();
-        const rest = tally.refused > 0 ? ` The state of ${plural(tally.refused, "job")} had changed meanwhile.` : "";
-        return `${plural(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or told to stop"}.${rest}`;
+        const rest =
+          tally.refused > 0 ? ` Skipped ${plural(tally.refused, "job")} whose state changed in the meantime.` : "";
+        return `${plural(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or stopping"}.${rest}`;
       },
     });
     return null;

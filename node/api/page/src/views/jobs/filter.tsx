@@ -12,7 +12,7 @@ import { hrefOf, setInQuery, where } from "../../router";
 const WAYS = [
   ["jobs", "List"],
   ["failures", "Grouped failures"],
-  ["output", "Search of output"],
+  ["output", "Search output"],
 ] as const;
 type Way = (typeof WAYS)[number][0];
 
@@ -70,13 +70,13 @@ export function Filter({ view }: { view: Way }) {
   return (
     <form class="filter" role="search" aria-label="Filter jobs" onSubmit={(event) => event.preventDefault()}>
       <label class="search">
-        {view === "output" ? "Only jobs with" : "Search"}
+        {view === "output" ? "Only jobs matching" : "Search"}
         <FilterInput
           field="search"
           id="filter-search"
           type="search"
-          placeholder="id, name, argument, error …"
-          title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error."
+          placeholder="ID, name, argument, error…"
+          title="Matches a job's short ID, the first 4 or more characters of its ID, or any part of its name, command, URL, labels, arguments or error."
         />
       </label>
       {value("name") !== "" && (
@@ -137,7 +137,7 @@ export function Filter({ view }: { view: Way }) {
       )}
       <label>
         Task
-        <FilterInput field="task" placeholder="all" title="The whole name of a task" />
+        <FilterInput field="task" placeholder="all" title="The task's full name" />
       </label>
       <label>
         Label
@@ -189,7 +189,7 @@ export function Ways() {
     return hrefOf(view) + (kept.length > 0 ? `?${new URLSearchParams(kept)}` : "");
   };
   return (
-    <nav class="ways" aria-label="Ways to find jobs">
+    <nav class="ways" aria-label="Job views">
       {WAYS.map(([view, label]) => (
         <a key={view} class="button" href={href(view)} aria-current={where.value.view === view ? "page" : undefined}>
           {label}

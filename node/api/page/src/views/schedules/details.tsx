@@ -27,27 +27,27 @@ export function Details({ row, onDelete }: { row: Schedule; onDelete: () => void
           <code>{row.every === null ? row.cron : `every ${row.every}`}</code> <span class="muted">{row.time_zone}</span>
         </p>
         <p>
-          Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed
-          times: {row.missed}; overlap: {row.overlap}.
+          Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}. Missed
+          runs: {row.missed}. Overlap: {row.overlap}.
         </p>
         <p>
-          {row.channels.length === 0 ? "No channel hears of its trouble." : `Alerts go to ${row.channels.join(", ")}.`}
-          {row.alert?.late && ` It is late after ${row.alert.late}.`}
+          {row.channels.length === 0 ? "No alert channel is configured." : `Alerts go to ${row.channels.join(", ")}.`}
+          {row.alert?.late && ` A run counts as late after ${row.alert.late}.`}
         </p>
         <p class="muted">
-          {count(fired)} fired, {count(triggered)} by hand, {count(skipped)} skipped, {count(missed)} missed,{" "}
-          {count(refused)} refused
+          {count(fired)} on schedule, {count(triggered)} manual, {count(skipped)} skipped, {count(missed)} missed,{" "}
+          {count(refused)} rejected
         </p>
         <p>
           {may("submit", row.job.queue) && (
             <button type="button" aria-label={`Delete ${row.name}`} onClick={onDelete}>
-              Delete …
+              Delete…
             </button>
           )}
         </p>
       </div>
       <div>
-        <b>Next times, in this browser's time zone</b>
+        <b>Upcoming runs, in your time zone</b>
         {row.next.length === 0 && <p class="muted">{row.paused ? "None while the schedule is paused." : "None."}</p>}
         <ol>
           {row.next.map((at) => (
@@ -62,7 +62,7 @@ export function Details({ row, onDelete }: { row: Schedule; onDelete: () => void
       </div>
       <div>
         <b>History</b>
-        {history?.length === 0 && <p class="muted">No run yet.</p>}
+        {history?.length === 0 && <p class="muted">No runs yet.</p>}
         <ol class="schedule-history" tabIndex={0} aria-label={`History of ${row.name}`}>
           {history?.map((one) => (
             <Fired key={one.slot + one.at} one={one} />
@@ -88,7 +88,7 @@ function Fired({ one }: { one: Firing }) {
             <Prose text={one.reason} />
           </>
         )}
-        {one.triggered && ` by hand${one.triggered_by ? `, ${one.triggered_by}` : ""}`}
+        {one.triggered && ` started manually${one.triggered_by ? ` by ${one.triggered_by}` : ""}`}
       </span>
     </li>
   );

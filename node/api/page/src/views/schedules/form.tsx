@@ -193,14 +193,12 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     trouble.value = null;
     try {
       const id = now.name.trim();
-      if (id === "") throw new Error("the schedule needs a name");
+      if (id === "") throw new Error("enter a name for the schedule");
       if (name === null && (await exists(id)))
-        throw new Error(`there is a schedule ${id} already; choose another name, or edit that one`);
+        throw new Error(`schedule ${id} already exists; choose another name, or edit the existing schedule`);
       const spec = now.json === null ? built.spec : new Raw(now.json);
       const saved = await requestJson<Schedule>(pathOf(id), { method: "PUT", body: { ...settingsOf(now), job: spec } });
-      showNotice(
-        [`${id} is saved.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "),
-      );
+      showNotice([`Saved ${id}.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "));
       onClose(true);
     } catch (error) {
       const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
@@ -219,18 +217,18 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
         <Panel title={name === null ? "New schedule" : `Schedule ${name}`} id="schedule">
           <div class="stack">
             <div class="fields">
-              {field("name", "Name of the schedule", "/name", "nightly-report")}
+              {field("name", "Schedule name", "/name", "nightly-report")}
               {field("cron", "Cron expression", "/cron", "30 2 * * *")}
               {field("every", "Or an interval", "/every", "90m")}
               {field("timeZone", "Time zone", "/time_zone", "Europe/Paris")}
             </div>
             <div class="fields">
-              {choice("missed", "Missed times", [
+              {choice("missed", "Missed runs", [
                 ["skip", "skip"],
                 ["once", "run once"],
-                ["all", "run each"],
+                ["all", "run all"],
               ])}
-              {choice("overlap", "If the previous job still runs", [
+              {choice("overlap", "If the previous job is still running", [
                 ["allow", "run both"],
                 ["forbid", "skip the new one"],
                 ["replace", "cancel the old one"],
@@ -238,18 +236,18 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
               ])}
             </div>
             <div class="fields">
-              {field("skipDates", "Not on these dates", "/skip_dates", "12-25, 2027-01-04")}
-              {choice("moveSkipped", "Move their runs", [
+              {field("skipDates", "Skip these dates", "/skip_dates", "12-25, 2027-01-04")}
+              {choice("moveSkipped", "Move skipped runs", [
                 ["", "no, but warn"],
-                ["before", "to the working day before"],
-                ["after", "to the working day after"],
+                ["before", "to the previous working day"],
+                ["after", "to the next working day"],
                 ["never", "never"],
               ])}
-              {field("startDeadline", "Deadline for the start", "/start_deadline", "none")}
+              {field("startDeadline", "Start deadline", "/start_deadline", "none")}
               {field("randomDelay", "Random delay", "/random_delay", "none")}
             </div>
             <div class="fields">
-              {field("alertTo", "Channels for alerts", "/alert/to", "those of the queue or cluster")}
+              {field("alertTo", "Alert channels", "/alert/to", "queue or cluster default")}
               {field("alertLate", "Late after", "/alert/late", "2h")}
             </div>
           </div>
@@ -283,14 +281,15 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
             />
             {now.json.includes("(left out)") && (
               <p class="note">
-                “(left out)” keeps a hidden value. Only an admin can keep one and change what the job does.
+                “(left out)” stands for a hidden value, which is preserved. Only an admin can change what the job does
+                while keeping hidden values.
               </p>
             )}
           </Panel>
         )}
       </div>
       <div class="submit-side">
-        <Panel title="Next times" id="next">
+        <Panel title="Upcoming runs" id="next">
           <Preview times={timesOf(now)} errors={errors} />
           {trouble.value && (
             <p class="field-error" role="alert">
@@ -299,10 +298,11 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
           )}
           <div class="buttons">
             <button type="button" onClick={() => onClose(false)}>
-              Go back
+              {" "}
+              Cancel{" "}
             </button>
             <button class="primary" disabled={busy.value}>
-              Save the schedule
+              Save schedule
             </button>
           </div>
         </Panel>
@@ -346,7 +346,7 @@ function Preview({ times, errors }: { times: ReturnType<typeof timesOf>; errors:
   const known = found.value;
   if (known === null)
     return isBlank ? (
-      <p class="muted">Enter a cron expression: minute, hour, day, month, weekday. Or enter an interval.</p>
+      <p class="muted">Enter an interval, or a cron expression (minute, hour, day, month, weekday).</p>
     ) : null;
   return (
     <div id="preview">
@@ -366,7 +366,7 @@ function Preview({ times, errors }: { times: ReturnType<typeof timesOf>; errors:
           </li>
         ))}
       </ol>
-      <p class="note">In the time zone of this browser.</p>
+      <p class="note">Shown in your time zone.</p>
     </div>
   );
 }

@@ -50,7 +50,7 @@ function summary(runs: Run[]): string {
 /** The newest run is at the right. A bar is as high as its run was long. A failure has a dot below it, and a time without a run
  * is only a dash, so the strip can be read without its colours. */
 export function Strip({ row, href }: { row: Pick<Schedule, "name" | "runs">; href?: string }) {
-  if (row.runs.length === 0) return <span class="muted">No run yet</span>;
+  if (row.runs.length === 0) return <span class="muted">No runs yet</span>;
   const longest = Math.max(1, ...row.runs.map((run) => run.duration_ms ?? 0));
   const bar = (run: Run, age: number) => {
     const x = (PLACES - 1 - age) * STEP;
@@ -71,7 +71,7 @@ export function Strip({ row, href }: { row: Pick<Schedule, "name" | "runs">; hre
     <a
       class="strip"
       href={href ?? hrefOf("jobs", { schedule: row.name })}
-      aria-label={`Last runs of ${row.name}: ${summary(row.runs)}`}
+      aria-label={`Recent runs of ${row.name}: ${summary(row.runs)}`}
     >
       <svg width={PLACES * STEP} height={HEIGHT + 6} viewBox={`0 0 ${PLACES * STEP} ${HEIGHT + 6}`} aria-hidden="true">
         {row.runs.map(bar)}

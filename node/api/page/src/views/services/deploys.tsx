@@ -23,7 +23,7 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
   const rollBack = (to: number) =>
     confirmed({
       title: `Roll ${of.name} back to deploy ${to}?`,
-      body: <p>The service gets that definition again. Its instances are replaced, one after the other.</p>,
+      body: <p>This restores the earlier definition and replaces the instances one at a time.</p>,
       verb: "Roll back",
       act: async () => {
         await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
@@ -55,7 +55,7 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
           )}
           {deploy.error !== null && (
             <small>
-              <Prose text={deploy.error} /> {deploy.job !== null && <a href={hrefOfJob(deploy.job)}>Its output</a>}
+              <Prose text={deploy.error} /> {deploy.job !== null && <a href={hrefOfJob(deploy.job)}>View output</a>}
             </small>
           )}
         </li>

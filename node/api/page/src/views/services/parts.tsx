@@ -23,9 +23,9 @@ export const TONES: Record<Service["status"] | Instance["state"], Tone> = {
   unknown: "warn",
 };
 const EFFECTS = {
-  Restart: "Its instances are replaced, one after the other.",
-  Stop: "All its instances stop, until somebody starts it again.",
-  Start: "Its instances start again.",
+  Restart: "The instances will be replaced one at a time.",
+  Stop: "All instances will stop until someone starts the service again.",
+  Start: "The instances will start again.",
 };
 
 export function isTroubled(row: Service): boolean {
@@ -45,13 +45,13 @@ export function Status({ of }: { of: Service }) {
 }
 
 function LastDeploy({ of }: { of: Service }) {
-  if (of.rolled_back !== null) return <small>Deploy {of.rolled_back.number} has failed and was rolled back.</small>;
+  if (of.rolled_back !== null) return <small>Deploy {of.rolled_back.number} failed and was rolled back.</small>;
   if (of.deploy?.state !== "running" || of.status === "stopped" || of.status === "unknown") return null;
 
   const done = of.instances.filter((one) => one.proven && !one.outdated).length;
   return (
     <small>
-      Deploy {of.deploy.number}: {done} of {of.instances.length} have stayed healthy.
+      Deploy {of.deploy.number}: {done} of {of.instances.length} instances are healthy.
     </small>
   );
 }
@@ -69,7 +69,7 @@ export function Actions({ of: { name, queue = "default", status }, onChange }: {
       confirmed({
         title: `${verb} ${name}?`,
         body: <p>{EFFECTS[verb]}</p>,
-        verb: `${verb} it`,
+        verb,
         danger: verb === "Stop",
         act,
       });

@@ -1,4 +1,4 @@
-// The dialog that creates a secret, a connection or a channel.
+// The dialog that creates a secret, and creates or edits a connection or a channel.
 
 import { useSignal } from "@preact/signals";
 import { errorText, requestJson } from "../../api/client";
@@ -12,6 +12,30 @@ import { test } from "./tests";
 export type DefinitionTab = "secrets" | "connections" | "channels";
 
 const POLL_MS = 10_000;
+
+/** What the API reports about a definition, as opposed to what can be set. */
+const REPORTED = ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "warnings", "lacks"];
+
+/** The generated type only lists the fields that all definitions share. */
+function settingsOf(existing: Definition | undefined): Record<string, unknown> {
+  return { ...existing };
+}
+
+/** Returns a field's value as the form shows it, or `null` if its input can't represent the value. */
+function textOf({ name, input }: Field, existing: Definition | undefined): string | null {
+  const value = settingsOf(existing)[name] ?? "";
+  if (Array.isArray(value)) return value.join(", ");
+  if (typeof value !== "object") return String(value);
+
+  const { secret, ...rest } = value as { secret?: string };
+  return input === "secret" && secret !== undefined && Object.keys(rest).length === 0 ? secret : null;
+}
+
+/** `PUT` replaces the whole definition, so the settings that the form doesn't show are sent back unchanged. */
+function hiddenSettings(existing: Definition | undefined, shown: Field[]): Record<string, unknown> {
+  const isHidden = (name: string) => !REPORTED.includes(name) && !shown.some((field) => field.name === name);
+  return Object.fromEntries(Object.entries(settingsOf(existing)).filter(([name]) => isHidden(name)));
+}
 
 function specOf(fields: Field[], given: FormData): Record<string, unknown> {
   const spec: Record<string, unknown> = {};
@@ -35,14 +59,20 @@ async function requireNew(tab: DefinitionTab, name: string): Promise<void> {
   if (page[tab].some((one) => one.name === name)) throw new Error(`\`${name}\` already exists. Choose another name.`);
 }
 
-export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: () => void }) {
+interface Props {
+  tab: DefinitionTab;
+  existing?: Definition | undefined;
+  onClose: () => void;
+}
+
+export function DefinitionForm({ tab, existing, onClose }: Props) {
   const types = tab === "secrets" ? {} : TYPES[tab];
-  const type = useSignal(Object.keys(types)[0] ?? "");
-  const fields = types[type.value]?.fields ?? [];
+  const type = useSignal(String(settingsOf(existing)["type"] ?? Object.keys(types)[0] ?? ""));
+  const fields = types[type.value]?.fields.filter((field) => textOf(field, existing) !== null) ?? [];
   const secrets = useResource<SecretPage>("v1/secrets", [], POLL_MS).value.value?.secrets ?? [];
 
   /** After a test, the definition exists, and the form can correct it. */
-  const savedName = useSignal<string | null>(null);
+  const savedName = useSignal(existing?.name ?? null);
   const isBusy = useSignal(false);
   const success = useSignal("");
   const error = useSignal("");
@@ -51,7 +81,8 @@ export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: 
     const name = String(given.get(":name"));
     const path = `v1/${tab}/${encodeURIComponent(name)}`;
     const queues = String(given.get(":queues")).match(/[^\s,]+/g) ?? undefined;
-    const spec = tab === "secrets" ? { value: secretOf(given) } : { type: type.value, ...specOf(fields, given) };
+    const settings = { ...hiddenSettings(existing, fields), type: type.value, ...specOf(fields, given) };
+    const spec = tab === "secrets" ? { value: secretOf(given) } : settings;
 
     if (savedName.value === null) await requireNew(tab, name);
     const saved = await requestJson<Definition>(path, { method: "PUT", body: { ...spec, queues } });
@@ -77,12 +108,18 @@ export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: 
   };
 
   return (
-    <Dialog title={`New ${tab.slice(0, -1)}`} onClose={onClose}>
-      <form onSubmit={(event) => void submit(event)}>
+    <Dialog title={existing ? `Edit ${existing.name}` : `New ${tab.slice(0, -1)}`} onClose={onClose}>
+      <form onSubmit={(event) => void submit(event)} onInput={() => (success.value = "")}>
         <div class="fields">
           <label>
             Name
-            <input name=":name" required readOnly={savedName.value !== null} autoComplete="off" />
+            <input
+              name=":name"
+              defaultValue={existing?.name}
+              required
+              readOnly={savedName.value !== null}
+              autoComplete="off"
+            />
           </label>
           {tab === "secrets" ? (
             <label>
@@ -92,7 +129,11 @@ export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: 
           ) : (
             <label>
               Type
-              <select value={type.value} onChange={(event) => (type.value = event.currentTarget.value)}>
+              <select
+                disabled={existing !== undefined}
+                value={type.value}
+                onChange={(event) => (type.value = event.currentTarget.value)}
+              >
                 {Object.entries(types).map(([name, { label }]) => (
                   <option key={name} value={name}>
                     {label}
@@ -106,15 +147,15 @@ export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: 
               <span>
                 {field.label} {!field.required && <span class="muted">(optional)</span>}
               </span>
-              <Input field={field} secrets={secrets} />
+              <Input field={field} secrets={secrets} value={textOf(field, existing) ?? ""} />
             </label>
           ))}
           <label>
             <span>
               Queues <span class="muted">(optional)</span>
             </span>
-            <input name=":queues" placeholder="etl, reports-*" />
-            <small>Only work in these queues can use it.</small>
+            <input name=":queues" defaultValue={existing?.queues.join(", ")} placeholder="etl, reports-*" />
+            <small>Only jobs in these queues can use it.</small>
           </label>
         </div>
         {error.value && <ErrorMessage what={error.value} />}
@@ -137,15 +178,37 @@ export function DefinitionForm({ tab, onClose }: { tab: DefinitionTab; onClose: 
   );
 }
 
-function Input({ field: { name, required, input, example }, secrets }: { field: Field; secrets: Definition[] }) {
-  if (input === "lines") return <textarea name={name} rows={1} />;
-  if (input === undefined || input === "number")
-    return <input name={name} type={(input ?? "text") as "text"} required={required} placeholder={example} />;
+interface InputProps {
+  field: Field;
+  secrets: Definition[];
+  value: string;
+}
 
-  const choices = input === "secret" ? ["", ...secrets.map((secret) => secret.name)] : input;
+function Input({ field: { name, required, input, example }, secrets, value }: InputProps) {
+  const selected = useSignal(value);
+  if (input === "lines") return <textarea name={name} rows={1} defaultValue={value} />;
+  if (input === undefined || input === "number")
+    return (
+      <input
+        name={name}
+        type={(input ?? "text") as "text"}
+        required={required}
+        placeholder={example}
+        defaultValue={value}
+      />
+    );
+
+  // The current value is always a choice, even before the secrets are loaded. Otherwise, saving would drop it.
+  const offered = input === "secret" ? ["", ...secrets.map((secret) => secret.name)] : input;
+  const choices = [...new Set([...offered, value])];
   return (
     <>
-      <select name={name} required={required}>
+      <select
+        name={name}
+        required={required}
+        value={selected.value}
+        onChange={(event) => (selected.value = event.currentTarget.value)}
+      >
         {choices.map((one) => (
           <option key={one} value={one}>
             {one || (input === "secret" ? "Choose a secret" : "Automatic")}

@@ -199,7 +199,7 @@ function whole(text: string, least: number, most: number): number | null {
 export function build(form: Form): Built {
   const errors: Errors = {};
   const spec: Record<string, unknown> = { kind: form.kind === "other" ? form.otherKind.trim() : form.kind };
-  if (form.kind === "other" && form.otherKind.trim() === "") errors.otherKind = "name the kind";
+  if (form.kind === "other" && form.otherKind.trim() === "") errors.otherKind = "is required";
   spec["payload"] = payloadOf(form, errors);
   commonOf(form, spec, errors);
   return { spec, errors };
@@ -220,7 +220,7 @@ function payloadOf(form: Form, errors: Errors): unknown {
     // As it was typed: JavaScript would change the digits of large numbers.
     return new Raw(form.payload.trim());
   } catch (error) {
-    errors.payload = `is not JSON: ${error instanceof Error ? error.message : ""}`;
+    errors.payload = `is not valid JSON: ${error instanceof Error ? error.message : ""}`;
     return null;
   }
 }
@@ -228,8 +228,8 @@ function payloadOf(form: Form, errors: Errors): unknown {
 function execOf(form: Form, errors: Errors): Record<string, unknown> {
   const payload: Record<string, unknown> = {};
   const words = form.shell ? ["sh", "-c", form.command] : splitWords(form.command);
-  if (form.command.trim() === "") errors.command = "is missing";
-  else if (words === null) errors.command = "has an open quote, or a backslash at its end";
+  if (form.command.trim() === "") errors.command = "is required";
+  else if (words === null) errors.command = "has an unclosed quote or a trailing backslash";
   payload["command"] = words ?? [];
   const env = pairs(form.env, "=");
   const own = Object.keys(env.made).find((name) => name.startsWith("RELAIS_"));
@@ -237,7 +237,7 @@ function execOf(form: Form, errors: Errors): Record<string, unknown> {
   else if (own !== undefined) errors.env = `${own} is reserved: Relais sets it`;
   else if (form.env.trim() !== "") payload["env"] = withSecrets(env.made);
   if (form.cwd !== "" && !form.cwd.startsWith("/"))
-    errors.cwd = "must be an absolute path, or nothing for a private folder";
+    errors.cwd = "must be an absolute path, or empty for a private directory";
   else if (form.cwd !== "") payload["cwd"] = form.cwd;
   if (form.stdin !== "") payload["stdin"] = textOrSecret(form.stdin);
   return payload;
@@ -281,10 +281,10 @@ function httpOf(form: Form, errors: Errors): Record<string, unknown> {
 
 function commonOf(form: Form, spec: Record<string, unknown>, errors: Errors): void {
   const name = form.name.trim();
-  if ([...name].length > 200) errors.name = "has more than 200 characters";
+  if ([...name].length > 200) errors.name = "must be at most 200 characters long";
   else if (name !== "") spec["name"] = name;
   if (form.queue !== "" && !/^[a-z0-9][a-z0-9._-]{0,63}$/.test(form.queue))
-    errors.queue = "must have at most 64 characters of a-z 0-9 . _ - and start with a letter or digit";
+    errors.queue = "must start with a letter or digit, use only a-z 0-9 . _ - and be at most 64 characters long";
   else if (form.queue !== "") spec["queue"] = form.queue;
   number(form, "priority", 0, 100, (value) => (spec["priority"] = value), errors);
   if (form.start === "delay") {
@@ -293,14 +293,14 @@ function commonOf(form: Form, spec: Record<string, unknown>, errors: Errors): vo
   }
   if (form.start === "at") {
     const at = new Date(form.at);
-    if (form.at === "" || Number.isNaN(at.getTime())) errors.at = "is missing";
+    if (form.at === "" || Number.isNaN(at.getTime())) errors.at = "is required";
     else spec["run_at"] = at.toISOString();
   }
   duration(form, "timeout", (text) => (spec["timeout"] = text), errors);
   number(form, "attempts", 1, 10_000, (value) => (spec["retry"] = { max_attempts: value }), errors);
   const labels = pairs(form.labels.replaceAll(",", "\n"), "=");
   if (labels.wrong !== null) errors.labels = `“${labels.wrong}” is not key=value`;
-  else if (Object.keys(labels.made).length > 16) errors.labels = "has more than 16 labels";
+  else if (Object.keys(labels.made).length > 16) errors.labels = "can have at most 16 labels";
   else if (form.labels.trim() !== "") spec["labels"] = labels.made;
   requiresOf(form, spec, errors);
   if (form.key !== "") spec["idempotency_key"] = form.key;

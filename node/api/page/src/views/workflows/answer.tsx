@@ -7,7 +7,7 @@ import { confirmed } from "../../parts/dialogs";
 export function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onChange: () => void): void {
   let comment = "";
   confirmed({
-    title: `${verb} ${name}?`,
+    title: `${verb} step “${name}” of ${run.workflow}?`,
     body: (
       <>
         <p>{run.steps[name]?.approval?.text}</p>
@@ -17,7 +17,7 @@ export function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject
         </label>
       </>
     ),
-    verb: `${verb} it`,
+    verb,
     danger: verb === "Reject",
     act: async () => {
       await requestJson(`v1/runs/${run.id}:${verb.toLowerCase()}`, { method: "POST", body: { step: name, comment } });

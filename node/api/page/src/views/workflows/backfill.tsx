@@ -37,10 +37,11 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
     });
 
   const { runs, left_out } = await send(true);
-  const leftOut = left_out === 0 ? "" : ` Left out ${plural(left_out, "time")} whose run has succeeded or goes on.`;
+  const leftOut =
+    left_out === 0 ? "" : ` Skipping ${plural(left_out, "scheduled time")} with a successful or active run.`;
   const first = runs[0];
   const last = runs.at(-1);
-  if (first === undefined || last === undefined) throw new Error(`These dates have no time to run.${leftOut}`);
+  if (first === undefined || last === undefined) throw new Error(`There is nothing to run on these dates.${leftOut}`);
 
   const clock = new Clock(workflow);
   confirmed({
@@ -50,18 +51,18 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
         <p>
           They run oldest first, {body.parallel} at a time.{leftOut}
         </p>
-        <ul class="planned-steps" tabIndex={0} aria-label="The times">
+        <ul class="planned-steps" tabIndex={0} aria-label="Scheduled times">
           {runs.map(({ time }) => (
             <li key={time}>{clock.minute(time)}</li>
           ))}
         </ul>
       </>
     ),
-    verb: "Start the backfill",
+    verb: "Start backfill",
     act: async () => {
       const started = await send(false);
       go(hrefOfTab(workflow.name, "runs", { since: first.time, until: justAfter(last.time) }));
-      return `${plural(started.runs.length, "run")} started.`;
+      return `Started ${plural(started.runs.length, "run")}.`;
     },
   });
 }
@@ -95,7 +96,7 @@ export function BackfillForm({ workflow }: { workflow: Workflow }) {
             <input name=":to" type="date" defaultValue={daysAgo(1)} required />
           </label>
           <label>
-            Runs at a time
+            Concurrent runs
             <input name=":parallel" type="number" defaultValue="1" min={1} max={1_000} required />
           </label>
         </div>
@@ -105,10 +106,10 @@ export function BackfillForm({ workflow }: { workflow: Workflow }) {
           ))}
         </div>
         <label class="check">
-          <input name=":again" type="checkbox" /> Also run the dates that have succeeded
+          <input name=":again" type="checkbox" /> Also rerun dates that already succeeded
         </label>
         <div class="buttons">
-          <button class="primary">List the runs …</button>
+          <button class="primary">Preview runs…</button>
         </div>
       </form>
     </Panel>

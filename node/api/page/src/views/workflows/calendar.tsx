@@ -14,9 +14,9 @@ const WEEKDAYS = ["M", "T", "W", "T", "F", "S", "S"];
 const LEGEND = [
   ["ok", "succeeded"],
   ["bad", "failed"],
-  ["busy", "not ended"],
+  ["busy", "in progress"],
   ["cancelled", "cancelled"],
-  ["retried", "continued, run again or marked as done"],
+  ["retried", "retried, rerun or marked as done"],
 ];
 
 function lookOf(runs: RunSummary[]): string {
@@ -106,7 +106,7 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value === null) return <Loading what="the history" />;
   const { runs, next_cursor } = value.value;
-  if (runs.length === 0) return <Empty title="No run yet" />;
+  if (runs.length === 0) return <Empty title="No runs yet" />;
 
   const clock = new Clock(workflow);
   const days = new Map<string, RunSummary[]>();
@@ -130,8 +130,7 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
     >
       {next_cursor && (
         <p class="warning">
-          These are the latest {count(RUNS_MAX)} runs. On {dates.at(-1)} and before there are more, which the tab Runs
-          lists.
+          Showing the latest {count(RUNS_MAX)} runs. See the Runs tab for more on {dates.at(-1)} and earlier.
         </p>
       )}
       <ul class="calendar">

@@ -58,7 +58,7 @@ function Child({ run, isOpen, onOpen }: { run: WorkflowRun; isOpen: boolean; onO
         failedStep(run) && (
           <p>
             <button type="button" onClick={onOpen}>
-              Show its output
+              View output
             </button>
           </p>
         )
@@ -91,11 +91,10 @@ export function Children({ parent, name, step }: { parent: string; name: string;
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {isLong && (
         <label class="check">
-          <input type="checkbox" checked={hidesSuccesses.value} onChange={toggle} /> Hide the children that have
-          succeeded
+          <input type="checkbox" checked={hidesSuccesses.value} onChange={toggle} /> Hide successful child runs
         </label>
       )}
-      <ul class="children" aria-label={`Children of ${name}`}>
+      <ul class="children" aria-label={`Child runs of ${name}`}>
         {[...failed, ...runs.filter((run) => !failed.includes(run))].map((run) => (
           <Child key={run.id} run={run} isOpen={run === open} onOpen={() => (opened.value = run.id)} />
         ))}

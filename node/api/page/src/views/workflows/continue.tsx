@@ -45,14 +45,15 @@ export function Steps({ plan }: { plan: Omit<Plan, "wish"> }) {
     <>
       <p>
         {plan.preview.steps.length === 0
-          ? "No step is left to run."
-          : "These steps will run. All others stay as they are."}
+          ? "There are no steps left to run."
+          : "These steps will run. The others keep their results."}
       </p>
       <ul class="planned-steps" tabIndex={0} aria-label="Steps that will run">
         {plan.preview.steps.map((step) => (
           <li key={step.name}>
             <code>{step.name}</code>
-            {step.repeats_success && <strong> repeats work that has succeeded</strong>}: <Prose text={step.reason} />
+            {step.repeats_success && <strong> repeats work that already succeeded</strong>}:{" "}
+            <Prose text={step.reason} />
           </li>
         ))}
       </ul>
@@ -75,8 +76,8 @@ function Choices({ run, plan, hasNewer }: { run: WorkflowRun; plan: Signal<Plan>
   );
   return (
     <>
-      {hasNewer && box("latest", "Use the newest version of the workflow and its children")}
-      {wish.latest && box("keep_succeeded", "Keep the steps that have succeeded, even if they have changed")}
+      {hasNewer && box("latest", "Use the latest version of the workflow and its sub-workflows")}
+      {wish.latest && box("keep_succeeded", "Don't rerun successful steps, even if their definition changed")}
       <Steps plan={plan.value} />
     </>
   );
@@ -92,18 +93,18 @@ export function continueRun(run: WorkflowRun, from: string | null, onChange: () 
     if (hasNewer) await choose(run, plan, { ...wish, latest: true });
 
     confirmed({
-      title: from === null ? "Continue this run?" : `Continue from ${from}?`,
+      title: from === null ? "Retry this run?" : `Retry from ${from}?`,
       body: <Choices run={run} plan={plan} hasNewer={hasNewer} />,
-      verb: "Continue it",
+      verb: "Retry run",
       act: async () => {
         const shown = plan.value;
-        if (shown.preview === undefined) throw new Error("The run can go on when its steps are listed.");
+        if (shown.preview === undefined) throw new Error("Wait for the list of steps to load, then try again.");
         await requestJson(`v1/runs/${run.id}:retry`, {
           method: "POST",
           body: { ...shown.wish, version: shown.preview.version },
         });
         onChange();
-        return "The run goes on.";
+        return "Retrying the run.";
       },
     });
     return null;

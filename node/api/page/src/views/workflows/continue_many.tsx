@@ -36,7 +36,7 @@ function Outcome({ run }: { run: ContinuedRun }) {
   if (run.refusal !== null)
     return (
       <li>
-        {name} <strong>stays as it is</strong>: <Prose text={run.refusal} />
+        {name} <strong>can't be retried</strong>: <Prose text={run.refusal} />
       </li>
     );
   return (
@@ -44,7 +44,7 @@ function Outcome({ run }: { run: ContinuedRun }) {
       {name}: {plural(run.steps, "step")}
       {run.repeated_successes.length > 0 && (
         <>
-          ; <strong>may repeat the success</strong> of {run.repeated_successes.join(", ")}
+          ; <strong>may repeat successful steps:</strong> {run.repeated_successes.join(", ")}
         </>
       )}
       {run.warnings.map((warning) => (
@@ -67,18 +67,18 @@ function Choices({ plan, onChoose }: { plan: Signal<Plan>; onChoose: (wish: Wish
   const going = runs?.filter((run) => run.refusal === null) ?? [];
   return (
     <>
-      {box("latest", "Use the newest version of the workflow")}
-      {wish.latest && box("keep_succeeded", "Keep the steps that have succeeded, even if they have changed")}
+      {box("latest", "Use the latest version of the workflow")}
+      {wish.latest && box("keep_succeeded", "Don't rerun successful steps, even if their definition changed")}
       {(wish.despite_warnings || refused.some((run) => run.warnings.length > 0)) &&
-        box("despite_warnings", "Also continue the runs with a warning")}
+        box("despite_warnings", "Also retry runs that have a warning")}
       {error !== undefined && (
         <p class="field-error" role="alert">
           <Prose text={error} />
         </p>
       )}
-      <p role="status">{runs && `${going.length} of ${plural(runs.length, "run")} will go on.`}</p>
+      <p role="status">{runs && `${going.length} of ${plural(runs.length, "run")} will be retried.`}</p>
       {runs && (
-        <ul class="planned-steps" tabIndex={0} aria-label="The runs">
+        <ul class="planned-steps" tabIndex={0} aria-label="Selected runs">
           {[...refused, ...going].map((run) => (
             <Outcome key={run.id} run={run} />
           ))}
@@ -102,12 +102,12 @@ export function continueMany(selection: Selection, onChange: () => void): void {
   const act = async () => {
     const { wish, runs = [] } = plan.value;
     const ids = runs.filter((run) => run.refusal === null).map((run) => run.id);
-    if (ids.length === 0) throw new Error("No run is listed that can go on.");
+    if (ids.length === 0) throw new Error("None of these runs can be retried.");
 
     const outcome = await send(ids, wish, false);
     onChange();
     const left = runs.length - outcome.continued;
-    const said = `${plural(outcome.continued, "run")} continued.${left > 0 ? ` ${plural(left, "run")} unchanged.` : ""}`;
+    const said = `Retrying ${plural(outcome.continued, "run")}.${left > 0 ? ` ${plural(left, "run")} unchanged.` : ""}`;
     if (outcome.refused === 0) return said;
 
     plan.value = { wish, runs: [...outcome.runs, ...runs].filter((run) => run.refusal !== null) };
@@ -116,11 +116,11 @@ export function continueMany(selection: Selection, onChange: () => void): void {
 
   void done(async () => {
     await choose(plan.value.wish);
-    if (plan.value.runs?.length === 0) return "No stored run matches.";
+    if (plan.value.runs?.length === 0) return "No matching runs can be retried.";
     confirmed({
-      title: "Continue these runs?",
+      title: "Retry these runs?",
       body: <Choices plan={plan} onChoose={(wish) => void choose(wish)} />,
-      verb: "Continue them",
+      verb: "Retry runs",
       act,
     });
     return null;

@@ -28,22 +28,20 @@ async function move(cursor: Cursor, action: "set" | "reset", body: object, onCha
     body,
   });
   onChange();
-  return `${cursor.name} was at ${positionOf(cursor)}, and is now at ${positionOf(moved)}.`;
+  return `Moved ${cursor.name} from ${positionOf(cursor)} to ${positionOf(moved)}.`;
 }
 
 function askToSet(cursor: Cursor, onChange: () => void): void {
   let value = cursor.value ?? "";
   const isOfFiles = cursor.column === null;
-  const effect = isOfFiles
-    ? "skips the files from before the new time, and takes all others"
-    : "skips the rows up to the new value, and takes all above";
+  const effect = isOfFiles ? "every file from the new time onwards" : "every row above the new value";
   confirmed({
     title: `Set ${cursor.name}?`,
     body: (
       <div class="stack">
         <p class="target">
-          It is at <b>{positionOf(cursor)}</b>. Its next copy {effect}, also those that it has copied to {cursor.target}{" "}
-          before.
+          The cursor is at <b>{positionOf(cursor)}</b>. The next copy will read {effect}, including any that were
+          already copied to {cursor.target}.
         </p>
         <label>
           {isOfFiles ? "New time (UTC, unless it has an offset)" : `New value of ${cursor.column}`}
@@ -56,7 +54,7 @@ function askToSet(cursor: Cursor, onChange: () => void): void {
         </label>
       </div>
     ),
-    verb: "Set it",
+    verb: "Set cursor",
     danger: true,
     act: () => move(cursor, "set", { value }, onChange),
   });
@@ -68,11 +66,11 @@ function askToReset(cursor: Cursor, onChange: () => void): void {
     title: `Reset ${cursor.name}?`,
     body: (
       <p class="target">
-        It is at <b>{positionOf(cursor)}</b>. Its next copy takes all {data}, also those that it has copied to{" "}
-        {cursor.target} before.
+        The cursor is at <b>{positionOf(cursor)}</b>. The next copy will read all {data}, including those that were
+        already copied to {cursor.target}.
       </p>
     ),
-    verb: "Reset it",
+    verb: "Reset cursor",
     danger: true,
     act: () => move(cursor, "reset", {}, onChange),
   });
@@ -80,7 +78,7 @@ function askToReset(cursor: Cursor, onChange: () => void): void {
 
 function commitPoint({ commit, commit_after }: Cursor): string {
   if (commit_after) return `step ${commit_after}`;
-  return commit === "run" ? "its whole run" : "its copy";
+  return commit === "run" ? "the whole run" : "the copy";
 }
 
 function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
@@ -96,12 +94,13 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
       <td>
         {positionOf(cursor)}
         <small>
-          by {cursor.column ?? "files"}; moves when {commitPoint(cursor)} succeeds
+          tracks {cursor.column ?? "files"}, and advances when {commitPoint(cursor)} succeeds
         </small>
         {pending && (
           <small>
             <a href={hrefOfWorkflowRun(pending.run)}>
-              A run has read {pending.value === null ? "nothing new" : `up to ${pending.value}`} without moving it
+              A run read {pending.value === null ? "nothing new" : `up to ${pending.value}`} but hasn't advanced the
+              cursor
             </a>
           </small>
         )}
@@ -115,10 +114,10 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
         <Ago at={cursor.moved_at} tick={POLL_MS} />
         {job && (
           <small>
-            <a href={hrefOfJob(job)}>Show the copy</a>
+            <a href={hrefOfJob(job)}>View job</a>
           </small>
         )}
-        {cursor.set_by !== null && <small>set by {cursor.set_by || "hand"}</small>}
+        {cursor.set_by !== null && <small>{cursor.set_by ? `set by ${cursor.set_by}` : "set manually"}</small>}
       </td>
       <td>
         {workflow && (
@@ -139,10 +138,10 @@ function Row({ cursor, onChange }: { cursor: Cursor; onChange: () => void }) {
         {may("submit", cursor.queue) && (
           <div class="buttons">
             <button type="button" aria-label={`Set ${name}`} onClick={() => askToSet(cursor, onChange)}>
-              Set …
+              Set…
             </button>
             <button type="button" aria-label={`Reset ${name}`} onClick={() => askToReset(cursor, onChange)}>
-              Reset …
+              Reset…
             </button>
           </div>
         )}
@@ -167,7 +166,9 @@ export function CursorsView({ workflow }: { workflow?: string }) {
   if (value.value.cursors.length === 0) {
     return (
       <Empty title="No cursors">
-        <p>A cursor says how far an incremental copy has come. It appears with the first run of its copy.</p>
+        <p>
+          A cursor records the progress of an incremental copy. To create one, add <code>since</code> to a copy step.
+        </p>
       </Empty>
     );
   }
@@ -182,13 +183,13 @@ export function CursorsView({ workflow }: { workflow?: string }) {
         Search cursors
         <FilterInput field="search" type="search" />
       </label>
-      <DataTable label="The cursors">
+      <DataTable label="Cursors">
         <table>
           <thead>
             <tr>
               <th scope="col">Cursor</th>
               <th scope="col">At</th>
-              <th scope="col">Moved</th>
+              <th scope="col">Updated</th>
               <th scope="col">Used by</th>
               <th scope="col">
                 <span class="offscreen">Actions</span>
@@ -202,10 +203,10 @@ export function CursorsView({ workflow }: { workflow?: string }) {
           </tbody>
         </table>
       </DataTable>
-      {rows.length === 0 && <p class="muted">No cursor matches the search.</p>}
+      {rows.length === 0 && <p class="muted">No matching cursors.</p>}
       {rows.length > SHOWN && (
         <p class="muted">
-          These are {SHOWN} of {count(rows.length)} cursors. Search for the others.
+          Showing {SHOWN} of {count(rows.length)} cursors. Search to find the others.
         </p>
       )}
     </div>

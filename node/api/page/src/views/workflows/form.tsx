@@ -25,7 +25,7 @@ function ListField({ name, param }: { name: string; param: ParamSpec }) {
       {name}
       <textarea name={name} rows={3} defaultValue={lines.join("\n")} required={param.default === undefined} />
       <small>
-        {param.description} One {isPlain ? "item" : "JSON value"} in each line
+        {param.description} One {isPlain ? "item" : "JSON value"} per line
         {param.choices && `, of ${param.choices.join(", ")}`}.
       </small>
     </label>
@@ -116,7 +116,7 @@ function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
   if (param.type === "boolean") return text !== null;
   if (param.type === "list") return listOf(param, text ?? "");
   if (param.type === "integer" && !Number.isSafeInteger(Number(text)))
-    throw new Error(`${name} is too large for a browser; use \`relais run\`.`);
+    throw new Error(`${name} is too large to upload from the browser; use \`relais run\`.`);
   if (isNumber(param)) return Number(text);
 
   // A browser changes the line ends in a field, so a text that nobody has edited is sent as it came.
@@ -134,13 +134,18 @@ export function RunForm({
   path,
   params,
   clock,
+  pastTime,
   onCancel,
 }: {
   path: string;
   clock: Clock;
   params: Record<string, ParamSpec>;
+  /** The scheduled time of the run that this one repeats, if that was on another day. */
+  pastTime?: string | undefined;
   onCancel?: () => void;
 }) {
+  const pastDate = pastTime && clock.date(pastTime);
+  const timeOn = (date: string) => (date === pastDate ? pastTime : clock.startOf(date));
   const error = useSignal<string | null>(null);
   const isBusy = useSignal(false);
   const start = async (form: HTMLFormElement) => {
@@ -151,7 +156,7 @@ export function RunForm({
     try {
       const run = await requestJson<WorkflowRun>(`${path}:run`, {
         method: "POST",
-        body: { params: valuesOf(params, given), time: date === "" ? undefined : clock.startOf(date) },
+        body: { params: valuesOf(params, given), time: date === "" ? undefined : timeOn(date) },
       });
       go(hrefOfWorkflowRun(run.id));
     } catch (thrown) {
@@ -176,14 +181,15 @@ export function RunForm({
           <span>
             Run date <span class="muted">(optional)</span>
           </span>
-          <input name=":date" type="date" min="1970-01-02" max="9999-12-30" />
+          <input name=":date" type="date" min="1970-01-02" max="9999-12-30" defaultValue={pastDate} />
           <small>In {clock.zone}. Leave it empty to use the current time.</small>
         </label>
       </div>
       <div class="buttons">
         {onCancel && (
           <button type="button" onClick={onCancel}>
-            Go back
+            {" "}
+            Cancel{" "}
           </button>
         )}
         <button class="primary" disabled={isBusy.value}>

@@ -91,7 +91,7 @@ export function Graph({ version, ...props }: Props & { version: string }) {
         class="graph-frame"
         tabIndex={0}
         role="group"
-        aria-label="The graph of the steps"
+        aria-label="Step graph"
         onWheel={wheel}
         onPointerMove={drag}
       >

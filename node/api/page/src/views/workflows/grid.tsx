@@ -79,7 +79,7 @@ export function Grid({ workflow }: { workflow: Workflow }) {
         ))}
         <li>
           <span class="grid-cell retried" aria-hidden="true" />
-          tried more than once
+          retried
         </li>
       </ul>
     </Panel>
@@ -95,7 +95,7 @@ function Table({
   runs: RunSummary[];
   showsDurations: boolean;
 }) {
-  if (runs.length === 0) return <Empty title="No run has started yet" />;
+  if (runs.length === 0) return <Empty title="No runs yet" />;
   const times = runs.map((run) => timeOf(run).slice(0, 16));
   const zones = [...new Set(runs.map((run) => timeOf(run).split(" ").at(-1)))];
   const sharesDays = new Set(times.map((time) => time.slice(0, 10))).size < runs.length;
@@ -193,7 +193,7 @@ function Cell({
     ms !== null && `took ${span(ms)}`,
     step ? step.waited_ms > 0 && `waited ${span(step.waited_ms)}` : paramsText(run.params),
     tries > 1 && plural(tries, "attempt"),
-    !run.stored && "only the summary is left",
+    !run.stored && "summary only",
   ];
   const label = `${name ?? "The run"} for ${time}: ${facts.filter(Boolean).join(", ")}`;
   const duration = showsDuration && state === "succeeded" && ms !== null ? tiny(ms) : null;

@@ -62,7 +62,7 @@ export function KeptFiles({ run, name }: { run: WorkflowRun; name: string }) {
           </li>
         )}
         {showsAll.value && all?.has_more && (
-          <li class="muted">The run has more files. Look at the step that has kept them.</li>
+          <li class="muted">This run has more artifacts. Select a step to see them.</li>
         )}
       </ul>
       {open && <Preview key={keyOf(open)} file={open} />}

@@ -4,11 +4,11 @@ import type { Workflow } from "../../api/types";
 import { hrefOfWorkflow } from "../../router";
 
 const RELATIONS = [
-  ["follows", "Follows"],
+  ["follows", "Upstream"],
   ["waits_for", "Waits for"],
   ["callers", "Called by"],
   ["calls", "Calls"],
-  ["followers", "Followed by"],
+  ["followers", "Downstream"],
 ] as const;
 
 export function Links({ of }: { of: Workflow }) {

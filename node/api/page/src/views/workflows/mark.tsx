@@ -39,7 +39,7 @@ class Marking {
   }
 
   async commit(): Promise<void> {
-    if (this.note.trim() === "") throw new Error("Write in the note what was done instead.");
+    if (this.note.trim() === "") throw new Error("Add a note that explains what was done instead.");
     const steps = this.steps.value;
     const given = [...this.results].filter(([name, text]) => steps.includes(name) && text.trim() !== "");
     const results = Object.fromEntries(given.map(([name, text]) => [name, checked(name, text)]));
@@ -54,7 +54,7 @@ function checked(name: string, text: string): Raw {
   try {
     JSON.parse(text);
   } catch {
-    throw new Error(`The result of ${name} is not JSON. A text needs double quotes.`);
+    throw new Error(`The result of ${name} is not valid JSON. Strings need double quotes.`);
   }
   return new Raw(text);
 }
@@ -83,7 +83,7 @@ function Outputs({ marking, missing }: { marking: Marking; missing: string[] }) 
           </label>
         ))}
       <label class="check">
-        <input type="checkbox" onChange={(event) => (marking.withoutOutputs = event.currentTarget.checked)} /> Go on
+        <input type="checkbox" onChange={(event) => (marking.withoutOutputs = event.currentTarget.checked)} /> Continue
         without these outputs
       </label>
     </>
@@ -98,9 +98,9 @@ function Form({ marking }: { marking: Marking }) {
     void marking.choose(steps.includes(name) ? steps.filter((one) => one !== name) : [...steps, name]);
   return (
     <div class="stack">
-      <p>The step does not run again. The run and the audit trail show who has marked it, and the note.</p>
+      <p>The step won't run again. Your name and note will appear on the run and in the audit log.</p>
       <label>
-        Note: what was done instead
+        Note (what was done instead)
         <input maxLength={500} required onInput={(event) => (marking.note = event.currentTarget.value)} />
       </label>
       {others.map(([name]) => (
@@ -122,11 +122,11 @@ export function markDone(run: WorkflowRun, name: string, onChange: () => void): 
   confirmed({
     title: `Mark ${name} as done?`,
     body: <Form marking={marking} />,
-    verb: "Mark it and continue",
+    verb: "Mark as done and resume",
     act: async () => {
       await marking.commit();
       onChange();
-      return `Marked ${marking.steps.value.join(", ")} as done. The run goes on.`;
+      return `Marked ${marking.steps.value.join(", ")} as done and resumed the run.`;
     },
   });
 }

@@ -38,8 +38,8 @@ export function Preview({ file }: { file: KeptFile }) {
       {shown?.kind === "picture" && (
         <img
           src={shown.address}
-          alt={`The picture ${file.path}`}
-          onError={() => (error.value = "This file is no picture that the browser can show.")}
+          alt={`Preview of ${file.path}`}
+          onError={() => (error.value = "Your browser can't display this image.")}
         />
       )}
       {shown?.kind === "rows" && (
@@ -54,8 +54,8 @@ export function Preview({ file }: { file: KeptFile }) {
         <small>
           {file.size === 0 && "This file is empty."}
           {isTooLarge && "This file is too large for a preview."}
-          {shown?.kind === "binary" && "This file is no text, so it has no preview."}
-          {shown !== null && "isCut" in shown && shown.isCut && "This is only the beginning of the file."}
+          {shown?.kind === "binary" && "Binary files can't be previewed."}
+          {shown !== null && "isCut" in shown && shown.isCut && "Showing only the beginning of the file."}
         </small>
         <button type="button" aria-label={`Download ${file.path}`} onClick={save}>
           Download

@@ -69,7 +69,7 @@ export function RunView({ id }: { id: string }) {
       <div class="run-panes">
         {shown && <StepPanel key={shown[0]} run={run} name={shown[0]} step={shown[1]} onChange={changed} />}
         <section class="panel steps-pane" aria-label="All steps">
-          <div class="buttons switch" role="group" aria-label="Form of the steps">
+          <div class="buttons switch" role="group" aria-label="Step layout">
             {TABS.map((one) => (
               <button type="button" key={one} aria-pressed={one === tab.value} onClick={() => (tab.value = one)}>
                 {one}
@@ -106,16 +106,16 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
       body: (
         <p>
           {run.cancel_requested
-            ? "The steps that clean up are stopped, too."
-            : "Its steps are stopped. Those that clean up after them still run."}
+            ? "This also stops the cleanup steps."
+            : "Running steps will be stopped. Cleanup steps still run."}
         </p>
       ),
-      verb: "Cancel it",
+      verb: "Cancel run",
       danger: true,
       act: async () => {
         await requestJson(`v1/runs/${run.id}:cancel`, { method: "POST" });
         onChange();
-        return "The run was told to stop.";
+        return "Stopping the run.";
       },
     });
   return (
@@ -130,7 +130,7 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
             `version ${run.version}`,
             run.environment && `environment ${run.environment}`,
             !run.parent && run.after.length === 0 && run.submitted_by && `started by ${run.submitted_by}`,
-            run.round > 0 && `continued ${plural(run.round, "time")}`,
+            run.round > 0 && `retried ${plural(run.round, "time")}`,
           ]
             .filter(Boolean)
             .join(" · ")}{" "}
@@ -138,7 +138,7 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
         </p>
         {run.parent && (
           <p class="note workflow-links">
-            Child of <a href={`${hrefOfWorkflowRun(run.parent)}?step=${run.parent_step}`}>the step {run.parent_step}</a>
+            Child of <a href={`${hrefOfWorkflowRun(run.parent)}?step=${run.parent_step}`}>step {run.parent_step}</a>
           </p>
         )}
         {run.continues && (
@@ -180,15 +180,21 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
         </a>
         {RETRIABLE.has(run.state) && mayRun && (
           <button type="button" class="primary" onClick={() => continueRun(run, null, onChange)}>
-            Continue
+            {" "}
+            Retry{" "}
           </button>
         )}
         {ENDED.has(run.state) && mayRun && !run.trial && (
-          <StartButton workflow={run.workflow} label="Run again" values={run.params as Record<string, unknown>} />
+          <StartButton
+            workflow={run.workflow}
+            label="Run again"
+            time={run.time}
+            values={run.params as Record<string, unknown>}
+          />
         )}
         {!ENDED.has(run.state) && mayRun && (
           <button type="button" onClick={cancel}>
-            Cancel …
+            Cancel…
           </button>
         )}
       </div>

@@ -7,7 +7,7 @@ import { useResource } from "../../live/resource";
 import { FilterInput } from "../../parts/filter_input";
 import { Badge, DataTable, Empty, ErrorMessage, Loading, Prose, StateBadge } from "../../parts/widgets";
 import { may } from "../../rights";
-import { setInQuery, where } from "../../router";
+import { hrefOf, setInQuery, where } from "../../router";
 import { continueMany } from "./continue_many";
 import { DAY_MS, hrefOfSummary, paramsText, timeOf, useHistory } from "./history";
 import { Pager } from "./pager";
@@ -64,12 +64,12 @@ export function RunsView({ workflow }: { workflow?: string }) {
           <FilterInput field="param" placeholder="name=value" />
         </label>
         <label>
-          First day
-          <DayInput field="since" />
+          {" "}
+          From <DayInput field="since" />
         </label>
         <label>
-          Last day
-          <DayInput field="until" />
+          {" "}
+          To <DayInput field="until" />
         </label>
       </form>
       <Table key={filter.toString()} filter={filter} namesWorkflow={workflow === undefined} />
@@ -95,7 +95,7 @@ function WorkflowInput() {
       </datalist>
       {chosen && names?.includes(chosen) === false && (
         <small class="schedule-warning" role="status">
-          There is no such workflow.
+          Workflow not found.
         </small>
       )}
     </>
@@ -117,7 +117,14 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value.value === null) return <Loading what="runs" />;
   const { runs, next_cursor } = value.value;
-  if (runs.length === 0 && cursors.value.length === 0) return <Empty title="No matching runs" />;
+  if (runs.length === 0 && cursors.value.length === 0)
+    return (
+      <Empty title="No matching runs">
+        <p>
+          To create a run, start a <a href={hrefOf("workflows")}>workflow</a>.
+        </p>
+      </Empty>
+    );
 
   const ids = selected.value;
   const toggle = (id: string) => (selected.value = ids.includes(id) ? ids.filter((one) => one !== id) : [...ids, id]);
@@ -135,18 +142,18 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
         <span class="buttons">
           {ids.length > 0 && (
             <button type="button" class="primary" onClick={() => continueMany(ids, changed)}>
-              Continue {ids.length} selected …
+              Retry {ids.length} selected…
             </button>
           )}
           {ids.length === 0 && RETRIABLE.has(state) && may("run") && (
             <button type="button" onClick={() => continueMany(matching, changed)}>
-              Continue all {state} …
+              Retry all {state}…
             </button>
           )}
         </span>
         <Pager cursors={cursors} next={next_cursor} />
       </div>
-      <DataTable label="Runs, latest time first">
+      <DataTable label="Runs, newest first">
         <table class="runs">
           <thead>
             <tr>
@@ -156,10 +163,11 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
               <th scope="col">Run</th>
               <th scope="col">State</th>
               <th scope="col" class="num">
-                Took
+                {" "}
+                Duration{" "}
               </th>
               <th scope="col">Parameters</th>
-              <th scope="col">Remarks</th>
+              <th scope="col">Notes</th>
             </tr>
           </thead>
           <tbody>
@@ -208,8 +216,8 @@ function Remarks({ run }: { run: RunSummary }) {
   const retried = named(steps.filter(([, step]) => step.attempts > 1));
   const notes = [
     retried && `${retried} retried`,
-    run.round > 0 && `continued ${plural(run.round, "time")}`,
-    !run.stored && "only the summary is left",
+    run.round > 0 && `retried ${plural(run.round, "time")}`,
+    !run.stored && "summary only",
   ];
   return (
     <>

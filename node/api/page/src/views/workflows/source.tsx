@@ -64,7 +64,7 @@ function Files({ path, definition }: { path: string; definition: string }) {
           </select>
         </label>
       )}
-      {file ? <File key={selected.value} file={file} /> : <Code text={yaml} language="yaml" label="The definition" />}
+      {file ? <File key={selected.value} file={file} /> : <Code text={yaml} language="yaml" label="Workflow YAML" />}
     </>
   );
 }

@@ -1,7 +1,8 @@
 // The buttons that start a workflow and pause it.
 
 import { useSignal } from "@preact/signals";
-import { requestJson } from "../../api/client";
+import { Pause, Play } from "lucide-preact";
+import { now, requestJson } from "../../api/client";
 import type { ParamSpec, Workflow } from "../../api/types";
 import { Dialog, done } from "../../parts/dialogs";
 import { may } from "../../rights";
@@ -13,14 +14,18 @@ interface Props {
   label: string;
   /** The parameters of an earlier run, with which the form is filled. */
   values?: Record<string, unknown>;
+  /** The scheduled time of that run. */
+  time?: string;
 }
 
 function pathOf(workflow: string): string {
   return `v1/workflows/${encodeURIComponent(workflow)}`;
 }
 
-export function StartButton({ workflow, label, values = {} }: Props) {
-  const form = useSignal<{ params: Record<string, ParamSpec>; clock: Clock } | null>(null);
+export function StartButton({ workflow, label, values = {}, time }: Props) {
+  const form = useSignal<{ params: Record<string, ParamSpec>; clock: Clock; pastTime: string | undefined } | null>(
+    null,
+  );
   const close = () => (form.value = null);
 
   const open = () =>
@@ -31,14 +36,16 @@ export function StartButton({ workflow, label, values = {} }: Props) {
         name,
         { ...param, default: earlier.get(name) ?? param.default },
       ]);
-      form.value = { params: Object.fromEntries(filled), clock: new Clock(newest) };
+      const clock = new Clock(newest);
+      const isToday = time === undefined || clock.date(time) === clock.date(now());
+      form.value = { params: Object.fromEntries(filled), clock, pastTime: isToday ? undefined : time };
       return null;
     });
 
   return (
     <>
       <button type="button" aria-label={`${label}: ${workflow}`} onClick={open}>
-        {label}
+        <Play /> {label}
       </button>
       {form.value !== null && (
         <Dialog title={`Start ${workflow}?`} onClose={close}>
@@ -64,11 +71,11 @@ export function PauseButton({
     done(async () => {
       await requestJson(`${pathOf(name)}:${verb.toLowerCase()}`, { method: "POST" });
       onChange();
-      return `${name} is ${paused ? "resumed" : "paused"}.`;
+      return `${verb}d ${name}.`;
     });
   return (
     <button type="button" aria-label={`${verb} ${name}`} onClick={toggle}>
-      {verb}
+      {paused ? <Play /> : <Pause />} {verb}
     </button>
   );
 }

@@ -42,7 +42,7 @@ export function StepPanel(props: Props) {
       {step.approval && <p class="job-title">{step.approval.text}</p>}
       {step.marked_done && (
         <p class="warning">
-          Relais has not seen this step succeed. {step.marked_done.by ?? "Somebody"} marked it as done at{" "}
+          This step didn't succeed on its own. {step.marked_done.by ?? "Someone"} marked it as done at{" "}
           {moment(step.finished_at)}: <b>{step.marked_done.note}</b>
         </p>
       )}
@@ -54,14 +54,14 @@ export function StepPanel(props: Props) {
       )}
       {step.items && (
         <p>
-          {count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.{" "}
+          {count(step.items.succeeded)} of {count(step.items.total)} items succeeded.{" "}
           {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
         </p>
       )}
       {hasOutput && step.job ? <Work key={step.job} id={step.job} step={step} /> : <Figures step={step} />}
       {step.kind === "workflow" && <Children parent={run.id} name={name} step={step} />}
       {files}
-      {!files && step.approval && <p class="note">Your roles do not allow you to see the files of this run.</p>}
+      {!files && step.approval && <p class="note">You don't have permission to see this run's files.</p>}
     </section>
   );
 }
@@ -78,7 +78,10 @@ function Actions({ run, name, step, onChange }: Props) {
   return (
     <div class="buttons">
       {isWaiting && !isAsking && (
-        <span class="muted">Somebody else must answer this step. {step.approval?.by.join(", ")}</span>
+        <span class="muted">
+          You aren't an approver for this step.{" "}
+          {step.approval?.by.length ? `Approvers: ${step.approval.by.join(", ")}` : ""}
+        </span>
       )}
       {isAsking && (
         <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>
@@ -98,12 +101,12 @@ function Actions({ run, name, step, onChange }: Props) {
       {/* The run's own button continues at the steps that have failed. */}
       {hasEnded && mayRun && (step.state === "succeeded" || run.state === "succeeded") && (
         <button type="button" onClick={() => continueRun(run, name, onChange)}>
-          Continue from here
+          Retry from here
         </button>
       )}
       {hasEnded && maySubmit && canBeMarked(step) && (
         <button type="button" onClick={() => markDone(run, name, onChange)}>
-          Mark as done …
+          Mark as done…
         </button>
       )}
     </div>
@@ -125,7 +128,7 @@ function Figures({ step, attempt }: { step: RunStep; attempt?: Attempt }) {
       {step.job && (
         <>
           {figures.length > 0 && " · "}
-          <a href={hrefOfJob(step.job)}>Show the job</a>
+          <a href={hrefOfJob(step.job)}>View job</a>
         </>
       )}
     </p>

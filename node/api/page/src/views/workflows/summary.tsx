@@ -20,7 +20,7 @@ async function read(id: string, signal: AbortSignal): Promise<RunSummary> {
     );
     const run = runs.find((one) => one.id === id);
     if (run === undefined)
-      throw new Error("This run was deleted. Look for its summary among the runs of its workflow.");
+      throw new Error("This run was deleted. Its summary may still be on the workflow's Runs tab.");
     return run;
   };
   const time = where.peek().query.get("time") ?? (await find({ without_steps: "true" })).time;
@@ -36,7 +36,7 @@ export function Summary({ id }: { id: string }) {
     paramsText(run.params),
     `version ${run.version}`,
     `ended ${moment(run.finished_at)}`,
-    run.round > 0 && `continued ${plural(run.round, "time")}`,
+    run.round > 0 && `retried ${plural(run.round, "time")}`,
   ];
   return (
     <>
@@ -59,11 +59,11 @@ export function Summary({ id }: { id: string }) {
           )}
         </p>
       </div>
-      <Panel title="Only this summary is left" id="summary">
+      <Panel title="Run summary" id="summary">
         <p class="bar muted">
           <span>
-            Retention has deleted the jobs of this run and their output. A{" "}
-            <a href={hrefOfTab(run.workflow, "backfill")}>backfill</a> can run its date again.
+            This run's jobs and output were deleted after the retention period. To run this date again, start a{" "}
+            <a href={hrefOfTab(run.workflow, "backfill")}>backfill</a>.
           </span>
         </p>
         <table class="plain summary">
@@ -72,7 +72,8 @@ export function Summary({ id }: { id: string }) {
               <th scope="col">Step</th>
               <th scope="col">State</th>
               <th scope="col" class="num">
-                Took
+                {" "}
+                Duration{" "}
               </th>
               <th scope="col" class="num waited">
                 Waited

@@ -19,9 +19,9 @@ export function WorkflowTable({ label, rows, onChange }: { label: string; rows: 
           <tr>
             <th scope="col">Workflow</th>
             <th scope="col">Status</th>
-            <th scope="col">Last runs</th>
+            <th scope="col">Recent runs</th>
             <th scope="col">Last success</th>
-            <th scope="col">Next</th>
+            <th scope="col">Next run</th>
             <th scope="col">
               <span class="offscreen">Actions</span>
             </th>

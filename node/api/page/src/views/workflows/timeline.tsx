@@ -3,12 +3,19 @@
 import { useSignal } from "@preact/signals";
 import type { RunStep, WorkflowRun } from "../../api/types";
 import { moment, span } from "../../format";
+import { Legend, type LegendEntry } from "../../parts/legend";
 import { toneOf, useNow } from "../../parts/widgets";
 import { signOf, stateOf } from "./steps";
 import { type Span, timeScale } from "./time_scale";
 
 const WIDTH = 1_000;
 const BAR_MIN = 4;
+
+const LEGEND: LegendEntry[] = [
+  [<rect key="attempt" class="timeline-bar ok" y="3" width="16" height="10" />, "attempt"],
+  [<rect key="waiting" class="timeline-bar calm" y="7" width="16" height="2" />, "waiting"],
+];
+const IDLE: LegendEntry = [<rect key="idle" class="timeline-cut" width="16" height="16" />, "idle (shortened)"];
 /** Between any two steps lies a moment. Only a longer cut is shaded. */
 const SHADED_MS_MIN = 1_000;
 
@@ -61,8 +68,8 @@ export function Timeline({
     });
   const choice = (
     <label class="check">
-      <input type="checkbox" checked={isToScale.value} onChange={() => (isToScale.value = !isToScale.value)} /> Draw
-      waiting to scale
+      <input type="checkbox" checked={isToScale.value} onChange={() => (isToScale.value = !isToScale.value)} /> Show
+      waiting time to scale
     </label>
   );
   return (
@@ -74,7 +81,7 @@ export function Timeline({
             <span>{moment(run.created_at).slice(11)}</span>
             <span>{run.finished_at === null ? "now" : moment(run.finished_at).slice(11)}</span>
           </span>
-          <span class="num">Took</span>
+          <span class="num">Duration</span>
           <span class="num waited">Waited</span>
         </li>
         {steps.map(([name, step]) => (
@@ -102,7 +109,7 @@ export function Timeline({
             </svg>
             <span class="num">
               {step.duration_ms === null ? (
-                <span class="muted">{step.marked_done ? "by hand" : step.state}</span>
+                <span class="muted">{step.marked_done ? "marked" : step.state}</span>
               ) : (
                 span(step.duration_ms)
               )}
@@ -111,10 +118,7 @@ export function Timeline({
           </li>
         ))}
       </ol>
-      <p class="note">
-        A bar is an attempt, and a thin line is waiting.
-        {shades !== "" && " In the shaded times no step was executing; they are cut short."}
-      </p>
+      <Legend entries={shades === "" ? LEGEND : [...LEGEND, IDLE]} />
       {choice}
     </div>
   );

@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import type { RunSummary, Workflow } from "../../api/types";
 import { plural, span } from "../../format";
+import { Legend, type LegendEntry } from "../../parts/legend";
 import { Empty, ErrorMessage, Loading, Panel } from "../../parts/widgets";
 import { go } from "../../router";
 import { growth, median } from "./durations";
@@ -11,6 +12,10 @@ import { stepNames, stepOf } from "./steps";
 
 const POLL_MS = 60_000;
 const LIMITS = [30, 100, 400, 1_000];
+const LEGEND: LegendEntry[] = [
+  [<path key="duration" d="M0 12 5 5l5 4 6-6" />, "duration of successful runs, excluding waits"],
+  [<path key="failure" class="failures" d="M8 3v10" />, "failure"],
+];
 /** A smaller change is taken for noise. */
 const NOTABLE_GROWTH = 0.25;
 
@@ -75,7 +80,10 @@ function Trend({ runs, step, clock }: { runs: RunSummary[]; step?: string; clock
           {step ?? "Whole run"}
         </h3>
         {Math.abs(change) >= NOTABLE_GROWTH && (
-          <span class={`badge ${change > 0 ? "warn" : "ok"}`}>
+          <span
+            class={`badge ${change > 0 ? "warn" : "ok"}`}
+            title="The newest quarter of these runs, compared with the oldest"
+          >
             {Math.round(Math.abs(change) * 100)} % {change > 0 ? "longer" : "shorter"}
           </span>
         )}
@@ -112,7 +120,7 @@ export function Trends({ workflow }: { workflow: Workflow }) {
   const runs = value.value.runs.toReversed();
   const first = runs[0];
   const last = runs.at(-1);
-  if (first === undefined || last === undefined) return <Empty title="No run has ended yet" />;
+  if (first === undefined || last === undefined) return <Empty title="No finished runs yet" />;
 
   const clock = new Clock(workflow);
   const range = (
@@ -135,10 +143,7 @@ export function Trends({ workflow }: { workflow: Workflow }) {
           <Trend key={name} runs={runs} step={name} clock={clock} />
         ))}
       </ul>
-      <p class="note">
-        A line has the successes, without waiting, from zero to its longest one. A tick is a failure. A percentage
-        compares the last quarter with the first.
-      </p>
+      <Legend entries={LEGEND} symbolClass="trend-line" />
     </Panel>
   );
 }

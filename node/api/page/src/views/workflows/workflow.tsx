@@ -59,7 +59,7 @@ export function WorkflowView({ name }: { name: string }) {
       </div>
       {workflow.failed_scan && (
         <p class="note" role="alert">
-          New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed:{" "}
+          New files aren't starting runs because <a href={hrefOfJob(workflow.failed_scan.job)}>the last scan</a> failed:{" "}
           <Prose text={workflow.failed_scan.error} />
         </p>
       )}
@@ -71,11 +71,12 @@ export function WorkflowView({ name }: { name: string }) {
       ))}
       {workflow.passed_over?.map((other) => (
         <p key={other.run} class="note">
-          <a href={hrefOfWorkflowRun(other.run)}>The last success of {other.workflow}</a> has other parameters, so it
-          does not count. To follow such runs, write <code>{`{workflow: ${other.workflow}, params: any}`}</code>.
+          <a href={hrefOfWorkflowRun(other.run)}>The last successful run of {other.workflow}</a> used different
+          parameters, so it doesn't count. To accept any parameters, write{" "}
+          <code>{`{workflow: ${other.workflow}, params: any}`}</code>.
         </p>
       ))}
-      <nav class="tabs" aria-label="Views of the workflow">
+      <nav class="tabs" aria-label="Workflow views">
         <ul>
           {tabs.map((one) => (
             <li key={one}>
