@@ -268,7 +268,7 @@ function RunningJobs({ name }: { name: string }) {
       ) : page.jobs.length === 0 ? (
         <Empty title={page.next_cursor === null ? "No running jobs" : "None among the newest jobs"} />
       ) : (
-        <DataTable label="Running jobs">
+        <DataTable label="Jobs on this node">
           <table>
             <thead>
               <tr>
