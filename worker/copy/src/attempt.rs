@@ -21,7 +21,8 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
         let path = task.expand(path);
         if !Path::new(".").join(&path).exists() {
             return Err(Kind::Fatal.because(format!(
-                "no step before this one has kept `{path}`; add it to `keep` there, and that step to `needs`"
+                "no earlier step saved the artifact `{path}`; add it to `keep` in the step that creates it, and add that \
+                 step to `needs`"
             )));
         }
         // A kept file has the time at which it was placed, which tells no versions apart.
@@ -46,7 +47,7 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
 async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
     let mut cancel = signal(SignalKind::terminate())?;
     if task.shard_index >= task.shard_count {
-        return Err(Kind::Fatal.because("the shard's index is not below the number of shards; submit the copy again"));
+        return Err(Kind::Fatal.because("the shard index is out of range; submit the copy again"));
     }
     if let Some(table) = &spec.table {
         return Box::pin(crate::tables::run(&task, &spec, table, cancel)).await;

@@ -53,7 +53,7 @@ impl Place {
         Ok(match end {
             spec::End::Connection { name, path } => {
                 let missing =
-                    || Kind::Fatal.because(format!("there is no connection {name}; run `relais connections set`"));
+                    || Kind::Fatal.because(format!("connection {name} doesn't exist; create it with `relais connections set`"));
                 let connection = Connection::parse(task.connections.get(name).ok_or_else(missing)?)?;
                 let (service, path) = (connection.service.clone(), task.expand(path));
                 Self { connection: Some((name.clone(), connection)), service, path, is_far }
@@ -146,7 +146,7 @@ impl Ends {
                 && merged.strip_prefix(&(store.address() + &folder)).is_some_and(|name| spec.filter.takes(name))
             {
                 return Err(
-                    Kind::Fatal.because("the merged file would be one of its sources; exclude it, or put it elsewhere")
+                    Kind::Fatal.because("the merged file would be one of its own inputs; exclude it, or write it somewhere else")
                 );
             }
             let merging = Merged::of(source, &folder, &spec.filter, spec.filter.window(task));
@@ -212,13 +212,14 @@ pub(crate) async fn test(task: TestTask) -> Result<Option<String>> {
         let login = Login { timeout: timeout.min(TEST_TIMEOUT), ..login(database, &settings)? };
         let inexact = crate::host::blocking(move || login.test()).await?;
         return Ok(
-            (!inexact.is_empty()).then(|| format!("this server does not keep all values: {}", inexact.join("; ")))
+            (!inexact.is_empty()).then(|| format!("some values don't survive a round trip to this server: {}", inexact.join("; ")))
         );
     }
     let (source, _) = open(&service, settings, &Arc::default()).await?;
     tokio::time::timeout(TEST_TIMEOUT, source.check("")).await.map_err(|_| {
         Kind::Failed
-            .because(format!("the store gave no valid answer in {TEST_TIMEOUT:?}; check its address and the firewalls"))
+            .because(format!("no valid response from the storage service within {TEST_TIMEOUT:?}; check its address and \
+                your firewall rules"))
     })??;
     Ok(None)
 }

@@ -60,20 +60,21 @@ impl Kind {
 
 impl Error {
     pub(crate) fn changed() -> Self {
-        Kind::Changed.because("the file changed while it was read; copy it when nothing writes to it")
+        Kind::Changed.because("the file changed while it was being read; copy it when nothing is writing to it")
     }
 
     pub(crate) fn damaged() -> Self {
-        Kind::Damaged.because("the target holds other bytes than were sent; check its disk and the network")
+        Kind::Damaged.because("the data at the destination doesn't match what was sent; check the destination's disk and \
+            the network")
     }
 
     pub(crate) fn overlap() -> Self {
-        Kind::Fatal.because("the source and the target overlap; choose another target, or exclude the inner folder")
+        Kind::Fatal.because("the source and destination overlap; choose another destination, or exclude the nested directory")
     }
 
     pub(crate) fn not_a_folder(name: &str) -> Self {
         Kind::Conflict
-            .because(format!("{name:?} is a file or a symbolic link, not a folder; remove it or use another path"))
+            .because(format!("{name:?} is a file or a symbolic link, not a directory; remove it or use another path"))
     }
 
     pub(crate) fn about(self, subject: &str) -> Self {
@@ -87,13 +88,13 @@ impl Error {
             Kind::Forbidden => Kind::Fatal,
             kind => kind,
         };
-        kind.because(self.message).about("target")
+        kind.because(self.message).about("destination")
     }
 
     /// Adds the way out to a refusal to read what was just written.
     pub(crate) fn of_reading_back(self) -> Self {
         match self.kind {
-            Kind::Forbidden => self.kind.because(self.message + ", or set `verify` to size if it may only upload"),
+            Kind::Forbidden => self.kind.because(self.message + ", or set `verify` to size if the account can only upload"),
             _ => self,
         }
     }
@@ -104,18 +105,18 @@ impl Error {
 
     /// Describes an error of a temporary file.
     pub(crate) fn scratch(error: impl Into<io::Error>) -> Self {
-        Kind::Failed.because(format!("a temporary file failed: {}; check the node's disk", error.into()))
+        Kind::Failed.because(format!("I/O error on a temporary file: {}; check the node's disk", error.into()))
     }
 }
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         let (kind, next) = match error.kind() {
-            ErrorKind::NotFound => (Kind::Missing, "check the path, and that this node sees it"),
-            ErrorKind::PermissionDenied => (Kind::Forbidden, "give the job's user access"),
+            ErrorKind::NotFound => (Kind::Missing, "check that the path is correct and accessible from this node"),
+            ErrorKind::PermissionDenied => (Kind::Forbidden, "grant access to the user that runs the job"),
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (Kind::Full, "free some space and retry the job"),
             ErrorKind::InvalidFilename => (Kind::BadName, "shorten the name"),
-            ErrorKind::IsADirectory => (Kind::Conflict, "remove the folder or rename the file"),
+            ErrorKind::IsADirectory => (Kind::Conflict, "remove the directory or rename the file"),
             _ => (Kind::Failed, "check the disk or the mount"),
         };
         kind.because(format!("{error}; {next}"))

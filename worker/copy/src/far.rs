@@ -100,5 +100,5 @@ async fn connect() -> Result<(BufReader<OwnedReadHalf>, OwnedWriteHalf), Error> 
 }
 
 fn lost() -> Error {
-    Kind::Failed.because("the connection to the other node is lost; see `relais nodes`, and retry the job")
+    Kind::Failed.because("lost the connection to the other node; check `relais nodes`, and retry the job")
 }

@@ -58,7 +58,7 @@ async fn act(spec: &FilesSpec, task: FilesTask) -> Result<()> {
             result["versions"] = files.iter().map(version).collect();
         }
         FileAction::Delete => {
-            let store = store.ok_or_else(|| Kind::Fatal.because("this connection is only read"))?;
+            let store = store.ok_or_else(|| Kind::Fatal.because("this connection is read-only"))?;
             delete(&*store, &files).await?;
             result["replaced"] = replaced.into();
         }
@@ -69,12 +69,12 @@ async fn act(spec: &FilesSpec, task: FilesTask) -> Result<()> {
 async fn find(search: &Search<'_>, source: &dyn Source) -> Result<Vec<Entry>> {
     let found = if_present(search.in_store(source).await)?;
     match &found {
-        Some(files) if files.is_empty() => tell("no file matches"),
+        Some(files) if files.is_empty() => tell("no matching files"),
         Some(_) => {}
         None => {
             // A bucket or a root that is gone must not look like an empty folder.
             source.check("").await?;
-            tell("there is no such file or folder");
+            tell("no such file or directory");
         }
     }
     Ok(found.unwrap_or_default())
@@ -86,12 +86,12 @@ async fn drop_changing(files: &mut Vec<Entry>, search: &Search<'_>, source: &dyn
         return Ok(());
     }
 
-    tell("watching whether the newest files are still being written; `quiet: 0s` turns that off");
+    tell("checking whether the newest files are still being written; set `quiet: 0s` to skip this check");
     tokio::time::sleep(Duration::from_millis(quiet_ms)).await;
     let later: HashSet<u64> = find(search, source).await?.iter().map(hash).collect();
 
     for changed in files.extract_if(.., |file| !later.contains(&hash(file))) {
-        tell(&format!("left out {}, because it has just changed", changed.name));
+        tell(&format!("skipped {} because it was just modified", changed.name));
     }
     Ok(())
 }
@@ -112,7 +112,7 @@ fn drop_replaced(files: &mut Vec<Entry>, seen: &BTreeMap<String, LastSeen>) -> u
 
     let replaced: Vec<Entry> = files.extract_if(.., is_replaced).collect();
     for file in &replaced {
-        tell(&format!("warning: {} stays, because it has changed since this run has listed or read it", file.name));
+        tell(&format!("warning: {} was not deleted because it changed after this run listed or read it", file.name));
     }
     replaced.len()
 }

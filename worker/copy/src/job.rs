@@ -64,7 +64,7 @@ impl<'a> Job<'a> {
         report.borrow_mut().bytes_total = survey.own_bytes;
         if self.spec.mode == Mode::Check && survey.sources == 0 {
             return Err(Kind::Fatal.because(
-                "the source has no file, so there is nothing to compare; check its path, its mount and the patterns",
+                "the source contains no files, so there is nothing to compare; check its path, its mount and the patterns",
             ));
         }
         self.each(&plan, |number, pair| self.handle(&plan, number, pair)).await?;
@@ -74,14 +74,14 @@ impl<'a> Job<'a> {
             return Err(error.about(&format!("{failed} of {} files failed", survey.own_files)));
         }
         if self.spec.mode == Mode::Sync && survey.is_incomplete {
-            report.borrow_mut().warnings.insert("nothing was deleted, because a folder of the source can't be listed");
+            report.borrow_mut().warnings.insert("nothing was deleted, because a source directory couldn't be listed");
         } else if matches!(self.spec.mode, Mode::Sync | Mode::Check) {
             self.each(&plan, |_, pair| self.handle_extra(&plan, &survey, pair)).await?;
         }
         match report.borrow().files.different {
             0 => Ok(()),
             different => Err(Kind::Fatal.because(format!(
-                "{different} of {} files differ or are missing in the target; the job's output lists them",
+                "{different} of {} files differ or are missing at the destination; see the job's output for the list",
                 survey.own_files
             ))),
         }
@@ -229,14 +229,14 @@ impl<'a> Job<'a> {
         match source.kind {
             Type::Special => return Ok(Action::Skipped.because("not_a_file", source.size)),
             Type::Unreadable => {
-                return Err(Kind::Forbidden.because("the folder may not be listed; grant access to it"));
+                return Err(Kind::Forbidden.because("no permission to list the directory; grant access to it"));
             }
             Type::File | Type::Folder => {}
         }
         let name = format!("{}{}", plan.target_folder, pair.key.name);
         check_name(if source.name.is_empty() { path } else { &source.name })
             .and_then(|()| self.ends.target.check_name(&name))
-            .and(if pair.collides { Err("is the same in the target as that of another file") } else { Ok(()) })
+            .and(if pair.collides { Err("conflicts with another file's name at the destination") } else { Ok(()) })
             .map_err(|problem| Kind::BadName.because(format!("the name {problem}; rename the file")))?;
         if self.spec.mode == Mode::Check {
             return self.check(pair, source).await;
@@ -256,7 +256,8 @@ impl<'a> Job<'a> {
             Some(target) if self.is_same(pair, source, target).await? => Action::Same.of(file.size),
             Some(_) if self.spec.existing == Existing::Refuse => {
                 return Err(Kind::Conflict
-                    .because("the target has another file with this name; remove it, or change `existing`"));
+                    .because("a different file with this name already exists at the destination; remove it, or change \
+                        `existing`"));
             }
             _ if self.spec.dry_run => Action::Copied.of(file.size),
             _ => {
@@ -333,7 +334,7 @@ impl<'a> Job<'a> {
         };
         if self.spec.mode == Mode::Sync && survey.is_below_link(&key) {
             let warning =
-                "a folder of the target is a symbolic link in the source, so its files were kept but not updated";
+                "a destination directory is a symbolic link in the source, so its files were kept but not updated";
             self.transfer.report.borrow_mut().warnings.insert(warning);
             return Ok(());
         }

@@ -61,7 +61,8 @@ pub(crate) async fn run(task: KeptTask) -> Result<()> {
 }
 
 fn gone() -> Error {
-    Kind::Missing.because("the store does not have the file; check that all nodes see the same store, and continue the run from the step that keeps it")
+    Kind::Missing.because("the file is missing from the artifact store; check that all nodes use the same store, and retry \
+        the run from the step that saves the file")
 }
 
 async fn get(folders: &[Folder], local: &Path, file: &JobFile) -> Result<()> {
@@ -86,7 +87,7 @@ async fn get(folders: &[Folder], local: &Path, file: &JobFile) -> Result<()> {
 
 impl Folder {
     async fn open(kept: KeptStore, fence: u64) -> Result<Self> {
-        let no_store = || Kind::Fatal.because("the connection can't store files; name another one in `keep_in`");
+        let no_store = || Kind::Fatal.because("this connection can't store files; set `keep_in` to a different one");
         let connection = Connection::parse(&kept.connection)?;
         if matches!(connection.service, relais_copy_spec::Service::Database(_)) {
             return Err(no_store());

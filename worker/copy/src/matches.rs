@@ -33,7 +33,8 @@ impl Search<'_> {
 
         let file = source.stat(self.path).await?;
         if file.kind != Type::File {
-            return Err(Kind::Fatal.because("this is no plain file; for the files in a folder, end the path with /**"));
+            return Err(Kind::Fatal.because("this is not a regular file; to match the files in a directory, end the path \
+                with /**"));
         }
         Ok(if self.is_in_window(&file) { vec![file] } else { Vec::new() })
     }
@@ -58,7 +59,7 @@ impl Visitor for Matches<'_> {
 
     fn visit(&mut self, entry: Entry) -> Result<()> {
         if entry.kind == Type::Unreadable && self.search.needs_all && self.enters(&entry.name) {
-            let why = format!("the folder \"{:.200}\" may not be listed; grant access to it", entry.name);
+            let why = format!("no permission to list the directory \"{:.200}\"; grant access to it", entry.name);
             return Err(Kind::Fatal.because(why));
         }
 
@@ -72,7 +73,7 @@ impl Visitor for Matches<'_> {
         self.bytes += json!(entry.name).to_string().len() + ",".len() + self.search.bytes_beside_path;
         if self.bytes > self.search.paths_bytes_max {
             let why =
-                format!("more files match than the {} that fit in one step; use a narrower pattern", self.files.len());
+                format!("too many files match (only {} fit in one step); use a narrower pattern", self.files.len());
             return Err(Kind::Fatal.because(why));
         }
         self.files.push(entry);

@@ -38,14 +38,14 @@ impl Visitor for Found<'_> {
         let name = entry.name.strip_prefix(self.folder).unwrap_or_default();
         let refuse = |problem| Kind::Fatal.because(format!("\"{name:.200}\" {problem}; exclude it"));
         if entry.kind == Type::Unreadable && self.enters(&entry.name) {
-            return Err(refuse("may not be listed"));
+            return Err(refuse("can't be listed (permission denied)"));
         }
         if !self.filter.takes(name) || entry.modified.is_some_and(|time| !self.window.contains(&time)) {
             return Ok(());
         }
         check_name(name).and(if entry.kind == Type::File { Ok(()) } else { Err("is not a file") }).map_err(refuse)?;
         if self.files.len() == FILES_MAX {
-            return Err(Kind::Fatal.because(format!("a merge takes up to {FILES_MAX} files; narrow `include`")));
+            return Err(Kind::Fatal.because(format!("a merge is limited to {FILES_MAX} files; use a narrower `include` pattern")));
         }
         self.files.push(entry);
         Ok(())
@@ -62,7 +62,7 @@ impl Merged {
         let mut found = Found { folder, filter, window, files: Vec::new() };
         source.list(folder, &mut found).await?;
         if found.files.is_empty() {
-            return Err(Kind::Missing.because("there is no file to merge; check the path and the filters"));
+            return Err(Kind::Missing.because("there are no files to merge; check the path and the filters"));
         }
         found.files.sort_by(|one, other| one.name.cmp(&other.name));
         found.files.dedup_by(|one, other| one.name == other.name);

@@ -35,7 +35,7 @@ impl Visitor for Scan<'_> {
         let Some(name) = entry.name.strip_prefix(&self.folder).filter(|name| !is_marker(name)) else { return Ok(()) };
         if entry.kind == Type::Unreadable && self.enters(&entry.name) {
             return Err(Kind::Fatal
-                .because(format!("the folder \"{name:.200}\" may not be listed; grant access, or exclude it")));
+                .because(format!("no permission to list the directory \"{name:.200}\"; grant access, or exclude it")));
         }
         let is_too_old = entry.modified.is_some_and(|time| time < self.spec.since);
         if entry.kind != Type::File || is_too_old || !self.spec.filter.takes(name) {
@@ -44,7 +44,8 @@ impl Visitor for Scan<'_> {
         self.count += 1;
         if self.count > FILES_MAX {
             return Err(Kind::Fatal.because(format!(
-                "the folder has more than the {FILES_MAX} files that can be remembered; move old ones away, or set `modified.since`"
+                "the directory contains too many files to track (the limit is {FILES_MAX}); move old files elsewhere, or \
+                 set `modified.since`"
             )));
         }
         self.seen.keep_if_taken(&entry);

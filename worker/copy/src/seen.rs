@@ -23,7 +23,7 @@ const ABSENT_DAYS_MAX: u16 = 30;
 /// No time zone is further ahead. A later time does not make a file young: it is wrong.
 pub(crate) const AHEAD_MS_MAX: u64 = 15 * 3_600_000;
 pub(crate) const FULL: &str =
-    "the source has more files than a cursor can remember, so one that arrives with an old time may be missed";
+    "the source contains more files than a cursor can track, so a new file with an old modification time may be missed";
 
 /// An edit of the source's path. A file that has moved with its folder is not new.
 #[derive(Clone)]
@@ -117,7 +117,8 @@ impl Seen {
     pub(crate) fn read(text: &str, first_floor: UnixMs, submitted_at: UnixMs) -> Result<Self> {
         let (floor, earlier) = if text.is_empty() { Some((first_floor, BTreeMap::new())) } else { decode(text) }
             .ok_or_else(|| {
-                Kind::Fatal.because("the schedule's list of copied files can't be read; run one version on all nodes")
+                Kind::Fatal.because("the schedule's list of copied files can't be read; make sure that all nodes run the \
+                    same version")
             })?;
         Ok(Self {
             moved: None,

@@ -34,7 +34,7 @@ pub(crate) async fn run(task: SqlTask) -> Result<()> {
         {
             // The changes may be committed, so no retry may follow by itself.
             return Err(Kind::Fatal.because(format!(
-                "the statements have run, but their result is lost: {error}; check the node's disk"
+                "the statements ran, but their result couldn't be saved: {error}; check the node's disk"
             )));
         }
         ended.map_err(Error::from)

@@ -91,7 +91,8 @@ impl Settings {
     fn token(&self, secret: &Secret) -> Result<String> {
         let value = self.secret(secret)?.trim();
         if !value.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(Kind::Fatal.because(format!("the secret {} is not one word of ASCII; set it again", secret.0)));
+            return Err(Kind::Fatal.because(format!("the secret {} must contain only printable ASCII characters and no \
+                spaces; set it again", secret.0)));
         }
         Ok(value.to_owned())
     }
@@ -124,7 +125,7 @@ pub(crate) trait Source: Send + Sync {
     async fn stat(&self, name: &str) -> Result<Entry>;
     /// Lists all but the folders below `folder`, in any order. `folder` is empty or ends with a slash.
     async fn list(&self, _folder: &str, _visitor: &mut dyn Visitor) -> Result<()> {
-        Err(Kind::Fatal.because("the source is one file and has no folders; check the path"))
+        Err(Kind::Fatal.because("the source is a single file, not a directory; check the path"))
     }
     /// Reads a range of exactly this version of a file.
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes>;

@@ -67,7 +67,7 @@ impl Survey {
         let Self { sources, targets, extras, .. } = *self;
         if sources == 0 && extras > 0 && !delete.allow_empty_source {
             return Err(Kind::Fatal.because(format!(
-                "the source is empty, so sync would delete all {extras} files of the target; check the source, or set \
+                "the source is empty, so sync would delete all {extras} files at the destination; check the source, or set \
                  `delete.allow_empty_source`"
             )));
         }
@@ -77,8 +77,8 @@ impl Survey {
         };
         if extras > allowed {
             return Err(Kind::Fatal.because(format!(
-                "sync would delete {extras} of the target's {targets} files, but may delete only {allowed}; check the \
-                 source, or raise `delete.max`"
+                "sync would delete {extras} of the destination's {targets} files, but the limit is {allowed}; check the \
+                 source, or increase `delete.max`"
             )));
         }
         Ok(())

@@ -102,7 +102,7 @@ impl Transfer<'_> {
         if part_size > self.buffers.bytes {
             let mib = part_size.div_ceil(1 << 20);
             return Err(Kind::Fatal.because(format!(
-                "the file needs parts of {mib} MiB; set `limits.memory` to {}MiB or more",
+                "the file must be transferred in parts of {mib} MiB; set `limits.memory` to {}MiB or more",
                 mib * BUFFER_SHARE
             )));
         }

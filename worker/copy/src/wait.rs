@@ -56,8 +56,8 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
             return Kind::Awaited.because(format!("waiting for {place} until {shown_deadline}: {why}"));
         }
         let waited = duration_text(spec.timeout_ms);
-        let next = "continue the run when the file is there, or increase `timeout`";
-        Kind::Fatal.because(format!("the wait for {place} has timed out after {waited}: {why}; {next}"))
+        let next = "retry the run once the file has arrived, or increase `timeout`";
+        Kind::Fatal.because(format!("timed out waiting for {place} after {waited}: {why}; {next}"))
     };
 
     let found = tokio::time::timeout(LOOK_LIMIT, find(&spec, &connection, task.store.secrets.clone())).await;
@@ -67,7 +67,7 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
         Ok(Ok(_)) => return Err(not_yet("there is no such file", now >= deadline)),
         Ok(Err(error)) if error.kind.retry_can_help() => return Err(not_yet(&error.message, now >= deadline)),
         Ok(Err(error)) => return Err(error.about(&place)),
-        Err(_) => return Err(not_yet("the store does not answer", now >= deadline)),
+        Err(_) => return Err(not_yet("the storage isn't responding", now >= deadline)),
     };
 
     let versions = versions_of(&files);
@@ -86,7 +86,7 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
         host::write(host::CHECKPOINT, &sighting).map_err(Error::scratch)?;
         // A file that the last look finds may still show that it is complete.
         let is_over = earlier.is_some_and(|earlier| earlier.since >= deadline && earlier.versions != versions);
-        return Err(not_yet("the file is there, but has changed a moment ago", is_over));
+        return Err(not_yet("the file exists, but may still be changing", is_over));
     }
 
     let mut paths: Vec<String> = files.into_iter().map(|file| file.name).collect();

@@ -28,7 +28,7 @@ impl Timetable {
             false => Ok(vec![Entry { hours: None, limit: field.parsed(rate)? }]),
         })?;
         let zone = |name: &str| {
-            TimeZone::get(name).map_err(|_| format!("{name:?} is not a time zone; write it like Europe/Paris"))
+            TimeZone::get(name).map_err(|_| format!("{name:?} is not a valid time zone; use a name like Europe/Paris"))
         };
         Ok(Self { entries: entries.unwrap_or_default(), zone: object.optional("time_zone", |f| f.parsed(zone))? })
     }
@@ -58,10 +58,10 @@ fn entry(field: &Field) -> Parsed<Entry> {
 
 fn time_of_day(text: &str) -> Result<Time, String> {
     Time::strptime("%H:%M", if text == "24:00" { "00:00" } else { text })
-        .map_err(|_| format!("{text:?} is not a time of day; write it like 08:00"))
+        .map_err(|_| format!("{text:?} is not a valid time of day; use a time like 08:00"))
 }
 
 fn rate(text: &str) -> Result<u64, String> {
     let bytes = parse_bytes(text.strip_suffix("/s").unwrap_or(text)).ok().filter(|bytes| *bytes >= 1_024);
-    bytes.ok_or_else(|| format!("{text:?} is not a bandwidth of 1KiB/s or more; write it like 20MiB/s"))
+    bytes.ok_or_else(|| format!("{text:?} is not a valid bandwidth; use a rate of at least 1KiB/s, such as 20MiB/s"))
 }

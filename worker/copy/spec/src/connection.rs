@@ -203,7 +203,7 @@ fn only(root: &Field, own: &[&str]) -> Parsed<()> {
 
 fn not_both(root: &Field, one: &str, other: &str) -> Parsed<()> {
     if root.has(one) && root.has(other) {
-        return Err(root.get(other).invalid(format!("`{one}` and `{other}` exclude each other; remove one")));
+        return Err(root.get(other).invalid(format!("`{one}` and `{other}` can't be used together; remove one")));
     }
     Ok(())
 }
@@ -211,14 +211,14 @@ fn not_both(root: &Field, one: &str, other: &str) -> Parsed<()> {
 fn timeout(text: &str) -> Result<Duration, String> {
     match parse_duration_ms(text)? {
         ms @ 1_000..=3_600_000 => Ok(Duration::from_millis(ms)),
-        _ => Err("the time-out is out of range; give 1s to 1h".to_owned()),
+        _ => Err("the timeout must be between 1s and 1h".to_owned()),
     }
 }
 
 fn secret(field: &Field) -> Parsed<Secret> {
     if !field.value.is_object() {
         return Err(field.invalid(
-            "a connection holds no credentials; store the value with `relais secrets set NAME`, and write \
+            "credentials can't be stored in a connection; store the value with `relais secrets set NAME`, and use \
              {\"secret\": \"NAME\"} here",
         ));
     }
@@ -273,7 +273,7 @@ fn object_headers(root: &Field) -> Parsed<Vec<(&'static str, String)>> {
     let methods = ["AES256", "aws:kms", "aws:kms:dsse"].map(|name| (name, name));
     let encryption = root.optional("encryption", |f| f.choice(&methods))?;
     if root.has("kms_key_id") && encryption.is_none_or(|name| name == "AES256") {
-        return Err(root.get("kms_key_id").invalid("this key would not be used; set `encryption` to aws:kms"));
+        return Err(root.get("kms_key_id").invalid("this key is only used with KMS encryption; set `encryption` to aws:kms"));
     }
     let headers = [
         ("x-amz-server-side-encryption", encryption.map(str::to_owned)),
@@ -349,7 +349,7 @@ fn sftp(root: &Field) -> Parsed<Service> {
         in_place: root.optional("in_place", Field::flag)?.unwrap_or(false),
     };
     if sftp.private_key.is_none() && sftp.password.is_none() {
-        return Err(root.get("private_key").invalid("the user can't log in; add `private_key` or `password`"));
+        return Err(root.get("private_key").invalid("no credentials were given; add `private_key` or `password`"));
     }
     Ok(Service::Sftp(sftp))
 }
@@ -361,7 +361,7 @@ fn host_key(field: &Field) -> Parsed<String> {
     let key = words.windows(2).find(|pair| is_type(pair[0]) && pair[1].starts_with("AAAA"));
     key.map(|pair| pair.join(" ")).ok_or_else(|| {
         field.invalid(
-            "`host_key` needs the server's public key, like \"ssh-ed25519 AAAA…\"; `ssh-keyscan HOST` prints it",
+            "`host_key` must be the server's public key, like \"ssh-ed25519 AAAA…\"; get it with `ssh-keyscan HOST`",
         )
     })
 }

@@ -187,7 +187,7 @@ impl End {
         field.only(&[known, &table::FIELDS, &["kept"]].concat())?;
         if let Some(url) = field.optional("url", |f| f.parsed(path::url))? {
             if field.has("connection") || field.has("path") {
-                return Err(field.get("url").invalid("`url` excludes `connection` and `path`; remove it or them"));
+                return Err(field.get("url").invalid("`url` can't be combined with `connection` or `path`; use one or the other"));
             }
             return Ok(Self::Url(url));
         }
@@ -253,19 +253,19 @@ impl CopySpec {
         if root.has("delete") && spec.mode != Mode::Sync {
             return Err(Invalid::new(
                 "/delete",
-                "`delete` applies only to the mode sync; remove it or change the mode",
+                "`delete` applies only in sync mode; remove it or change the mode",
             ));
         }
         if spec.layout == Layout::Merge && (matches!(spec.mode, Mode::Sync | Mode::Move) || root.has("skip")) {
             return Err(Invalid::new(
                 "/layout",
-                "a merge can't delete or skip files; use the mode copy without `skip`",
+                "a merge can't delete or skip files; use copy mode without `skip`",
             ));
         }
         if spec.layout == Layout::Flatten && spec.mode == Mode::Sync {
             return Err(Invalid::new(
                 "/layout",
-                "the mode sync keeps the folders; remove `layout` or use the mode copy",
+                "sync mode always preserves the directory structure; remove `layout` or use copy mode",
             ));
         }
         spec.check_cursor()?;
@@ -277,20 +277,21 @@ impl CopySpec {
     fn check_cursor(&self) -> Parsed<()> {
         let replaces = self.load().is_some_and(|load| load.replace);
         if replaces && self.since_column().is_some() && self.commit() == Commit::Step {
-            let why = "with `since`, this would keep only the new rows; use `upsert`, or for a staging table add \
-                       `cursor: {name: NAME, commit: {after: STEP}}`";
+            let why = "combined with `since`, this would leave only the new rows in the table; use `upsert`, or for a \
+                staging table add `cursor: {name: NAME, commit: {after: STEP}}`";
             return Err(Invalid::new("/to/replace", why));
         }
 
         let why = match &self.cursor {
             Some(_) if !self.is_incremental() => {
-                "this copy takes everything each time; add `since: {column: NAME}` to a source with rows, or \
-                 `modified: {since: last_success}` to one with files"
+                "this copy isn't incremental, so it can't use a cursor; add `since: {column: NAME}` to a database source, \
+                 or `modified: {since: last_success}` to a file source"
             }
-            Some(_) if self.mode == Mode::Check => "a check copies nothing, so it must not move a cursor; remove this",
-            Some(_) if self.shards > 1 => "only a single job can move a cursor; remove `shards`",
+            Some(_) if self.mode == Mode::Check => "check mode doesn't copy anything, so it can't advance a cursor; remove \
+                this field",
+            Some(_) if self.shards > 1 => "a sharded copy can't advance a cursor; remove `shards`",
             Some(_) if self.mode == Mode::Move && self.commit() == Commit::Run => {
-                "a move deletes its files, so the run after a failed one could not take them again; use the mode copy"
+                "move mode deletes the source files, so they couldn't be copied again after a failed run; use copy mode"
             }
             _ => return Ok(()),
         };
@@ -336,13 +337,13 @@ impl CopySpec {
         }
 
         let (pointer, why) = if self.reads_kept_files() && self.delivers() {
-            ("/to", "both ends are files of the run; name a `connection` or an absolute path for one of them")
+            ("/to", "the source and destination are both artifacts; specify a `connection` or an absolute path for one of them")
         } else if self.mode == Mode::Move {
-            ("/mode", "the files of a run are deleted with it, so they can't be moved; use the mode copy")
+            ("/mode", "artifacts are deleted along with their run, so they can't be moved; use copy mode")
         } else if self.reads_kept_files() && self.filter.since.or(self.filter.until).is_some() {
-            ("/from/modified", "artifacts have no times; remove this")
+            ("/from/modified", "artifacts have no modification times; remove this field")
         } else if self.delivers() && self.is_incremental() && self.layout == Layout::Merge {
-            ("/layout", "a repeated step would replace the merged file; remove `layout`, or merge into a connection")
+            ("/layout", "rerunning the step would overwrite the merged file; remove `layout`, or merge into a connection")
         } else {
             return Ok(());
         };
@@ -368,10 +369,10 @@ impl CopySpec {
     pub fn check_connections(&self, from: Option<&Connection>, to: Option<&Connection>) -> Result<(), Invalid> {
         let is_http = |end: Option<&Connection>| end.is_some_and(|end| matches!(end.service, Service::Http(_)));
         if is_http(to) {
-            return Err(Invalid::new("/to/connection", "an http connection is read-only; choose another target"));
+            return Err(Invalid::new("/to/connection", "an http connection is read-only; choose another destination"));
         }
         if (is_http(from) || matches!(self.from, End::Url(_))) && self.mode == Mode::Move {
-            return Err(Invalid::new("/mode", "a web server can't delete files; use the mode copy, sync or check"));
+            return Err(Invalid::new("/mode", "files on a web server can't be deleted; use copy, sync or check mode"));
         }
         table::check_connections(self, from, to)
     }
@@ -443,11 +444,11 @@ fn delete(field: &Field) -> Parsed<Delete> {
             Some(share) => share.trim().parse().ok().filter(|n| (0.0..=100.0).contains(n)).map(DeleteMax::Percent),
             None => text.parse().ok().map(DeleteMax::Files),
         };
-        max.ok_or_else(|| format!("{text:?} is not a number or share of files; write it like 100 or \"5%\""))
+        max.ok_or_else(|| format!("{text:?} is not a file count or a percentage; use a value like 100 or \"5%\""))
     };
     let folder = |text: &str| match text.split('/').next() {
         Some(first) if !first.is_empty() && !first.contains('{') => path::relative(text),
-        _ => Err("the path must begin with a fixed folder below the target; write it like .trash/{date}".to_owned()),
+        _ => Err("the path must start with a fixed directory inside the destination, like .trash/{date}".to_owned()),
     };
     Ok(Delete {
         max: field.optional("max", |f| f.parsed(max))?.unwrap_or(DeleteMax::Percent(50.0)),
@@ -460,7 +461,7 @@ fn limits(field: &Field) -> Parsed<Limits> {
     field.only(&["files", "bandwidth", "time_zone", "memory"])?;
     let memory = |text: &str| match parse_bytes(text).map_err(|problem| format!("{text:?} {problem}"))? {
         bytes if (96 << 20..=64 << 30).contains(&bytes) => Ok(bytes),
-        _ => Err("the memory limit is out of range; give 96MiB to 64GiB".to_owned()),
+        _ => Err("the memory limit must be between 96MiB and 64GiB".to_owned()),
     };
     Ok(Limits {
         files: field.optional("files", |f| f.number(1..=64))?.unwrap_or(16),

@@ -43,7 +43,7 @@ impl Commit {
 impl CursorSpec {
     pub(crate) fn parse(field: &Field) -> Parsed<Self> {
         if !field.value.is_object() {
-            return Err(field.invalid("write it like {name: orders}, or {name: orders, commit: run}"));
+            return Err(field.invalid("expected a map like {name: orders} or {name: orders, commit: run}"));
         }
         field.only(&["name", "commit"])?;
 
@@ -55,10 +55,11 @@ impl CursorSpec {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    check_name(text).map_err(|rule| format!("\"{text:.80}\" can't name a cursor: {rule}"))?;
+    check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
         return Err(
-            "this is the label of a cursor without a name; choose a name, and the cursor keeps its place".into()
+            "this is the generated label of an unnamed cursor; choose a name of your own, and the cursor will keep its \
+             position".into()
         );
     }
     Ok(text.to_owned())
@@ -79,7 +80,7 @@ impl Lookback {
             return Ok(Self::Values(count));
         }
         let seconds = parse_duration_ms(text)?.div_ceil(1_000);
-        seconds.try_into().map(Self::Seconds).map_err(|_| "this is too long; give a time like 10m".to_owned())
+        seconds.try_into().map(Self::Seconds).map_err(|_| "this duration is too long; use a shorter one, like 10m".to_owned())
     }
 }
 

@@ -58,11 +58,12 @@ impl FilesSpec {
 
         // A value can end with a slash, but only the author can write a wildcard.
         if action == FileAction::Delete && (path.is_empty() || path.ends_with('/')) {
-            return Err(field.get("path").invalid("is a folder; to delete all files in it, end the path with /**"));
+            return Err(field.get("path").invalid("is a directory; to delete all files in it, end the path with /**"));
         }
         let Filter { since, until, .. } = Filter::parse(field)?;
         if since == Some(Moment::LastSuccess) {
-            return Err(field.get("modified").invalid("only a copy has a cursor; give a time, a date or an age"));
+            return Err(field.get("modified").invalid("last_success is only supported in copies; use a timestamp, a date or \
+                an age"));
         }
 
         let quiet_ms = field.optional("quiet", |f| f.parsed(parse_duration_ms))?.unwrap_or(QUIET_MS);
@@ -95,7 +96,7 @@ impl FilesSpec {
     pub fn check_connection(&self, connection: &Connection) -> Result<(), Invalid> {
         let pointer = format!("/{}/connection", self.action.name());
         if self.action == FileAction::Delete && matches!(connection.service, Service::Http(_)) {
-            return Err(Invalid::new(&pointer, "a web server is only read; use a step with `http`"));
+            return Err(Invalid::new(&pointer, "files on a web server are read-only; use an `http` step instead"));
         }
         ScanSpec::check_connection(connection).map_err(|wrong| Invalid::new(&pointer, wrong.detail))
     }

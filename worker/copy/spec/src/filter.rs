@@ -57,7 +57,8 @@ impl Filter {
             _ => until == Some(Moment::LastSuccess),
         };
         if is_wrong {
-            return Err(modified.get("until").invalid("the window can't end here; give a time or age after `since`"));
+            return Err(modified.get("until").invalid("this is not a valid end for the time window; use a time or age that \
+                is later than `since`"));
         }
         let set = |name| from.optional(name, Patterns::parse).map(Option::unwrap_or_default);
         Ok(Self { include: set("include")?, exclude: set("exclude")?, since, until })
@@ -93,7 +94,7 @@ fn moment(text: &str) -> Result<Moment, String> {
         return Ok(Moment::At(start));
     }
     let moment = parse_duration_ms(text).map(Moment::Ago).or_else(|_| UnixMs::parse_rfc3339(text).map(Moment::At));
-    moment.map_err(|problem| format!("{problem}; an age such as 24h and last_success work, too"))
+    moment.map_err(|problem| format!("{problem}; you can also use last_success or an age such as 24h"))
 }
 
 fn start_of_date(text: &str, zone: &str) -> Option<UnixMs> {

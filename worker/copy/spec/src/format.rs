@@ -145,7 +145,7 @@ impl Format {
         let delimiter = delimiter.or((extension(path) == "tsv").then_some(b'\t'));
         let null = field.optional("null", Field::text)?.unwrap_or_default();
         if null.contains(['"', '\r', '\n', char::from(delimiter.unwrap_or(b','))]) {
-            return Err(field.get("null").invalid("this text would need quotes; use one like NULL or \\N"));
+            return Err(field.get("null").invalid("this value would have to be quoted in the file; use one like NULL or \\N"));
         }
         Ok(Self {
             kind,
@@ -198,16 +198,17 @@ fn unknown_type(path: &str, writes: bool) -> String {
         return format!("a load can't read a .{extension} file; save it as .xlsx");
     }
     let types = if writes { "csv, ndjson or parquet" } else { "csv, ndjson, parquet or xlsx" };
-    format!("the path does not show the type of the files; set `format` to {types}")
+    format!("the file type can't be determined from the path; set `format` to {types}")
 }
 
 fn check_workbook(field: &Field, writes: bool) -> Parsed<()> {
     if writes {
-        return Err(field.invalid("an export can't write workbooks; use csv, which Excel opens"));
+        return Err(field.invalid("an export can't write Excel workbooks; use csv, which Excel can open"));
     }
     // Date cells become ISO 8601, which a pattern like `%Y-%d-%m` would misread.
     if field.optional("date", Field::text)?.is_some_and(|pattern| pattern.starts_with("%Y-")) {
-        return Err(field.get("date").invalid("in a workbook, dates like 2026-12-31 are always ISO 8601; remove this"));
+        return Err(field.get("date").invalid("in a workbook, dates like 2026-12-31 are always read as ISO 8601; remove \
+            this field"));
     }
     Ok(())
 }
@@ -217,7 +218,7 @@ fn compression(field: &Field, kind: FileType, path: &str) -> Parsed<Compression>
     let by_name = unpacked(path).1;
     if kind == FileType::Parquet {
         if by_name.is_some() {
-            return Err(field.invalid("Parquet is compressed inside the file; end the path with .parquet"));
+            return Err(field.invalid("Parquet files are compressed internally; end the path with .parquet"));
         }
         let all = [("zstd", Zstd), ("snappy", Snappy), ("gzip", Gzip), ("lz4", Lz4), ("none", Compression::None)];
         return field.choice_or_first(&all);
@@ -228,7 +229,7 @@ fn compression(field: &Field, kind: FileType, path: &str) -> Parsed<Compression>
     }
     let chosen = field.choice(&[("none", Compression::None), ("gzip", Gzip), ("zstd", Zstd)])?;
     if chosen != by_name && names_file(path) == Ok(true) {
-        return Err(field.invalid("the file's name says otherwise; it ends with .gz for gzip, and with .zst for zstd"));
+        return Err(field.invalid("the compression doesn't match the file extension; use .gz for gzip and .zst for zstd"));
     }
     Ok(chosen)
 }
@@ -240,7 +241,7 @@ fn date(pattern: &str) -> Result<String, String> {
         .and_then(|parts| parts.to_date());
     match read {
         Ok(date) if date == sample.date() => Ok(pattern.to_owned()),
-        _ => Err("this does not describe a date with its year, month and day; write it like %d.%m.%Y".to_owned()),
+        _ => Err("the date format must include the year, month and day, like %d.%m.%Y".to_owned()),
     }
 }
 
@@ -248,6 +249,6 @@ fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" => Ok(b'\t'),
         [byte] if !byte.is_ascii_alphanumeric() && !b"\"\r\n\0".contains(byte) => Ok(*byte),
-        _ => Err("this can't separate fields; give one ASCII character like \";\", or \"tab\"".to_owned()),
+        _ => Err("this is not a valid delimiter; use a single ASCII character like \";\", or \"tab\"".to_owned()),
     }
 }

@@ -55,7 +55,7 @@ impl<'a> Field<'a> {
     }
 
     pub(crate) fn object(&self) -> Parsed<&'a Map<String, Value>> {
-        self.value.as_object().ok_or_else(|| self.invalid("this is not an object; write it like {\"field\": …}"))
+        self.value.as_object().ok_or_else(|| self.invalid("expected an object like {\"field\": …}"))
     }
 
     /// Accepts null, or an object that has no other fields than `known`.
@@ -65,7 +65,7 @@ impl<'a> Field<'a> {
         }
         match self.object()?.keys().find(|name| !known.contains(&name.as_str())) {
             Some(name) => {
-                Err(self.get(name).invalid(format!("the field {name:?} is unknown; use {}", known.join(", "))))
+                Err(self.get(name).invalid(format!("unknown field {name:?}; valid fields are {}", known.join(", "))))
             }
             None => Ok(()),
         }
@@ -77,20 +77,20 @@ impl<'a> Field<'a> {
 
     pub(crate) fn required<T>(&self, name: &str, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<T> {
         self.optional(name, read)?
-            .ok_or_else(|| self.get(name).invalid(format!("the field `{name}` is missing; add it")))
+            .ok_or_else(|| self.get(name).invalid(format!("the field `{name}` is required")))
     }
 
     pub(crate) fn list<T>(&self, read: impl Fn(&Self) -> Parsed<T>) -> Parsed<Vec<T>> {
-        let items = self.value.as_array().ok_or_else(|| self.invalid("this is not a list; put it in [ ]"))?;
+        let items = self.value.as_array().ok_or_else(|| self.invalid("expected a list; put the value in [ ]"))?;
         if items.len() > 1_000 {
-            return Err(self.invalid("the list is too long; give at most 1000 items"));
+            return Err(self.invalid("the list is too long; the maximum is 1000 items"));
         }
         let item = |(index, value)| read(&Self { value, pointer: format!("{}/{index}", self.pointer) });
         items.iter().enumerate().map(item).collect()
     }
 
     pub(crate) fn text(&self) -> Parsed<String> {
-        self.value.as_str().map(str::to_owned).ok_or_else(|| self.invalid("this is not a string; put it in quotes"))
+        self.value.as_str().map(str::to_owned).ok_or_else(|| self.invalid("expected a string; put the value in quotes"))
     }
 
     /// Reads a string of letters, digits and `others`.
@@ -109,7 +109,7 @@ impl<'a> Field<'a> {
     pub(crate) fn host(&self) -> Parsed<String> {
         let host = self.word("._-:")?;
         if host.matches(':').count() == 1 {
-            return Err(self.invalid("give only the machine here, and the number as `port`"));
+            return Err(self.invalid("specify only the hostname here, and put the port number in `port`"));
         }
         Ok(host)
     }
@@ -132,12 +132,12 @@ impl<'a> Field<'a> {
     pub(crate) fn number(&self, range: RangeInclusive<u32>) -> Parsed<u32> {
         let number = self.value.as_str().map_or_else(|| self.value.to_string().parse(), str::parse).ok();
         number.filter(|number| range.contains(number)).ok_or_else(|| {
-            self.invalid(format!("this is not allowed; give a whole number from {} to {}", range.start(), range.end()))
+            self.invalid(format!("expected a whole number from {} to {}", range.start(), range.end()))
         })
     }
 
     pub(crate) fn flag(&self) -> Parsed<bool> {
-        self.value.as_bool().ok_or_else(|| self.invalid("this is not a boolean; write true or false"))
+        self.value.as_bool().ok_or_else(|| self.invalid("expected true or false"))
     }
 
     pub(crate) fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Parsed<T> {

@@ -10,9 +10,9 @@ use relais_protocol::time::UnixMs;
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     // A backslash separates folders on Windows servers and in Azure.
     if name.split('/').any(|part| part.is_empty() || part == ".") || name.split(['/', '\\']).any(|part| part == "..") {
-        Err("has a part that is empty, `.` or `..`")
+        Err("contains an empty, `.` or `..` component")
     } else if name.contains(char::is_control) {
-        Err("has a control character")
+        Err("contains a control character")
     } else if name.contains(char::REPLACEMENT_CHARACTER) {
         Err("is not valid UTF-8")
     } else if name.len() > 4_000 {
@@ -39,32 +39,32 @@ pub(crate) fn relative(text: &str) -> Result<String, String> {
     let path = text.strip_prefix('/').unwrap_or(text);
     if !path.is_empty() {
         check_name(path.strip_suffix('/').unwrap_or(path))
-            .map_err(|problem| format!("the path {problem}; write it like folder/file"))?;
+            .map_err(|problem| format!("the path {problem}; use a path like dir/file"))?;
     }
     Ok(path.to_owned())
 }
 
 pub(crate) fn absolute(text: &str) -> Result<String, String> {
     if !text.starts_with('/') {
-        return Err("the path is not absolute; begin it with /".to_owned());
+        return Err("the path must be absolute (start with /)".to_owned());
     }
     Ok(format!("/{}", relative(text)?))
 }
 
 pub(crate) fn url(text: &str) -> Result<String, String> {
     if text.starts_with("abfss://") || text.starts_with("abfs://") {
-        let advice = "for abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH, give a connection of the type azure \
-            its `account`, `container` and `path`";
+        let advice = "for abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH, use an azure connection with `account`, \
+            `container` and `path`";
         return Err(format!("this is not an HTTP URL; {advice}"));
     }
     let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if host.contains('@') {
-        return Err("the URL contains credentials; keep them in a secret that a connection names".to_owned());
+        return Err("the URL contains credentials; store them in a secret, and refer to it from a connection".to_owned());
     }
     let is_host = !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || "-._:[]".contains(c));
     if !is_host || text.contains(char::is_control) {
-        return Err("this is not an HTTP URL; write it like https://example.org/path".to_owned());
+        return Err("this is not an HTTP URL; use a URL like https://example.org/path".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -72,7 +72,7 @@ pub(crate) fn url(text: &str) -> Result<String, String> {
 /// Parses a URL that paths are appended to. It drops a slash at the end.
 pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     if text.contains(['?', '#']) {
-        return Err("an endpoint has no query; remove the part from `?` or `#` on".to_owned());
+        return Err("an endpoint can't contain a query or fragment; remove the `?` or `#` and everything after it".to_owned());
     }
     url(text.trim_end_matches('/'))
 }

@@ -39,12 +39,13 @@ impl ScanSpec {
             _ => {
                 return Err(field
                     .get("modified")
-                    .invalid("can have only `since` here, with a time like 2026-12-31T00:00:00Z"));
+                    .invalid("accepts only `since` here, with a timestamp like 2026-12-31T00:00:00Z"));
             }
         };
         let folder = |text: &str| match text.contains('{') {
             true => {
-                Err("the folder is always the same, so it can't have a placeholder; watch the folder above".to_owned())
+                Err("the watched directory is fixed, so it can't contain a placeholder; watch its parent directory \
+                    instead".to_owned())
             }
             false => path::relative(text),
         };

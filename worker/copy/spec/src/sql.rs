@@ -95,7 +95,7 @@ impl SqlSpec {
     pub fn parse(json: &str) -> Result<Self, Invalid> {
         // The tree of such a text would take a hundred times its memory.
         if json.matches(['{', '[']).count() > 20_000 {
-            return Err(Invalid::new("", "has too many lists and maps; load large data with a copy"));
+            return Err(Invalid::new("", "contains too many lists and maps; use a copy to load large amounts of data"));
         }
 
         let value: Value = serde_json::from_str(json).unwrap_or_default();
@@ -104,7 +104,7 @@ impl SqlSpec {
         if root.has("file") {
             return Err(root
                 .get("file")
-                .invalid("is only for the YAML file of a workflow or a schedule; give the text as `query`"));
+                .invalid("is only supported in a workflow's or schedule's YAML file; put the SQL in `query`"));
         }
 
         Ok(Self {
@@ -139,13 +139,13 @@ impl SqlSpec {
         let Service::Database(database) = &connection.service else {
             return Err(Invalid::new(
                 "/connection",
-                "this is no database; use a connection of the type postgres, mysql, mssql or sqlite",
+                "this connection is not a database; use a postgres, mysql, mssql or sqlite connection",
             ));
         };
         if connection.sql == Some(false) {
             return Err(Invalid::new(
                 "/connection",
-                "this connection has `sql=false`; use another one, or let an admin change that",
+                "this connection doesn't allow SQL jobs (`sql=false`); use another one, or ask an admin to change the setting",
             ));
         }
 
@@ -171,25 +171,26 @@ impl SqlSpec {
         }
 
         if !(1..=STATEMENTS_MAX).contains(&statements.len()) || self.query.contains('\0') {
-            return Err(wrong(format!("must have 1 to {STATEMENTS_MAX} statements, and no NUL character")));
+            return Err(wrong(format!("must contain 1 to {STATEMENTS_MAX} statements and no NUL characters")));
         }
         for (index, statement) in statements.iter().enumerate() {
             let checked = match dialect {
                 Dialect::Mssql => self.check_batch(statement, &statements[index + 1..]),
                 _ => self.check(statement, dialect),
             };
-            checked.map_err(|why| wrong(format!("the statement in line {} {why}", statement.line)))?;
+            checked.map_err(|why| wrong(format!("the statement on line {} {why}", statement.line)))?;
         }
         Ok(statements)
     }
 
     fn check_batch(&self, batch: &Statement, later: &[Statement]) -> Result<(), &'static str> {
         if batch.loses_state_for(later) {
-            return Err("has parameters, so its temporary tables and its USE would end at the next GO; remove that GO");
+            return Err("has parameters, so its temporary tables and any USE would be lost at the next GO; remove that GO");
         }
         if self.expect.reads_changes() && batch.has(&["nocount on", "exec", "execute"]) {
             return Err(
-                "may hide its changes by SET NOCOUNT ON, so `expect` can't check `changed`; select a count, and check that",
+                "may hide its row counts with SET NOCOUNT ON, so `expect` can't check `changed`; select a count and check \
+                 that instead",
             );
         }
         Ok(())
@@ -210,10 +211,10 @@ impl SqlSpec {
             return Err("begins or ends a transaction; remove it, or set `transaction: false`");
         }
         if statement.begins_with(&["delimiter"]) {
-            return Err("is only for the program mysql; remove it, and end each statement with a semicolon");
+            return Err("works only in the mysql command-line client; remove it, and end each statement with a semicolon");
         }
         if statement.begins_with(&["copy"]) && statement.has(&["stdin", "stdout"]) {
-            return Err("needs a file of the client; use a copy");
+            return Err("requires a client-side file; use a copy instead");
         }
         if dialect != Dialect::Sqlite {
             return Ok(());
@@ -223,10 +224,10 @@ impl SqlSpec {
             || statement.begins_with(&["pragma"])
                 && statement.text(|_| String::new()).to_lowercase().contains("_directory");
         if names_file || statement.begins_with(&["attach"]) {
-            return Err("would reach another file than that of the connection; use a copy between two connections");
+            return Err("would access a file other than the connection's database; use a copy between two connections instead");
         }
         if !statement.begins_with(&OF_SQLITE) {
-            return Err("is none that a job can run in SQLite; check its first word");
+            return Err("is not supported in SQLite jobs; check its first keyword");
         }
         if self.transaction && statement.begins_with(&["pragma foreign_keys"]) && !statement.has(&["on"]) {
             return Err("has no effect in a transaction; set `transaction: false`");

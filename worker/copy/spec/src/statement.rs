@@ -239,7 +239,7 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
     let mut bytes = 0;
     for Token { kind, text, line } in tokens {
         if *text == "$" && dialect == Dialect::Postgres && !params.is_empty() {
-            return Err(format!("line {line} has a numbered parameter; write it like :name"));
+            return Err(format!("line {line} uses a numbered parameter; use a named one, like :name"));
         }
         if *kind != Kind::Param {
             continue;
@@ -247,11 +247,11 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
 
         let value = params
             .get(&text[1..])
-            .ok_or_else(|| format!("`{text:.80}` in line {line} has no value; add it to `params`"))?;
+            .ok_or_else(|| format!("`{text:.80}` on line {line} has no value; add it to `params`"))?;
         used.insert(&text[1..]);
         bytes += value.to_string().len() + size_of::<Value>() * value.as_array().map_or(1, Vec::len);
         if bytes > VALUES_BYTES_MAX {
-            return Err("its values are too large together; load them into a table with a copy".to_owned());
+            return Err("the combined parameter values are too large; use a copy to load them into a table".to_owned());
         }
     }
 
@@ -259,7 +259,8 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
     for Token { text, line, .. } in tokens.iter().filter(|token| token.kind == Kind::Quoted) {
         if text.contains(names::OPEN) {
             return Err(format!(
-                "the expression in line {line} is inside quotes; remove them around a name, or bind a value with `params`"
+                "the expression on line {line} is inside quotes; remove the quotes if it is a table or column name, or use \
+                 `params` if it is a value"
             ));
         }
 
@@ -267,7 +268,7 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
             text.split(':').skip(1).filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
         if let Some(name) = names.find(|name| params.contains_key(*name) && !used.contains(name)) {
             return Err(format!(
-                "`:{name:.80}` in line {line} is inside quotes, so it gets no value; move it out of them"
+                "`:{name:.80}` on line {line} is inside quotes, so its value won't be bound; move it outside the quotes"
             ));
         }
     }
@@ -297,7 +298,8 @@ fn check_lists(tokens: &[Token<'_>], params: &Map<String, Value>) -> Result<(), 
             if is_nested(value) && !is_expanded {
                 let Token { text, line, .. } = token;
                 return Err(format!(
-                    "`{text:.80}` in line {line} must be a list of plain values, and alone in its IN (…); put all items into it"
+                    "`{text:.80}` on line {line} must be a list of plain values and the only item in its IN (…); move any \
+                     other items into the list"
                 ));
             }
         }

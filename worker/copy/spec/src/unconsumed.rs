@@ -44,9 +44,9 @@ impl Leftover {
 pub fn ambiguous_loss(cursor: &str, used_by: &str, start: Option<&str>, end: &str) -> String {
     let rewind = start.map_or_else(|| format!("reset {cursor}"), |start| format!("set {cursor} '{start:.200}'"));
     format!(
-        "the table was emptied before all steps had processed the previous rows, but {used_by} may already have merged them. \
-         To load them again, run `relais cursors {rewind}`. To continue without them, run \
-         `relais cursors set {cursor} '{end:.200}'`. To avoid this question, name the step that merges with \
-         `commit: {{after: STEP}}` in `cursor`"
+        "the table was emptied before all steps had processed the previous rows, but {used_by} may already have merged \
+         them. To load them again, run `relais cursors {rewind}`. To continue without them, run `relais cursors set \
+         {cursor} '{end:.200}'`. To prevent this in future, specify the merge step with `commit: {{after: STEP}}` in \
+         `cursor`"
     )
 }

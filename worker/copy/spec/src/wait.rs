@@ -75,7 +75,7 @@ fn pause(text: &str) -> Result<u64, String> {
 impl PathPattern {
     pub(crate) fn of(path: &str) -> Result<Option<Self>, String> {
         if PLACEHOLDERS.iter().any(|one| path.contains(one)) {
-            return Err("can't have a placeholder; use an expression like ${{ run.date }}".to_owned());
+            return Err("can't contain a placeholder; use an expression like ${{ run.date }}".to_owned());
         }
 
         let is_folder = path.is_empty() || path.ends_with('/');

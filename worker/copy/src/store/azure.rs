@@ -111,7 +111,7 @@ fn blob_url(url: &str) -> String {
 impl Container {
     pub(crate) async fn open(azure: &Azure, settings: Settings) -> Result<Self> {
         let wrong =
-            |field| Kind::Fatal.because(format!("the secret of `{field}` is malformed; copy it from Azure again"));
+            |field| Kind::Fatal.because(format!("the secret in `{field}` is malformed; copy it from Azure again"));
         let credential = match (&azure.access_key, &azure.sas_token) {
             (Some(key), _) => Some(AzureCredential::AccessKey(
                 AzureAccessKey::try_new(&settings.token(key)?).map_err(|_| wrong("access_key"))?,
@@ -207,7 +207,7 @@ impl Store for Container {
         if self.root.chars().chain(name.chars()).count() > 1_024 {
             Err("is longer than the 1024 characters that Azure allows")
         } else if name.contains('\\') || name.split('/').any(|part| part.ends_with('.')) {
-            Err("has a backslash or ends with a dot, which Azure would change")
+            Err("contains a backslash or ends with a dot, which Azure would alter")
         } else {
             Ok(())
         }

@@ -31,7 +31,7 @@ impl Login {
         let mut current = self.current.lock().await;
         let token = match current.take().filter(|(_, renew_at)| Instant::now() < *renew_at) {
             Some(token) => token,
-            None => self.request(client).await.map_err(|error| error.about("the login of the service principal"))?,
+            None => self.request(client).await.map_err(|error| error.about("service principal login failed"))?,
         };
         Ok(current.insert(token).0.clone())
     }
@@ -46,7 +46,7 @@ impl Login {
         ];
         let broken = |error| -> Error {
             Kind::Unreachable
-                .because(format!("{}; check `login_endpoint`, and that this node reaches it", error_text(error)))
+                .because(format!("{}; check that `login_endpoint` is correct and reachable from this node", error_text(error)))
         };
         let asked_at = Instant::now();
         let response = client.post(token_url).form(&form).timeout(self.timeout).send().await.map_err(broken)?;
@@ -60,7 +60,7 @@ impl Login {
         let cause = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or("no token");
         let kind = if status == 429 || status.is_server_error() { Kind::Transient } else { Kind::Fatal };
         Err(kind.because(format!(
-            "the server answered {status} ({cause:.300}); check `tenant_id`, `client_id` and `client_secret`"
+            "the server returned {status} ({cause:.300}); check `tenant_id`, `client_id` and `client_secret`"
         )))
     }
 }

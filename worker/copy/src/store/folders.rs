@@ -162,7 +162,7 @@ impl Store for Folders {
 
     fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
         if name.split('/').any(|part| part.len() > 255) {
-            Err("has a part that is longer than the 255 bytes that file systems allow")
+            Err("has a component longer than the file system limit of 255 bytes")
         } else if parse_partial(name).is_some() {
             Err("is reserved for partial files")
         } else {

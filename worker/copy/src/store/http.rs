@@ -133,7 +133,7 @@ impl Site {
         let once = || async {
             let mut response = self.web.open(&request).await?;
             if !index::is_page(request.url(), &response) {
-                return Err(Kind::Forbidden.because("the folder has no index page; let the server list it"));
+                return Err(Kind::Forbidden.because("the directory has no index page; enable directory listing on the server"));
             }
             let page = self.web.document(&mut response).await?;
             Ok(index::names(response.url(), &page))
@@ -168,7 +168,7 @@ impl Source for Site {
         while let Some(folder) = open.pop() {
             if folder[top.len()..].matches('/').count() > DEPTH_MAX {
                 return Err(Kind::Fatal.because(format!(
-                    "\"{folder:.60}…\" is more than {DEPTH_MAX} folders deep; if its pages link in a circle, exclude it"
+                    "\"{folder:.60}…\" is more than {DEPTH_MAX} directories deep; if its index pages link in a loop, exclude it"
                 )));
             }
             let names = match self.read_folder(&folder).await {

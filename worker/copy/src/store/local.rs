@@ -40,7 +40,7 @@ impl Local {
         let fd =
             fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).map_err(|error| {
                 Kind::Failed.because(format!(
-                    "the folder {path} can't be opened: {error}; create or mount it, or set the connection's `nodes`"
+                    "the directory {path} can't be opened: {error}; create or mount it, or set the connection's `nodes`"
                 ))
             })?;
         let path = as_folder(&std::fs::canonicalize(path)?.to_string_lossy());

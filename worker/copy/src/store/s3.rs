@@ -249,7 +249,8 @@ impl Source for Bucket {
                 return Ok(());
             }
             if page.next_continuation_token.is_empty() || page.next_continuation_token == token {
-                return Err(Kind::Fatal.because("the store does not continue its listing; use one with ListObjectsV2"));
+                return Err(Kind::Fatal.because("the storage service didn't return the next page of the listing; it must \
+                    support ListObjectsV2"));
             }
             token = page.next_continuation_token;
         }
@@ -373,7 +374,7 @@ impl Upload for Multipart<'_> {
             match self.bucket.web.xml_once::<Problem>(&request).await?.code.as_str() {
                 "" => Ok(()),
                 code => {
-                    Err(Kind::Transient.because(format!("the store can't join the parts ({code:.80}); retry the job")))
+                    Err(Kind::Transient.because(format!("the multipart upload couldn't be completed ({code:.80}); retry the job")))
                 }
             }
         };

@@ -50,15 +50,15 @@ impl From<SftpError> for Error {
     fn from(error: SftpError) -> Self {
         let SftpError::Status(status) = error else {
             return Kind::Transient
-                .because(format!("the SFTP session broke ({error}); check the network, or raise `timeout`"));
+                .because(format!("the SFTP session was interrupted ({error}); check the network, or increase `timeout`"));
         };
         let (kind, next) = match status.status_code {
             StatusCode::Eof => return Self::changed(),
             StatusCode::NoSuchFile => (Kind::Missing, "check the path"),
-            StatusCode::PermissionDenied => (Kind::Forbidden, "give the connection's user access"),
+            StatusCode::PermissionDenied => (Kind::Forbidden, "grant access to the connection's user"),
             _ => (Kind::Failed, "check the server's free space and its log"),
         };
-        kind.because(format!("the server answered \"{:.200}\"; {next}", status.error_message))
+        kind.because(format!("the server returned \"{:.200}\"; {next}", status.error_message))
     }
 }
 
@@ -130,7 +130,7 @@ impl Remote {
         match session.sftp.stat(root).await.map_err(Error::from) {
             Err(error) if error.kind == Kind::Missing => {
                 let next = "create it, or correct the connection's `path`";
-                return Err(Kind::Fatal.because(format!("the server has no folder {root}; {next}")));
+                return Err(Kind::Fatal.because(format!("the directory {root} doesn't exist on the server; {next}")));
             }
             // A user who may only upload can't look.
             Err(error) if error.kind != Kind::Forbidden => return Err(error),
@@ -270,7 +270,7 @@ fn is_a_folder() -> Error {
 fn no_rename(error: Error) -> Error {
     match error.kind {
         Kind::Forbidden | Kind::Failed => {
-            error.kind.because(error.message + ", or set the connection's `in_place` if its user may not rename")
+            error.kind.because(error.message + ", or set the connection's `in_place` if its user isn't allowed to rename files")
         }
         _ => error,
     }
@@ -317,7 +317,7 @@ impl FileSystem for Remote {
             if !Arc::ptr_eq(&file.session, &session) {
                 // The next try opens the file in the current session.
                 drop(self.reading.lock().take(Some(&entry.name)));
-                return Err(Kind::Unreachable.because("the SFTP session broke; check the network"));
+                return Err(Kind::Unreachable.because("the SFTP session was interrupted; check the network"));
             }
             let data = self.fetch(file, range, throttle).await?;
             let now = describe(String::new(), &session.sftp.fstat(&file.id).await?.attrs);

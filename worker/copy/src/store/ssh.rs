@@ -109,13 +109,15 @@ pub(super) async fn connect(server: &Sftp, settings: &Settings) -> Result<Sessio
 
 fn explain(complaint: &str) -> Error {
     if complaint.contains("Host key verification failed") {
-        Kind::Fatal.because("the server's key is not the connection's `host_key`; ask its owner whether it has changed")
+        Kind::Fatal.because("the server's host key doesn't match the connection's `host_key`; ask the server's \
+            administrator whether the key changed")
     } else if complaint.contains("Permission denied (") {
         Kind::Fatal.because(
-            "the server refused the login; check `user` and the credentials, and that a private key has no passphrase",
+            "the server rejected the login; check `user` and the credentials, and make sure that any private key has no \
+             passphrase",
         )
     } else {
-        let cause = complaint.trim().lines().last().unwrap_or("the server did not answer");
-        Kind::Unreachable.because(format!("{cause:.300}; check `host` and `port`, and that this node reaches them"))
+        let cause = complaint.trim().lines().last().unwrap_or("the server didn't respond");
+        Kind::Unreachable.because(format!("{cause:.300}; check `host` and `port`, and that this node can reach the server"))
     }
 }

@@ -156,7 +156,8 @@ impl Web {
     pub(super) async fn xml_once<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let body = self.document(&mut self.open(request).await?).await?;
         quick_xml::de::from_str(&String::from_utf8_lossy(&body))
-            .map_err(|_| Kind::Transient.because("the answer is not the XML of this type of store; check `endpoint`"))
+            .map_err(|_| Kind::Transient.because("the response is not the XML expected from this type of storage; check \
+                `endpoint`"))
     }
 
     /// Reads an answer that is not the content of a file.
@@ -188,7 +189,7 @@ impl Web {
             if let Some(span) = &span
                 && !header(response.headers(), "content-range").starts_with(&format!("bytes {span}/"))
             {
-                return Err(Kind::Transient.because("the server ignored the range of a request; check its proxies"));
+                return Err(Kind::Transient.because("the server ignored a range request; check any proxies in front of it"));
             }
             let data = self.content(&mut response, length, throttle).await?;
             let mut is_right = data.len() == length;
@@ -203,7 +204,7 @@ impl Web {
             }
             is_right
                 .then_some(data)
-                .ok_or_else(|| Kind::Transient.because("the data arrived damaged; check the network"))
+                .ok_or_else(|| Kind::Transient.because("the data was corrupted in transit; check the network"))
         };
         self.retry.run(once).await
     }
@@ -212,7 +213,7 @@ impl Web {
         let mut data = Vec::with_capacity(max.min(response.content_length().unwrap_or(0) as usize));
         while let Some(chunk) = self.chunk(response).await? {
             if data.len() + chunk.len() > max {
-                return Err(Kind::Transient.because("the answer is longer than expected; check `endpoint`"));
+                return Err(Kind::Transient.because("the response is longer than expected; check `endpoint`"));
             }
             throttle.pass(chunk.len()).await;
             data.extend_from_slice(&chunk);
@@ -290,7 +291,7 @@ impl Web {
     fn silent(&self) -> Error {
         let time = duration_text(self.timeout.as_millis() as u64);
         Kind::Transient
-            .because(format!("the server was silent for {time}; check it, or raise the connection's `timeout`"))
+            .because(format!("the server didn't respond for {time}; check the server, or increase the connection's `timeout`"))
     }
 
     /// Explains an answer that is no success, and waits for as long as its `Retry-After` asks.
@@ -310,15 +311,15 @@ impl Web {
             sleep(wait.parse().map_or_else(|_| until_date(), Duration::from_secs).min(RETRY_AFTER_MAX)).await;
         }
         let code = if code.is_empty() { String::new() } else { format!(" ({code:.80})") };
-        let asked = if status == 403 { format!(" to a request to {}", request.operation()) } else { String::new() };
-        kind.because(format!("the server answered {status}{code}{asked}; {next}"))
+        let asked = if status == 403 { format!(" for a {} request", request.operation()) } else { String::new() };
+        kind.because(format!("the server returned {status}{code}{asked}; {next}"))
     }
 }
 
 fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
     match (status, code) {
         (_, "RequestTimeTooSkewed") => {
-            (Kind::Failed, "the clocks of this node and the store differ; set them with NTP")
+            (Kind::Failed, "this node's clock differs from the storage service's; synchronise the clocks with NTP")
         }
         (_, "NoSuchBucket") => (Kind::Fatal, "create the bucket, or correct `bucket` in the connection"),
         (_, "ContainerNotFound") => (Kind::Fatal, "create the container, or correct `container` in the connection"),
@@ -326,29 +327,31 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
         | (
             _,
             "SignatureDoesNotMatch" | "InvalidAccessKeyId" | "ExpiredToken" | "InvalidToken" | "AuthenticationFailed",
-        ) => (Kind::Fatal, "check the credentials of the connection"),
+        ) => (Kind::Fatal, "check the connection's credentials"),
         (300..=399, _) | (_, "AuthorizationHeaderMalformed") => (Kind::Fatal, "check `endpoint` and `region`"),
         (_, "BadDigest" | "InvalidDigest" | "Md5Mismatch" | "IncompleteBody" | "RequestTimeout") => {
-            (Kind::Transient, "the data arrived damaged; check the network")
+            (Kind::Transient, "the data was corrupted in transit; check the network")
         }
-        (_, "InvalidPart" | "InvalidBlockList") => (Kind::Damaged, "make sure that nothing else writes this file"),
+        (_, "InvalidPart" | "InvalidBlockList") => (Kind::Damaged, "make sure that nothing else is writing to this file"),
         (_, "BlobArchived" | "BlobBeingRehydrated" | "InvalidObjectState") => {
             (Kind::Forbidden, "the file is in an archive tier; restore it")
         }
         (_, "InvalidBlobOrBlock") => {
-            (Kind::Conflict, "another program has left blocks of this blob; upload an empty file to its name")
+            (Kind::Conflict, "another program left uncommitted blocks in this blob; upload an empty file with the same \
+                name to clear them")
         }
         (_, BLOB_OPERATION_NOT_SUPPORTED) => {
-            (Kind::Conflict, "another program writes this file through the Data Lake API; stop it, or delete the file")
+            (Kind::Conflict, "another program is writing this file through the Data Lake API; stop that program, or delete \
+                the file")
         }
         (_, "LeaseIdMissing" | "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold") => {
             (Kind::Conflict, "the blob is leased or immutable; release it")
         }
         (_, "KeyTooLongError") => (Kind::BadName, "shorten the name"),
         (507, _) | (_, "QuotaExceeded") => (Kind::Full, "free some space and retry the job"),
-        (403, _) => (Kind::Forbidden, "check the credentials of the connection and their permissions"),
+        (403, _) => (Kind::Forbidden, "check the connection's credentials and their permissions"),
         (404 | 410, _) => (Kind::Missing, "check the path"),
-        (416, _) => (Kind::Changed, "the file has shrunk; copy it when nothing writes to it"),
+        (416, _) => (Kind::Changed, "the file shrank; copy it when nothing is writing to it"),
         (408 | 429 | 500 | 502.., _) => (Kind::Transient, "check the server, and retry the job"),
         _ => (Kind::Fatal, "check the connection, and look at the server's log"),
     }
@@ -373,7 +376,7 @@ fn broken(error: reqwest::Error) -> Error {
         return Kind::Fatal.because(error_text(error));
     }
     let kind = if error.is_connect() { Kind::Unreachable } else { Kind::Transient };
-    kind.because(format!("{}; check the address, and that this node reaches it", error_text(error)))
+    kind.because(format!("{}; check that the address is correct and reachable from this node", error_text(error)))
 }
 
 fn malformed(error: impl std::fmt::Display) -> Error {
@@ -410,7 +413,8 @@ pub(super) fn entry(name: &str, headers: &HeaderMap) -> Entry {
 pub(super) fn object(name: &str, headers: &HeaderMap) -> Result<Entry> {
     if !headers.contains_key("content-length") {
         return Err(
-            Kind::Fatal.because("the store does not tell the size of the file; check `endpoint` and its proxies")
+            Kind::Fatal.because("the storage service didn't report the file's size; check `endpoint` and any proxies in \
+                front of it")
         );
     }
     Ok(entry(name, headers))

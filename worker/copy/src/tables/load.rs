@@ -134,7 +134,7 @@ async fn create(
     }
     if !load_files::may_be_empty(attempt) {
         return Err(
-            Kind::Fatal.because("the files have no columns to create the table from; check that they are whole")
+            Kind::Fatal.because("the files have no columns to create the table from; check that they are complete")
         );
     }
 

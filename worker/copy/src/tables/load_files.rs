@@ -41,7 +41,7 @@ pub(super) async fn list(attempt: &Attempt<'_>) -> Result<Listing> {
         listed => listed?,
     }
     if !found.any && !may_be_empty(attempt) {
-        return Err(Kind::Missing.because("there is no file to load; check the path and the patterns"));
+        return Err(Kind::Missing.because("there are no files to load; check the path and the patterns"));
     }
     Ok(found.listing)
 }
@@ -99,13 +99,13 @@ impl Visitor for Found<'_> {
         let (folder, last) = split(&name);
         if last == INCOMPLETE && (folder.is_empty() || self.is_visible(folder.trim_end_matches('/'))) {
             return Err(Kind::Failed.because(format!(
-                "\"{name:.200}\" shows that an export has not finished; wait for it, or run it again"
+                "\"{name:.200}\" indicates that an export hasn't finished; wait for the export, or run it again"
             )));
         }
         if let Some(format) = self.table_format(&name) {
             return Err(Kind::Fatal.because(format!(
-                "\"{name:.200}\" shows that this is a {format} table, whose files also have deleted rows; write its rows \
-                 to plain files with a program that reads {format}"
+                "\"{name:.200}\" indicates that this is a table in {format} format, whose files can still contain deleted \
+                 rows; export it to plain files with a tool that supports {format}"
             )));
         }
         // Excel keeps such a lock file beside each open workbook.
@@ -119,7 +119,7 @@ impl Visitor for Found<'_> {
         let problem = match check_name(&name) {
             _ if !is_taken => return Ok(()),
             Ok(()) if entry.kind == Type::File => return self.add(&name, entry),
-            Ok(()) => "is not a file or folder that can be read",
+            Ok(()) => "is not a readable file or directory",
             Err(problem) => problem,
         };
         Err(Kind::Fatal.because(format!("\"{name:.200}\" {problem}; remove or exclude it")))

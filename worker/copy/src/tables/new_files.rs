@@ -131,8 +131,8 @@ impl<'a> NewFiles<'a> {
         batch.finish()?;
         match missed {
             Some(name) if !has_new => Err(Kind::Fatal.because(format!(
-                "this run is for \"{name:.200}\", but the time of that file is outside `modified`, so nothing would be \
-                 loaded; check the file, or change `modified`"
+                "this run is for \"{name:.200}\", but that file's modification time is outside the `modified` window, so \
+                 nothing would be loaded; check the file, or change `modified`"
             ))),
             _ => Ok(new),
         }
@@ -147,14 +147,14 @@ impl<'a> NewFiles<'a> {
         let is_awaited = own.iter().any(|own| own.path == file.name);
         if is_for_later && is_awaited && !self.window.is_after_end(file) {
             return Err(Kind::Failed.because(format!(
-                "this run is for \"{name:.200}\", but that file is being written again; continue the run when it is complete"
+                "this run is for \"{name:.200}\", but that file is being rewritten; retry the run once the file is complete"
             )));
         }
 
         let (reason, warning) = if is_for_later {
-            ("too_young", "files that are too young were left for a later run; the output names them")
+            ("too_young", "some files were modified too recently and were left for a later run; see the job's output for the list")
         } else if is_single {
-            ("outside_window", "the file of this run was left out, because its time is outside `modified`")
+            ("outside_window", "this run's file was skipped because its modification time is outside the `modified` window")
         } else {
             return Ok(false);
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
-pub(super) const ALREADY_LOADED: &str = "an earlier attempt has loaded the rows";
+pub(super) const ALREADY_LOADED: &str = "an earlier attempt already loaded the rows";
 
 pub(super) struct Transaction(Arc<Mutex<Loader>>);
 

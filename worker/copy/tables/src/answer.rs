@@ -58,8 +58,8 @@ impl Answer {
 
     fn too_large(&self) -> Error {
         Error::Fatal(format!(
-            "the query returns too many rows: more than {} (`max_rows`), or more than 60 KiB; count or limit them \
-             in the query, or export them with a copy",
+            "the query result is too large: more than {} rows (`max_rows`) or more than 60 KiB; count or limit the rows in \
+             the query, or export them with a copy",
             self.rows_max
         ))
     }

@@ -225,7 +225,7 @@ impl Between {
     pub fn load(self) -> Result<(Option<Loader>, RowRange)> {
         let read = self.tally.take_rows() + self.tally.bad_rows();
         if self.stored.is_some() && self.range.to.is_none() && read > 0 && self.load.upsert.is_empty() {
-            let why = "no row has a value in the column of `since` yet, so the next run would repeat these rows; use `upsert`";
+            let why = "no row has a value in the `since` column yet, so the next run would copy these rows again; use `upsert`";
             return Err(Error::Fatal(why.to_owned()));
         }
         let begun = Loader::begin(&self.target, self.spec.clone(), self.load.clone(), &self.job, self.tally.clone())?;

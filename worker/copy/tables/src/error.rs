@@ -32,7 +32,7 @@ impl Error {
     }
 
     pub(crate) fn bad_value(column: &str, text: &str, problem: &str) -> Self {
-        Self::BadRow(format!("\"{text:.60}\" in the column {column:?} {problem}"))
+        Self::BadRow(format!("\"{text:.60}\" in column {column:?} {problem}"))
     }
 
     /// Classifies the error of a server by its SQLSTATE.
@@ -50,17 +50,18 @@ impl Error {
 
     pub(crate) fn of_network(cause: &str) -> Self {
         if cause.contains("certificate") {
-            Self::Fatal(format!("{cause}; use the `host` that the certificate names, and put its authority into `ca`"))
+            Self::Fatal(format!("{cause}; set `host` to a name in the certificate, and `ca` to the certificate of the CA \
+                that issued it"))
         } else {
-            Self::Failed(format!("no connection to the database: {cause}; check its address and the firewalls"))
+            Self::Failed(format!("database connection failed: {cause}; check the address and your firewall rules"))
         }
     }
 
     /// A success would hide that the job's work is not done, and a second commit could double the rows.
     pub(crate) fn other_work(delete_receipt: &str) -> Self {
         Self::Fatal(format!(
-            "an earlier attempt has committed, but the work has changed or an earlier step was repeated since; check the \
-             data, and then mark the step as done, or commit again by a retry after `{delete_receipt}`"
+            "an earlier attempt already committed, but the job has changed or an earlier step was rerun since then; check \
+             the data, then either mark the step as done, or run `{delete_receipt}` and retry to commit again"
         ))
     }
 
@@ -71,13 +72,13 @@ impl Error {
     /// Says that a bad row of an upsert has failed as an insert.
     pub(crate) fn of_new_key(self) -> Self {
         match self {
-            Self::BadRow(why) => Self::BadRow(format!("its key is new, and {why}")),
+            Self::BadRow(why) => Self::BadRow(format!("the row's key is new, and inserting it failed: {why}")),
             other => other,
         }
     }
 
     pub(crate) fn no_tls() -> Self {
-        Self::Fatal("the server offers no TLS; turn it on there, or set the connection's `tls` to off".to_owned())
+        Self::Fatal("the server doesn't support TLS; enable TLS on the server, or set the connection's `tls` to off".to_owned())
     }
 }
 
@@ -92,6 +93,6 @@ impl std::error::Error for Error {}
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
-        Self::Failed(format!("a temporary file failed: {error}; check the node's disk"))
+        Self::Failed(format!("I/O error on a temporary file: {error}; check the node's disk"))
     }
 }

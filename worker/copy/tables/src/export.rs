@@ -76,7 +76,7 @@ impl Exporter<'_> {
     pub(crate) fn run_with_columns(&self) -> Result<(RowRange, Vec<Column>)> {
         let mut first = self.login.connect()?;
         if matches!(self.export.relation, Relation::Query(_)) && first.ignored_zone().is_some() {
-            self.tally.warn("the query ran in UTC, but the server has another zone; set the connection's `time_zone`");
+            self.tally.warn("the query ran in UTC, but the server uses a different time zone; set the connection's `time_zone`");
         }
         first.begin_reading(&self.export.relation)?;
         let relation = first.relation_of(self.export)?;
@@ -108,7 +108,7 @@ impl Exporter<'_> {
         };
         let queries = match &self.export.split {
             Some(_) if is_sqlite => {
-                self.tally.warn("SQLite is read in one part");
+                self.tally.warn("`split` was ignored, because SQLite is always read in a single part");
                 vec![selection.query(None)]
             }
             Some((column, parts)) => selection.split(&mut *first, column, *parts)?,
@@ -120,7 +120,7 @@ impl Exporter<'_> {
             session.begin_reading(&self.export.relation)?;
             match first.share_snapshot()? {
                 Some(statement) => session.execute(&statement)?,
-                None => self.tally.warn("each part has read a snapshot of its own"),
+                None => self.tally.warn("each part was read from a separate snapshot"),
             }
             others.push(session);
         }

@@ -56,7 +56,7 @@ pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: u
         FileType::Parquet => parquet::writer(spec, columns, file, memory),
         #[cfg(not(feature = "parquet"))]
         FileType::Parquet => Err(crate::Error::not_built("parquet")),
-        FileType::Xlsx => Err(crate::Error::Fatal("an export can't write workbooks; use csv".to_owned())),
+        FileType::Xlsx => Err(crate::Error::Fatal("an export can't write Excel workbooks; use csv".to_owned())),
     }
 }
 

@@ -103,7 +103,7 @@ impl Loader {
         }
         if session.drops_duplicates(table)? {
             tally
-                .warn("an index of the table has IGNORE_DUP_KEY, so duplicates are dropped, and still count as loaded");
+                .warn("the table has an index with IGNORE_DUP_KEY, so duplicate rows are dropped but still counted as loaded");
         }
         let receipt =
             writes.then(|| Receipt::prepare(&mut *session, table, &job.receipt, &job.receipt_check)).transpose()?;
@@ -173,7 +173,7 @@ impl Loader {
     /// Fails if another run has moved a mark since it was `before`.
     pub(crate) fn check_mark(&mut self, mark: &Mark, before: Option<&str>) -> Result<()> {
         if mark.read(&mut *self.session)?.as_deref() != before {
-            return Err(Error::Failed("another run has copied these rows meanwhile; retry the job".to_owned()));
+            return Err(Error::Failed("another run copied these rows in the meantime; retry the job".to_owned()));
         }
         Ok(())
     }
@@ -237,12 +237,12 @@ impl Loader {
             self.tally.warn(warning);
         }
         if reader.has_left_out_rows() {
-            self.tally.warn("rows without any value were left out; `format.keep_empty_rows` loads them");
+            self.tally.warn("empty rows were skipped; set `format.keep_empty_rows` to load them");
         }
         self.insert(&mut origin, &rows, &lines)?;
 
         if name.is_some() && self.tally.rows() == good_before && self.tally.bad_rows() > bad_before {
-            self.tally.warn("all rows of a file are bad; the file with the bad rows names it");
+            self.tally.warn("every row in one of the files is bad; see the bad rows file to find out which");
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl Loader {
         if self.load.replace && !self.is_staging && self.tally.rows() == 0 {
             let why = self.tally.first_problem().map(|problem| format!(" ({problem})")).unwrap_or_default();
             return Err(Error::Fatal(format!(
-                "the source has no good row{why}, so `replace` would empty the table; check the source"
+                "the source has no valid rows{why}, so `replace` would empty the table; check the source"
             )));
         }
         self.tally.check_any_good()?;
@@ -329,7 +329,8 @@ impl Loader {
         match self.session.advance_sequences(&self.load.table, &self.filled) {
             Err(Error::Fatal(_) | Error::BadRow(_)) => {
                 self.session.savepoint(Savepoint::RollBack, "sequences")?;
-                self.tally.warn("a sequence of the table could not be advanced, so later inserts may fail; grant SELECT and UPDATE on it");
+                self.tally.warn("one of the table's sequences could not be advanced, so later inserts may fail; grant \
+                    SELECT and UPDATE on the sequence");
             }
             advanced => advanced?,
         }

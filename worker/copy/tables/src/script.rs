@@ -101,7 +101,7 @@ impl Script {
             earlier = Some(self.find_after(error, &receipt)?);
         }
 
-        tell("these statements are committed already; this is their stored result".to_owned());
+        tell("these statements were already committed; returning their stored result".to_owned());
         *result = earlier;
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Script {
         tell: &dyn Fn(String),
     ) -> Result<()> {
         if self.task.follows_loss && !self.is_atomic(&self.statements) {
-            return Err(maybe_done("these statements are not one transaction"));
+            return Err(maybe_done("these statements don't run as a single transaction"));
         }
         if receipt.is_created_first() && self.spec.transaction && self.may_write() {
             // If the table is missing after this, the receipt is refused.
@@ -152,15 +152,15 @@ impl Script {
 
         if let Some(zone) = session.ignored_zone() {
             tell(format!(
-                "warning: this SQL runs in UTC, but the server's time zone is {zone}, so dates can differ from those in \
-                 other clients; set `time_zone` of the connection or the step to the zone that you mean"
+                "warning: this SQL runs in UTC, but the server's time zone is {zone}, so dates may differ from those in \
+                 other clients; set `time_zone` on the connection or the step to the time zone you want"
             ));
         }
 
         session.begin_script(self.spec.transaction, self.may_write())?;
         let result = result.insert(self.execute(session, stopper, tell)?);
         let of_all = |error| self.after(&self.statements, error);
-        let unexpected = |why| Error::Failed(format!("`expect` has failed: {why}; the result of the job has the rows"));
+        let unexpected = |why| Error::Failed(format!("`expect` failed: {why}; see the job's result for the rows"));
         self.spec.expect.check(result).map_err(unexpected).map_err(of_all)?;
 
         let has_receipt = self.sign(session, receipt, result).map_err(of_all)?;
@@ -168,9 +168,10 @@ impl Script {
         session.end_script().map_err(|error| {
             let Error::Failed(why) = error else { return error };
             if has_receipt {
-                return Error::Failed(format!("the commit was not confirmed, but a retry commits only once: {why}"));
+                return Error::Failed(format!("the commit was not confirmed, but it is safe to retry because the changes \
+                    won't be applied twice: {why}"));
             }
-            Error::Fatal(format!("the commit was not confirmed, so check the data before you continue: {why}"))
+            Error::Fatal(format!("the commit was not confirmed, so check the data before you retry: {why}"))
         })?;
 
         if has_receipt || self.may_write() {
@@ -212,7 +213,8 @@ impl Script {
         if self.is_atomic(begun) {
             return error;
         }
-        Error::Fatal(format!("{error}. The statements are not one transaction, so earlier changes may stay"))
+        Error::Fatal(format!("{error}. The statements didn't run as a single transaction, so earlier changes may have been \
+            committed"))
     }
 
     /// Writes the receipt if the transaction needs one. Returns whether it has one now.
@@ -233,10 +235,10 @@ impl Script {
         match receipt.write(session, result)? {
             Written::Yes => Ok(true),
             Written::Taken => Err(Error::Failed(
-                "another attempt has committed these statements; retry the job to get its result".to_owned(),
+                "another attempt already committed these statements; retry the job to get the result".to_owned(),
             )),
             Written::Forbidden if self.task.follows_loss => {
-                Err(maybe_done("the user may not write the table relais_sql"))
+                Err(maybe_done("the database user isn't allowed to write to the table relais_sql"))
             }
             Written::Forbidden => Ok(false),
         }
@@ -245,8 +247,8 @@ impl Script {
 
 fn maybe_done(cause: &str) -> Error {
     Error::Fatal(format!(
-        "an earlier attempt was interrupted and may have made its changes, which can't be told because {cause}; check \
-         the data, and then retry the job, or continue its run"
+        "an earlier attempt was interrupted, and Relais can't tell whether its changes were applied because {cause}; check \
+         the data, then retry the job or its run"
     ))
 }
 

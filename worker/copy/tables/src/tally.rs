@@ -56,7 +56,7 @@ impl Tally {
     pub fn check_any_good(&self) -> Result<()> {
         match self.first_problem() {
             Some(problem) if self.rows() == 0 => Err(Error::Fatal(format!(
-                "all rows are bad, so none was copied ({problem}); correct the source or the target"
+                "all rows are bad, so none were copied ({problem}); correct the source or the destination"
             ))),
             _ => Ok(()),
         }
@@ -84,7 +84,7 @@ impl Tally {
     pub(crate) fn reject(&self, place: Option<(&str, u64)>, columns: &[Column], row: &Row, why: &str) -> Result<()> {
         let problem = place.map_or_else(|| why.to_owned(), |(_, line)| format!("line {line}: {why}"));
         let Some(file) = &self.file else {
-            return Err(Error::Fatal(format!("{problem}; correct the row, or name a folder in `bad_rows`")));
+            return Err(Error::Fatal(format!("{problem}; correct the row, or set `bad_rows` to a directory")));
         };
         if self.bad_rows.fetch_add(1, Relaxed) >= self.max_bad_rows {
             let max = self.max_bad_rows;

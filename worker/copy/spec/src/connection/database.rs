@@ -7,13 +7,13 @@ use jiff::tz::TimeZone;
 
 /// The reason to refuse `time_zone` for SQLite.
 pub(crate) const NO_ZONE_IN_SQLITE: &str =
-    "SQLite has no time zone: its functions use UTC, or with 'localtime' the zone of the node; remove `time_zone`";
+    "SQLite has no time zone setting: its functions use UTC, or the node's time zone with 'localtime'; remove `time_zone`";
 /// The same for SQL Server.
 pub(crate) const NO_ZONE_IN_SQL_SERVER: &str =
-    "a session of SQL Server always has the zone of its server; remove `time_zone`, and convert with AT TIME ZONE";
+    "SQL Server sessions always use the server's time zone; remove `time_zone`, and convert times with AT TIME ZONE";
 
-const ONLY_SQL_LOGINS: &str = "logins of Windows, Kerberos and Microsoft Entra are not supported; create a SQL login, and \
-    give its `user` and `password`";
+const ONLY_SQL_LOGINS: &str = "Windows, Kerberos and Microsoft Entra logins are not supported; create a SQL login, and set \
+    its `user` and `password`";
 /// The names with which other clients ask for those logins.
 const OF_OTHER_LOGINS: [&str; 7] =
     ["authentication", "integrated_security", "trusted_connection", "domain", "tenant_id", "client_id", "token"];
@@ -97,7 +97,7 @@ impl Database {
 pub(crate) fn time_zone(field: &Field) -> Parsed<TimeZone> {
     field.parsed(|name| match TimeZone::get(name) {
         Ok(zone) if zone.iana_name().is_some() => Ok(zone),
-        _ => Err(format!("\"{name:.80}\" is not a time zone; write it like Europe/Paris, or UTC")),
+        _ => Err(format!("\"{name:.80}\" is not a valid time zone; use a name like Europe/Paris or UTC")),
     })
 }
 
@@ -120,10 +120,10 @@ pub(super) fn mssql(root: &Field) -> Parsed<Service> {
         return refused("user", ONLY_SQL_LOGINS);
     }
     if has_any("host", &['\\', ',']) {
-        return refused("host", "give only the machine here, and the rest as `instance` or `port`");
+        return refused("host", "specify only the hostname here, and put the rest in `instance` or `port`");
     }
     if root.has("instance") && root.has("port") {
-        return refused("instance", "`instance` only serves to find the port; remove it or `port`");
+        return refused("instance", "`instance` is only used to look up the port; remove either `instance` or `port`");
     }
     if root.has("time_zone") {
         return refused("time_zone", NO_ZONE_IN_SQL_SERVER);
@@ -153,9 +153,9 @@ fn server(root: &Field, port: u32, own_field: &str) -> Parsed<DatabaseServer> {
     let tls = root.get("tls").choice_or_first(&modes)?;
     let ca = |text: &str| {
         if tls != Tls::Verify {
-            Err("`ca` applies only if `tls` is verify; remove one of them".to_owned())
+            Err("`ca` applies only when `tls` is set to verify; remove `ca` or `tls`".to_owned())
         } else if !text.contains("-----BEGIN CERTIFICATE-----") || text.contains("PRIVATE KEY") {
-            Err("`ca` needs certificates and no key; give the content of the authority's PEM file".to_owned())
+            Err("`ca` must contain certificates and no private key; use the contents of the CA's PEM file".to_owned())
         } else {
             Ok(text.to_owned())
         }

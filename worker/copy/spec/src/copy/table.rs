@@ -102,7 +102,7 @@ impl Export {
                  SET; use `params` for variables, and replace a procedure with a view or a table-valued function".to_owned(),
             )),
             [only] => Ok(subquery(&only.text(|value| dialect.literal(value)), dialect)),
-            _ => Err(wrong("give exactly one SELECT statement".to_owned())),
+            _ => Err(wrong("the query must be exactly one SELECT statement".to_owned())),
         }
     }
 }
@@ -144,7 +144,7 @@ impl TableCopy {
         if !exports && !to.has("table") {
             let mut fields = FIELDS.iter().flat_map(|name| [from.get(name), to.get(name)]);
             return fields.find(|field| !field.value.is_null()).map_or(Ok(None), |field| {
-                Err(field.invalid("this field applies only to tables; name a `table` or a `query`, or remove it"))
+                Err(field.invalid("this field applies only to tables; specify a `table` or a `query`, or remove the field"))
             });
         }
         let is_between = exports && to.has("table");
@@ -154,13 +154,13 @@ impl TableCopy {
         let (database, files) = if exports { (&from, &to) } else { (&to, &from) };
         for end in [database].into_iter().chain(is_between.then_some(&to)) {
             if !end.has("connection") || end.value["path"].as_str().is_some_and(|path| !path.is_empty()) {
-                return Err(end.get("path").invalid("a database has no path here; name only its `connection`"));
+                return Err(end.get("path").invalid("a database doesn't take a path; specify only its `connection`"));
             }
         }
         let url = files.value["url"].as_str().and_then(|url| url.split(['?', '#']).next());
         let path = url.or(files.value["path"].as_str()).unwrap_or_default();
         if to.has("max_bad_rows") && !to.has("bad_rows") {
-            return Err(to.get("max_bad_rows").invalid("bad rows have no place; name a folder in `bad_rows`"));
+            return Err(to.get("max_bad_rows").invalid("there is nowhere to store bad rows; set `bad_rows` to a directory"));
         }
         let folder = |f: &Field| match files.optional("connection", Field::text)?.filter(|_| !is_between) {
             Some(name) => Ok(End::Connection { name, path: f.parsed(path::relative)? }),
@@ -180,7 +180,7 @@ impl TableCopy {
         if !format.header
             && let Some(field) = needs_names.iter().find(|field| !field.value.is_null())
         {
-            return Err(field.invalid("without a header, the columns of a file have no names; remove this"));
+            return Err(field.invalid("this field requires column names, but the file has no header; remove the field"));
         }
         Ok(Some(Self {
             direction,
@@ -208,7 +208,7 @@ impl TableCopy {
 }
 
 fn no_place_for_bad_rows() -> Invalid {
-    Invalid::new("/to/bad_rows", "a web server can't take the bad rows; copy the file to a folder, and load that")
+    Invalid::new("/to/bad_rows", "bad rows can't be written to a web server; copy the file to a directory, and load it from there")
 }
 
 /// Checks that exactly the ends with a table or a query are databases.
@@ -229,9 +229,9 @@ pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: 
                 }
                 continue;
             }
-            (Service::Database(_), false) if is_source => "this connection is a database; name a `table` or a `query`",
-            (Service::Database(_), false) => "this connection is a database; name its `table` (--into)",
-            (_, true) => "this connection has no tables; use one of the type postgres, mysql, mssql or sqlite",
+            (Service::Database(_), false) if is_source => "this connection is a database; specify a `table` or a `query`",
+            (Service::Database(_), false) => "this connection is a database; specify a `table` (--into)",
+            (_, true) => "this connection is not a database; use a postgres, mysql, mssql or sqlite connection",
             (Service::Http(_), _) if table.is_some_and(|table| table.bad_rows.is_some()) => {
                 return Err(no_place_for_bad_rows());
             }
@@ -247,7 +247,8 @@ fn export_to_files(from: &Field, to: &Field, path: &str) -> Parsed<Export> {
     let is_one_file = format::names_file(path).map_err(|detail| to.get("path").invalid(detail))?;
     let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
     if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
-        return Err(field.invalid("this makes several files, but the target is one; end its path with /"));
+        return Err(field.invalid("this setting produces multiple files, but the destination is a single file; end the \
+            destination path with /"));
     }
     export(from, is_one_file)
 }
@@ -255,10 +256,10 @@ fn export_to_files(from: &Field, to: &Field, path: &str) -> Parsed<Export> {
 fn export(from: &Field, is_one_file: bool) -> Parsed<Export> {
     from.only(&["connection", "path", "table", "query", "params", "split", "since"])?;
     if from.has("params") && !from.has("query") {
-        return Err(from.get("params").invalid("`params` are values for a `query`; add one, or remove them"));
+        return Err(from.get("params").invalid("`params` requires a `query`; add a query, or remove `params`"));
     }
     if from.has("table") && from.has("query") {
-        return Err(from.get("query").invalid("`table` and `query` exclude each other; remove one"));
+        return Err(from.get("query").invalid("`table` and `query` can't be used together; remove one"));
     }
     from.get("split").only(&["column", "parts"])?;
     from.get("since").only(&["column", "after", "lookback"])?;
@@ -293,7 +294,7 @@ fn load(to: &Field) -> Parsed<Load> {
     ])?;
     let replace = to.optional("replace", Field::flag)?.unwrap_or(false);
     if replace && to.has("upsert") {
-        return Err(to.get("upsert").invalid("`replace` and `upsert` exclude each other; remove one"));
+        return Err(to.get("upsert").invalid("`replace` and `upsert` can't be used together; remove one"));
     }
     Ok(Load {
         table: to.required("table", table)?,
@@ -307,7 +308,7 @@ fn load(to: &Field) -> Parsed<Load> {
 fn key(field: &Field) -> Parsed<Vec<String>> {
     let names = if field.value.is_array() { field.list(Field::identifier)? } else { vec![field.identifier()?] };
     if names.is_empty() {
-        return Err(field.invalid("the key has no column; name those of a primary key or a unique index"));
+        return Err(field.invalid("the key is empty; list the columns of a primary key or a unique index"));
     }
     Ok(names)
 }
@@ -319,7 +320,7 @@ fn columns(field: &Field) -> Parsed<BTreeMap<String, Option<String>>> {
 fn query(text: &str) -> Result<String, String> {
     let query = text.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
     if query.is_empty() || query.contains('\0') {
-        return Err("the query is empty or has a NUL character; give one SELECT statement".to_owned());
+        return Err("the query is empty or contains a NUL character; provide one SELECT statement".to_owned());
     }
     Ok(query.to_owned())
 }
@@ -330,7 +331,7 @@ fn table(field: &Field) -> Parsed<Vec<String>> {
         false => field.identifier()?.split('.').map(str::to_owned).collect(),
     };
     if !(1..=2).contains(&names.len()) || names.iter().any(String::is_empty) {
-        return Err(field.invalid("this names no table; write it like orders, sales.orders or [\"sales\", \"a.b\"]"));
+        return Err(field.invalid("this is not a valid table name; use a name like orders, sales.orders or [\"sales\", \"a.b\"]"));
     }
     Ok(names)
 }

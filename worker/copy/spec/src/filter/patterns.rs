@@ -45,12 +45,12 @@ impl Patterns {
 fn globs(text: &str) -> Result<Vec<String>, String> {
     let core = text.trim_matches('/');
     if core.is_empty() || text.len() > 1_000 || text.matches('{').count() > 20 {
-        return Err("the pattern is empty or too long; write it like **/*.csv".to_owned());
+        return Err("the pattern is empty or too long; use a pattern like **/*.csv".to_owned());
     }
     let start = if text.trim_end_matches('/').contains('/') { "" } else { "**/" };
     let ends: &[&str] = if text.ends_with('/') { &["/**"] } else { &["", "/**"] };
     let globs: Vec<String> = ends.iter().map(|end| [start, core, end].concat()).collect();
-    check_syntax(&globs[0]).map_err(|why| format!("{text:?} is not a pattern ({why}); write it like **/*.csv"))?;
+    check_syntax(&globs[0]).map_err(|why| format!("{text:?} is not a valid pattern ({why}); use a pattern like **/*.csv"))?;
     Ok(globs)
 }
 
@@ -62,11 +62,11 @@ fn check_syntax(glob: &str) -> Result<(), &'static str> {
             '\\' => _ = chars.next().ok_or("it ends with `\\`")?,
             '[' => skip_class(&mut chars)?,
             '{' => open_braces += 1,
-            '}' => open_braces = open_braces.checked_sub(1).ok_or("a `}` has no `{`")?,
+            '}' => open_braces = open_braces.checked_sub(1).ok_or("unmatched `}`")?,
             _ => {}
         }
     }
-    if open_braces == 0 { Ok(()) } else { Err("a `{` has no `}`") }
+    if open_braces == 0 { Ok(()) } else { Err("unmatched `{`") }
 }
 
 /// Reads the rest of a class such as `[!a-z]`. As its first member, `]` and `-` stand for themselves.
@@ -74,10 +74,10 @@ fn skip_class(chars: &mut Chars<'_>) -> Result<(), &'static str> {
     *chars = chars.as_str().strip_prefix(['!', '^']).unwrap_or(chars.as_str()).chars();
     let (mut last, mut is_range) = (None, false);
     loop {
-        let c = chars.next().ok_or("a `[` has no `]`")?;
+        let c = chars.next().ok_or("unmatched `[`")?;
         match c {
             ']' if last.is_some() => return Ok(()),
-            _ if is_range && last > Some(c) => return Err("a range ends before it begins"),
+            _ if is_range && last > Some(c) => return Err("a character range is reversed"),
             _ if is_range => is_range = false,
             '-' if last.is_some() => is_range = true,
             '[' if skip_named_class(chars) => last = Some('\0'),

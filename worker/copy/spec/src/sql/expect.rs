@@ -5,7 +5,7 @@ use crate::json::{Field, Parsed};
 use serde_json::Value;
 use std::cmp::Ordering;
 
-const FORMS: &str = "write it like {rows: 0}, {changed: {min: 1}}, {COLUMN: {min: 1, max: 9}} or true";
+const FORMS: &str = "use {rows: 0}, {changed: {min: 1}}, {COLUMN: {min: 1, max: 9}} or true";
 
 /// What a result must be like.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ impl Bound {
         field.only(&["min", "max"])?;
         let limits = field.object()?;
         if limits.is_empty() || limits.values().any(|limit| !limit.is_number() && !limit.is_string()) {
-            return Err(field.invalid("needs `min` or `max`, each a number or a text"));
+            return Err(field.invalid("requires `min` or `max`, and each must be a number or a string"));
         }
         Ok(limits
             .get("min")
@@ -88,7 +88,7 @@ impl Expect {
             Value::Bool(true) => return Ok(Self(vec![Check::AllTrue])),
             Value::String(word) if word == "empty" => return Ok(Self(vec![Check::Rows(Bound::Exactly(0.into()))])),
             Value::Object(members) if !members.is_empty() => members.keys(),
-            _ => return Err(field.invalid(format!("this is no check; {FORMS}"))),
+            _ => return Err(field.invalid(format!("this is not a valid check; {FORMS}"))),
         };
 
         let mut checks = Vec::new();
@@ -121,16 +121,17 @@ impl Expect {
             result.rows.first().is_some_and(|row| row.0.iter().any(|(key, _)| key.eq_ignore_ascii_case(name)))
         };
         let unclear =
-            |name: &str| Err(format!("`{name}` is both a count and a column, so give the column another name"));
+            |name: &str| Err(format!("`{name}` is ambiguous because it is both a built-in count and a column name; rename \
+                the column"));
 
         self.0.iter().try_for_each(|check| match check {
             Check::Rows(_) if has_column("rows") => unclear("rows"),
             Check::Changed(_) if has_column("changed") => unclear("changed"),
             Check::Rows(bound) => bound.check("the number of rows", &result.rows.len().into()),
             Check::Changed(bound) => bound.check("the number of changed rows", &result.changed.into()),
-            _ if result.rows.is_empty() => Err("there is no row".to_owned()),
+            _ if result.rows.is_empty() => Err("the query returned no rows".to_owned()),
             Check::Column(name, bound) => result.rows.iter().try_for_each(|row| {
-                let value = row.get(name).ok_or_else(|| format!("there is no column `{name:.80}`"))?;
+                let value = row.get(name).ok_or_else(|| format!("the result has no column `{name:.80}`"))?;
                 bound.check(&format!("`{name:.80}`"), value)
             }),
             Check::AllTrue => {

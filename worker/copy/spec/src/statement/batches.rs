@@ -49,7 +49,7 @@ pub(super) fn length_of_first(tokens: &[Token<'_>]) -> Result<usize, String> {
             None => return Ok(at),
             // The server would take this `GO` for an alias, and join the two batches.
             Some(next) if next.is(";") || next.text.parse::<u64>().is_ok() => {
-                return Err(format!("GO must stand alone in line {line}; remove the `{}` after it", next.text));
+                return Err(format!("GO must be the only thing on line {line}; remove the `{}` after it", next.text));
             }
             Some(_) => {}
         }

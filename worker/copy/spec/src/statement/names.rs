@@ -14,7 +14,7 @@ pub const CLOSE: char = '}';
 pub fn check_part(value: &str) -> Result<(), &'static str> {
     let is_safe = |c: char| c.is_alphanumeric() || " _-.$#@%&+,()/".contains(c);
     if value.is_empty() || !value.chars().all(is_safe) {
-        return Err("is no name of a table or a column; give the name without quotes or brackets");
+        return Err("is not a valid table or column name; use the name without quotes or brackets");
     }
     Ok(())
 }

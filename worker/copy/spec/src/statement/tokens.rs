@@ -36,7 +36,7 @@ pub(super) fn all(sql: &str, dialect: Dialect) -> Result<Vec<Token<'_>>, String>
 
     while !rest.is_empty() {
         let (kind, length) = next(rest, tokens.last(), dialect)
-            .ok_or_else(|| format!("a quote or a comment in line {line} has no end; close it"))?;
+            .ok_or_else(|| format!("unterminated quote or comment on line {line}"))?;
         let (text, after) = rest.split_at(length);
         tokens.push(Token { kind, text, line });
         line += text.matches('\n').count();

@@ -117,5 +117,5 @@ impl Remote {
 }
 
 fn broken_off() -> Error {
-    Kind::Damaged.because("the upload broke off, and the server can't continue it; check the network")
+    Kind::Damaged.because("the upload was interrupted, and the server can't resume it; check the network")
 }

@@ -29,10 +29,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tiberius::QueryItem;
 use types::{Definition, SqlType};
 
-const NO_SNAPSHOTS: &str = "the database has no snapshots, so a row that changed during the export may be missing or \
-    doubled; let an administrator run ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION ON";
-const SNAPSHOT_REJECTED: &str = "the source includes another database without snapshots, a linked server or a \
-    memory-optimized table, so it was read without a snapshot; a row that changed during the export may be missing or doubled";
+const NO_SNAPSHOTS: &str = "snapshot isolation is off for this database, so rows that changed during the export may be \
+    missing or duplicated; ask a database administrator to run ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION ON";
+const SNAPSHOT_REJECTED: &str = "the source includes a linked server, a memory-optimized table or another database without \
+    snapshot isolation, so it was read without a snapshot; rows that changed during the export may be missing or \
+    duplicated";
 
 pub(super) struct Mssql {
     client: Client,
@@ -106,10 +107,10 @@ fn read_result(
     let mut row = Row::default();
     client.query_aloud(query, &[], |item| match item {
         QueryItem::Metadata(result) if result.result_index() > 0 => {
-            Err(Error::Fatal("the query has several results; give exactly one SELECT statement".to_owned()))
+            Err(Error::Fatal("the query returns multiple result sets; use exactly one SELECT statement".to_owned()))
         }
         QueryItem::Metadata(result) if result.columns().len() != columns.len() => {
-            Err(Error::Failed("the columns have changed during the export; retry the job".to_owned()))
+            Err(Error::Failed("the columns changed during the export; retry the job".to_owned()))
         }
         QueryItem::Metadata(_) => Ok(()),
         QueryItem::Row(sent) => {
@@ -200,8 +201,8 @@ impl Session for Mssql {
             self.values("SELECT CAST(DATABASEPROPERTYEX(DB_NAME(), 'Updateability') AS nvarchar(20))")?;
         if updateability == [Some("READ_ONLY".to_owned())] {
             return Err(Error::Fatal(
-                "a read-only replica does not know which row versions are still uncommitted, so the cursor could pass \
-                 over rows; connect to the primary, or use a column of times with `lookback`"
+                "a read-only replica does not know which row versions are still uncommitted, so the cursor could skip \
+                 rows; connect to the primary, or use a timestamp column with `lookback`"
                     .to_owned(),
             ));
         }

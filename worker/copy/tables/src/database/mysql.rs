@@ -79,7 +79,7 @@ impl Mysql {
             messages::tell(&format!("{level} (Code {code})"), &String::from_utf8_lossy(message));
         }
         if count > found.len() {
-            messages::tell("warning", &format!("the server has kept only {} of {count} warnings", found.len()));
+            messages::tell("warning", &format!("the server kept only {} of {count} warnings", found.len()));
         }
     }
 
@@ -160,7 +160,8 @@ impl Session for Mysql {
         let query = "SELECT engine FROM information_schema.tables JOIN information_schema.engines USING (engine) \
             WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND transactions <> 'YES'";
         if let Some(engine) = self.about::<String>(table, query)?.first() {
-            return Err(Error::Fatal(format!("the table's engine {engine} has no transactions; change it to InnoDB")));
+            return Err(Error::Fatal(format!("the table's storage engine, {engine}, doesn't support transactions; change it \
+                to InnoDB")));
         }
         let (all, definitions) = (self.all_of(table)?, self.definitions(table)?);
         let mut columns = self.describe(&format!("SELECT {all} FROM {}", self.quote_table(table)))?;
@@ -277,7 +278,7 @@ impl Session for Mysql {
         sql.extend(target.updated.iter().map(|name| format!(", {name} = VALUES({name})")));
         match self.driver.run(self.connection.query_drop(sql)) {
             Err(mysql_async::Error::Server(error)) if error.code == SUBQUERY_HAS_MANY_ROWS => {
-                Err(Error::BadRow("a row with another key has one of its unique values".to_owned()))
+                Err(Error::BadRow("a unique value in this row is already used by a row with a different key".to_owned()))
             }
             Err(error) => Err(error.into()),
             Ok(()) => {

@@ -23,7 +23,7 @@ impl Driver {
 
     pub(super) fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Result<T> {
         self.run(async { tokio::time::timeout(time, work).await })
-            .map_err(|_| Error::of_network(&format!("it gave no answer in {time:?}")))
+            .map_err(|_| Error::of_network(&format!("the server didn't respond within {time:?}")))
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn authorities(server: &DatabaseServer) -> Result<Vec<CertificateDer<
     };
     all.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
     if all.is_empty() {
-        return Err(Error::Fatal("there is no valid certificate authority; put the server's into `ca`".to_owned()));
+        return Err(Error::Fatal("no valid CA certificate was found; set `ca` to the server's CA certificate".to_owned()));
     }
     Ok(all)
 }

@@ -184,7 +184,7 @@ impl Session for Postgres {
         self.check_table_name(table)?;
         if self.texts(&format!("SELECT row_security_active({})::text", self.class(table)))? == ["true"] {
             return Err(Error::Fatal(
-                "row-level security can hide rows of this table; use a user with BYPASSRLS, or export the visible \
+                "row-level security may hide rows in this table; connect as a user with BYPASSRLS, or export the visible \
                  rows with a `query`"
                     .to_owned(),
             ));

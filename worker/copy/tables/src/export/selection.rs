@@ -63,10 +63,10 @@ impl Since<'_> {
         Moment::parse(highest)?;
         if highest.len() == "2026-12-31".len() {
             let open_day = civil(self.now - BEHIND_MAX)?.0.date().to_string();
-            let why = "the column has only dates, so the rows of a day wait until it has ended in all time zones";
+            let why = "the column contains only dates, so a day's rows aren't copied until that day has ended in all time zones";
             return (highest >= open_day.as_str()).then_some((open_day, why));
         }
-        let why = "rows with a time in the future wait until it has come; correct them if it is wrong";
+        let why = "rows with a future timestamp aren't copied until that time; correct the timestamps if they are wrong";
         self.is_future(highest).then_some((civil(self.now + AHEAD_MAX)?.to_string(), why))
     }
 }
@@ -105,7 +105,7 @@ impl Selection {
         };
         let columns = session.describe(&whole)?;
         if columns.is_empty() {
-            return Err(Error::Fatal("the query returns no columns; give one SELECT statement".to_owned()));
+            return Err(Error::Fatal("the query returns no columns; use a single SELECT statement".to_owned()));
         }
         row::check_unique(&columns)?;
         if let Some(query) = session.with_instants_in_utc(&whole, &columns)? {
@@ -136,8 +136,7 @@ impl Selection {
             return Ok((session.quote(name), kind.clone()));
         }
         Err(Error::Fatal(format!(
-            "the column {name:?} does not work for `split` or `since`; use one with integers, decimals, \
-             dates or timestamps"
+            "the column {name:?} can't be used for `split` or `since`; use an integer, decimal, date or timestamp column"
         )))
     }
 
@@ -164,16 +163,17 @@ impl Selection {
         let literal = |text: &str| {
             spelling.literal(text, &kind).ok_or_else(|| {
                 Error::Fatal(format!(
-                    "\"{text:.60}\" can't be the high-water mark of the column {name:?}; correct `since.after` or the cursor, or \
-                     leave out that row with a query"
+                    "\"{text:.60}\" is not a valid high-water mark for the column {name:?}; correct `since.after` or the \
+                     cursor, or exclude that row with a query"
                 ))
             })
         };
         if let Some(after) = after {
             if since.is_future(after) {
                 return Err(Error::Fatal(format!(
-                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; give the highest \
-                     right value that was copied to `relais cursors set`, or to `since.after` if this is the first run"
+                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; set it to the \
+                     highest valid value copied so far, using `relais cursors set` (or `since.after` if this is the first \
+                     run)"
                 )));
             }
             let mark = literal(after)?;
@@ -181,8 +181,8 @@ impl Selection {
                 && self.highest(session, &column, None)?.is_some()
             {
                 tally.warn(
-                    "all rows are below the high-water mark, so new ones may be missed; if the values have begun again, \
-                     reset the cursor with `relais cursors reset`",
+                    "all rows are below the high-water mark, so new rows may be missed; if the column's values were reset, \
+                     reset the cursor too with `relais cursors reset`",
                 );
             }
             self.conditions.push(format!("{column} > {mark}"));
@@ -269,13 +269,13 @@ impl Selection {
 /// Returns the value that lies so far below a mark. It is spelt like the mark, because SQLite compares times as text.
 fn look_back(mark: &str, lookback: Lookback) -> Result<String> {
     let (lower, advice) = match lookback {
-        Lookback::Seconds(seconds) => (earlier(mark, seconds), "no time; give a number of values, like 1000"),
+        Lookback::Seconds(seconds) => (earlier(mark, seconds), "not a date or timestamp; use a number of values, like 1000"),
         Lookback::Values(count) => {
             let lower = mark.parse::<i128>().ok().map(|number| number.saturating_sub(count.into()).to_string());
-            (lower, "no whole number; for a column of times, give a duration like 10m")
+            (lower, "not a whole number; for a timestamp column, use a duration like 10m")
         }
     };
-    lower.ok_or_else(|| Error::Fatal(format!("`lookback` does not fit the column, since \"{mark:.60}\" is {advice}")))
+    lower.ok_or_else(|| Error::Fatal(format!("`lookback` doesn't match the column's type, because \"{mark:.60}\" is {advice}")))
 }
 
 fn earlier(time: &str, seconds: u32) -> Option<String> {

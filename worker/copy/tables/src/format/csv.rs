@@ -106,7 +106,7 @@ impl CsvReader {
     fn record(&mut self, row: &mut Row) -> Result<Option<u64>> {
         row.clear();
         let line = self.lines.number + 1;
-        let unclosed = || Error::Fatal(format!("a quote in line {line} is not closed within 16 MiB; correct the file"));
+        let unclosed = || Error::Fatal(format!("a quote on line {line} is not closed within 16 MiB; correct the file"));
         let Some(mut rest) = self.lines.read()? else { return Ok(None) };
         loop {
             let is_quoted = rest.starts_with('"');
@@ -133,7 +133,7 @@ impl CsvReader {
                 plain => row.push(plain),
             }
             if row.memory() > ROW_MAX {
-                return Err(Error::Fatal(format!("the row in line {line} is larger than 16 MiB; check the file")));
+                return Err(Error::Fatal(format!("the row on line {line} is larger than 16 MiB; check the file")));
             }
             let Some((_, after)) = split else { return Ok(Some(line)) };
             rest = after;
@@ -160,7 +160,8 @@ impl Reader for CsvReader {
             } else if found == expected + self.unnamed {
                 row.problem = Some(format!("the row has a value in field {filled}, which has no name in the header"));
             } else {
-                row.problem = Some(format!("the row has {found} fields between {:?}, not {expected}", self.delimiter));
+                row.problem = Some(format!("the row has {found} fields separated by {:?}, but should have \
+                    {expected}", self.delimiter));
             }
             return Ok(Some(line));
         }

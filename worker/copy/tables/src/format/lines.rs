@@ -34,7 +34,7 @@ pub(super) struct Lines {
 fn unreadable(error: io::Error) -> Error {
     match error.raw_os_error() {
         Some(_) => error.into(),
-        None => Error::Fatal(format!("the compressed file is damaged or cut off ({error}); check that it is whole")),
+        None => Error::Fatal(format!("the compressed file is corrupt or truncated ({error}); check that it is complete")),
     }
 }
 
@@ -47,7 +47,7 @@ impl Lines {
         let (mut content, mut head) = (unpack(file)?, Vec::new());
         content.by_ref().take(5).read_to_end(&mut head).map_err(unreadable)?;
         let problem = match head[..] {
-            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => "is compressed twice; unpack it once",
+            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => "is compressed twice; decompress it once before loading it",
             [b'B', b'Z', b'h', b'1'..=b'9', b'1'] | [0xfd, b'7', b'z', b'X', b'Z'] => {
                 "is compressed with bzip2 or xz; use gzip or zstd"
             }
@@ -98,13 +98,13 @@ impl Lines {
         let line = self.number + 1;
         if self.rest == Rest::Malformed {
             return Err(Error::Fatal(format!(
-                "line {line} is not valid {}; set `format.encoding` to that of the file, such as windows-1252",
+                "line {line} is not valid {}; set `format.encoding` to the file's encoding, such as windows-1252",
                 self.decoder.encoding().name()
             )));
         }
         self.text.drain(..std::mem::take(&mut self.start));
         if self.text.len() > ROW_MAX {
-            return Err(Error::Fatal(format!("line {line} is longer than 16 MiB; check the format of the file")));
+            return Err(Error::Fatal(format!("line {line} is longer than 16 MiB; check the file's format")));
         }
         let mut bytes = vec![0; CHUNK];
         let length = self.content.read(&mut bytes).map_err(unreadable)?;

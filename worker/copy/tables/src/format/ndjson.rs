@@ -91,7 +91,8 @@ fn push_json(string: &str, row: &mut Row) -> serde_json::Result<()> {
         Ok(_) => {
             row.push(string);
             row.blame(
-                "could be a JSON string or the value that it spells (write it without quotes, or encode it twice)",
+                "is ambiguous: it could be a JSON string or the JSON value inside that string (write it without quotes, or \
+                 encode it twice)",
             );
         }
         Err(_) => row.push(string),
@@ -114,7 +115,7 @@ impl Reader for NdjsonReader {
                 row.clear();
                 row.push(line);
                 row.problem =
-                    Some(format!("the line is not one JSON object (see character {})", error.column().max(1)));
+                    Some(format!("the line is not a single JSON object (see character {})", error.column().max(1)));
             }
             return Ok(Some(self.lines.number));
         }

@@ -16,15 +16,16 @@ use sheet::{Line, Sheet};
 use std::collections::BTreeSet;
 use std::fs::File;
 
-const MERGED_CELLS: &str = "the sheet has merged cells, of which only the first has the value; unmerge and fill them";
-const TOTALS_LEFT_OUT: &str = "the totals row of an Excel table was left out";
-const TOTALS_LOADED: &str = "a row that adds up a column was loaded like the others; remove it if it is a total";
+const MERGED_CELLS: &str = "the sheet contains merged cells, and only the first cell of each has a value; unmerge them and \
+    fill in the rest";
+const TOTALS_LEFT_OUT: &str = "the totals row of an Excel table was skipped";
+const TOTALS_LOADED: &str = "a row that sums a column was loaded as data; remove it if it is a totals row";
 const TABLES_UNREADABLE: &str =
     "the definitions of the workbook's tables can't be read, so a totals row may have been loaded as data";
 const PADDING_UNKNOWN: &str = "numbers with a conditional format were loaded without the leading zeros that Excel may show; \
     use a plain format like 00000, or store them as text";
-const ONLY_ZEROS: &str = "each formula has the saved result 0, so the workbook may never have been calculated; open it in \
-    Excel, and save it";
+const ONLY_ZEROS: &str = "every formula has a saved result of 0, so the workbook may never have been calculated; open it \
+    in Excel and save it";
 
 struct XlsxReader {
     sheet: Sheet,

@@ -14,7 +14,7 @@ use std::str::FromStr;
 type Fit = std::result::Result<bool, &'static str>;
 
 const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
-const NO_DATE: &str = "is not a date like 2026-12-31 (for another form, set `format.date`)";
+const NO_DATE: &str = "is not a date like 2026-12-31 (for other formats, set `format.date`)";
 const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a date; \
     for a date like 20261231, set `format.date`; `allow_inexact` stores the number)";
 
@@ -37,7 +37,7 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             continue;
         };
         if keeps_zeros && kind.is_number() && Number::parse(text.trim()).is_some_and(|it| it.has_leading_zero()) {
-            return Err(Error::bad_value(name, text, "would lose its leading zeros (make it a column of text)"));
+            return Err(Error::bad_value(name, text, "would lose its leading zeros (use a text column)"));
         }
         if *kind == Type::Guarded(Guard::DateText)
             && !spec.allow_inexact
@@ -47,7 +47,7 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             return Err(Error::bad_value(name, text, STRAY_NUMBER));
         }
         let fit = match spec.format.decimal_comma && kind.is_number() {
-            true if text.contains('.') => Err("has a point, but `format.decimal` is a comma"),
+            true if text.contains('.') => Err("contains a decimal point, but `format.decimal` is a comma"),
             true => value(&text.replace(',', "."), kind, out),
             false => match spec.format.date.as_deref().filter(|_| is_date(kind) && !text.trim().is_empty()) {
                 Some(pattern) => date(text.trim(), pattern, kind, out),
@@ -55,7 +55,7 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             },
         };
         if !fit.map_err(|problem| Error::bad_value(name, text, problem))? && !spec.allow_inexact {
-            return Err(Error::bad_value(name, text, "can't be stored exactly (`allow_inexact` accepts that)"));
+            return Err(Error::bad_value(name, text, "can't be stored exactly (set `allow_inexact` to accept the loss)"));
         }
     }
     Ok(())
@@ -111,7 +111,8 @@ fn guarded(whole: &str, guard: &Guard, out: &mut Row) -> Fit {
         return if is_wrong { Err(NO_DATE) } else { Ok(true) };
     };
     match guard {
-        Guard::Choice(definition) if !definition.contains(&format!("'{text}'")) => Err("is not one of its values"),
+        Guard::Choice(definition) if !definition.contains(&format!("'{text}'")) => Err("is not one of the column's allowed \
+            values"),
         Guard::TextOrNumber => {
             let is_whole = whole.parse::<i64>().is_ok_and(|value| value.to_string() == whole);
             Ok(is_whole || whole.parse::<f64>().is_ok_and(|value| format!("{value:?}") == whole))
@@ -130,7 +131,7 @@ fn on_clock(text: &str, clock: Clock, out: &mut Row) -> Fit {
         Clock::Minutes => value(text, &local(0), out)? && moment.seconds % 60 == 0,
         Clock::ThreeHundredths => value(text, &local(3), out)? && matches!(moment.nanos / 1_000_000 % 10, 0 | 3 | 7),
         Clock::WithOffset { digits } => {
-            out.push(&moment.with_offset().ok_or("is not in the years 1 to 9999")?);
+            out.push(&moment.with_offset().ok_or("is outside the years 1 to 9999")?);
             moment.nanos % 10_u32.pow(9 - digits) == 0
         }
     })
@@ -181,8 +182,8 @@ fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
         }
         Type::Timestamp { digits, has_zone } => {
             let moment = Moment::parse(text)
-                .ok_or("is not a timestamp like 2026-12-31 23:59:59 (for another form, set `format.date`)")?;
-            out.push_display(moment.civil().ok_or("is not in the years 1 to 9999")?);
+                .ok_or("is not a timestamp like 2026-12-31 23:59:59 (for other formats, set `format.date`)")?;
+            out.push_display(moment.civil().ok_or("is outside the years 1 to 9999")?);
             return Ok(moment.nanos % 10_u32.pow(9 - digits) == 0 && (has_zone || moment.offset == 0));
         }
     }

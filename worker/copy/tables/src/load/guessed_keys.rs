@@ -19,15 +19,16 @@ pub(super) fn keep_apart(columns: &mut [Column], key: &[String]) -> Result<()> {
 /// Checks a value of the key against the type that was guessed from an earlier file.
 pub(super) fn check(column: &Column, text: &str, tally: &Tally) -> Result<()> {
     if column.kind == Type::Int64 && !text.parse::<i64>().is_ok_and(|number| number.to_string() == text) {
-        let problem = "could replace the row of another key with the same number (make it a column of text, or set \
-            `allow_inexact`)";
+        let problem = "could overwrite a row whose key is written differently but has the same numeric value (use a text \
+            column, or set `allow_inexact`)";
         return Err(Error::bad_value(&column.name, text, problem));
     }
 
     // A person may have chosen this type, but so did the versions before 0.7.0.
     if column.kind.is_number() && text.contains(['.', ',']) && text.ends_with('0') {
         tally.warn(
-            "the key is a number, so values like 1.1 and 1.10 are one key; if they differ, make it a column of text",
+            "the key column is numeric, so values like 1.1 and 1.10 count as the same key; if they should be distinct, use \
+             a text column",
         );
     }
     Ok(())

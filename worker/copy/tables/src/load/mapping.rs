@@ -75,7 +75,7 @@ impl Mapping {
             loaded.map(|column| Column { name: self.in_table(column).clone(), kind: column.kind.clone() }).collect();
         row::check_unique(&columns)?;
         if columns.is_empty() && !of_file.is_empty() {
-            return Err(Error::Fatal("all columns of the file are left out or generated; check `columns`".to_owned()));
+            return Err(Error::Fatal("all of the file's columns are excluded or generated; check `columns`".to_owned()));
         }
         let is_missing = |name: &&String| !columns.is_empty() && columns.iter().all(|column| column.name != **name);
         if let Some(name) = self.key.iter().find(is_missing) {
@@ -95,7 +95,7 @@ impl Mapping {
     pub(super) fn check_key(&self, target: &Target, row: &Row) -> Result<()> {
         let mut values = target.columns.iter().zip(row.values());
         match values.find(|(column, value)| value.is_none() && self.key.contains(&column.name)) {
-            Some((column, _)) => Err(Error::BadRow(format!("the column {:?} of the key is empty", column.name))),
+            Some((column, _)) => Err(Error::BadRow(format!("the key column {:?} is empty", column.name))),
             None => Ok(()),
         }
     }

@@ -83,7 +83,7 @@ impl NewTable {
             let Some(name) = changed.map_or(Some(name), |(_, new)| new.clone()) else { continue };
             let problem = match kind {
                 _ if name.is_empty() => "a column has no name; give it one in the header".to_owned(),
-                Type::Unknown => format!("the column {name:?} has an unsupported type; leave it out with `columns`"),
+                Type::Unknown => format!("the column {name:?} has an unsupported type; exclude it with `columns`"),
                 _ => {
                     columns.push(Column { name, kind });
                     continue;

@@ -65,7 +65,7 @@ impl Receipt {
         session.execute("ROLLBACK")?;
         match self.find(session, key)? {
             Some(counts) => Ok(Some(counts)),
-            None => Err(Error::Fatal(format!("{refusal}; give {table} the columns {COLUMNS}"))),
+            None => Err(Error::Fatal(format!("{refusal}; make sure that {table} has the columns {COLUMNS}"))),
         }
     }
 
@@ -83,8 +83,8 @@ impl Receipt {
         let (rows, _) = counts;
         if rows > 0 && self.is_target_empty(session)? {
             return Err(Error::Fatal(format!(
-                "an earlier attempt has loaded {rows} rows, but {} was emptied since; if they were used, mark the step as \
-                 done, or else load them again by a retry after `{delete}`",
+                "an earlier attempt loaded {rows} rows, but {} has since been emptied; if the rows were already processed, \
+                 mark the step as done; otherwise run `{delete}` and retry to load them again",
                 self.target
             )));
         }
@@ -106,7 +106,8 @@ impl Receipt {
         match numbers[..] {
             [] => Ok(None),
             [Some(good), Some(bad)] => Ok(Some((good, bad))),
-            _ => Err(Error::Fatal(format!("the receipt {job} can't be read; give {table} the columns {COLUMNS}"))),
+            _ => Err(Error::Fatal(format!("the load record {job} can't be read; make sure that {table} has the columns \
+                {COLUMNS}"))),
         }
     }
 

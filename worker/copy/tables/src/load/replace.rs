@@ -8,8 +8,8 @@ use crate::tally::Tally;
 pub(super) fn check(session: &mut dyn Session, table: &[String], tally: &Tally) -> Result<()> {
     if let Some(key) = session.cascades(table)?.first() {
         return Err(Error::Fatal(format!(
-            "`replace` would delete or change rows of another table through the foreign key {key}; update the rows \
-             with `upsert` (--upsert KEY)"
+            "`replace` would delete or change rows in another table through the foreign key {key}; update the rows with \
+             `upsert` (--upsert KEY) instead"
         )));
     }
 
@@ -17,12 +17,12 @@ pub(super) fn check(session: &mut dyn Session, table: &[String], tally: &Tally) 
         Heirs::None => {}
         Heirs::Separate => {
             tally
-                .warn("other tables inherit from this one; their rows stay, and a query without ONLY still shows them");
+                .warn("other tables inherit from this one; their rows are kept, and still appear in queries without ONLY");
         }
         Heirs::BehindTrigger(trigger) => {
             return Err(Error::Fatal(format!(
-                "`replace` keeps the rows of the tables that inherit from this one, and the trigger {trigger} may add \
-                 the new rows to them; replace each of those tables by itself, or empty them and load without `replace`"
+                "`replace` doesn't empty tables that inherit from this one, and the trigger {trigger} may add the new rows \
+                 to them; replace each of those tables separately, or empty them and load without `replace`"
             )));
         }
     }

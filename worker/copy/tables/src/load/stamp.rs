@@ -55,12 +55,13 @@ impl StampCheck {
             let quoted_table = session.quote_table(table);
             let cause = match found {
                 Some(loads) if loads < expected.loads => {
-                    Some("this database lacks its latest loads, as after a restore")
+                    Some("this database is missing the cursor's latest loads, possibly after a restore")
                 }
-                None if expected.database != self.next.database => Some("it has fed another database so far"),
+                None if expected.database != self.next.database => Some("the cursor was previously used with a different \
+                    database"),
                 // At the same address, somebody has only pruned the receipts or recreated a staging database.
                 None if job.commit == Commit::Step && !session.has_rows(&quoted_table)? => {
-                    Some("this database lacks all its earlier loads")
+                    Some("this database is missing all of the cursor's earlier loads")
                 }
                 _ => None,
             };
@@ -75,15 +76,15 @@ impl StampCheck {
 
     fn mismatch(&self, cause: &str, job: &LoadJob) -> Error {
         let value = if job.is_incremental {
-            "TIME` with the modification time of the oldest file that it lacks"
+            "TIME` with the modification time of the oldest missing file"
         } else {
-            "VALUE` with the highest value that it has"
+            "VALUE` with the highest value in the destination"
         };
         let name = &self.cursor_name;
         Error::Fatal(format!(
-            "the cursor `{name}` would skip data that this destination doesn't have, because {cause}. To load everything, run \
-             `relais cursors reset {name}`. To load only what is missing, run `relais cursors set {name} {value}. \
-             To feed both databases, give each its own cursor"
+            "the cursor `{name}` would skip data that this destination doesn't have, because {cause}. To load everything, \
+             run `relais cursors reset {name}`. To load only what is missing, run `relais cursors set {name} {value}. To \
+             load into both databases, give each its own cursor"
         ))
     }
 }

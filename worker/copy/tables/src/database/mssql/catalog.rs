@@ -28,7 +28,7 @@ impl Facts {
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<T> {
         let number = self.text(name).and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Error::Fatal(format!("the server names no {name} for a column; cast it in a query")))
+        number.ok_or_else(|| Error::Fatal(format!("the server didn't report a column's {name}; cast the column in a query")))
     }
 
     fn definition(&self, position: usize) -> Result<Definition> {
@@ -82,7 +82,7 @@ pub(super) fn hidden_data(client: &mut Client, table: &str, columns: &[Definitio
     if columns.iter().any(|column| column.is_masked)
         && client.number::<u8>("SELECT HAS_PERMS_BY_NAME(QUOTENAME(DB_NAME()), 'DATABASE', 'UNMASK')")? == 0
     {
-        warnings.push("the table has masked columns, so the export may have masks in place of values; grant UNMASK");
+        warnings.push("the table has masked columns, so the export may contain masked values; grant the UNMASK permission");
     }
 
     let filters = "IF OBJECT_ID('sys.security_predicates') IS NOT NULL \
@@ -90,7 +90,7 @@ pub(super) fn hidden_data(client: &mut Client, table: &str, columns: &[Definitio
         WHERE f.target_object_id = OBJECT_ID(@P1) AND f.predicate_type = 0 AND p.is_enabled = 1";
     if !client.rows(filters, &[&table])?.is_empty() {
         warnings
-            .push("row-level security filters this table, so rows may be missing; if that is meant, export a query");
+            .push("row-level security filters this table, so rows may be missing; if that is intended, export a query instead");
     }
     Ok(warnings)
 }
@@ -107,8 +107,8 @@ pub(super) fn cascades(client: &mut Client, table: &str) -> Result<Vec<String>> 
         AND HAS_PERMS_BY_NAME(QUOTENAME(DB_NAME()), 'DATABASE', 'VIEW DEFINITION') = 0)";
     if keys.is_empty() && !client.rows(may_hide_keys, &[&table])?.is_empty() {
         return Err(Error::Fatal(
-            "`replace` can't tell whether a foreign key would delete rows of another table; name a table and no view or \
-             synonym, and grant the user VIEW DEFINITION on the database"
+            "`replace` can't tell whether a foreign key would delete rows in another table; specify a table rather than a \
+             view or synonym, and grant the user VIEW DEFINITION on the database"
                 .to_owned(),
         ));
     }

@@ -73,7 +73,7 @@ impl Client {
                 Err(error) => return Err(errors::of_login(error)),
             }
         }
-        Err(Error::of_network("the server redirects again and again"))
+        Err(Error::of_network("the server redirected too many times"))
     }
 
     fn prepare(mut self) -> Result<Self> {
@@ -160,7 +160,7 @@ impl Client {
 
     pub(super) fn number<T: std::str::FromStr>(&mut self, query: &str) -> Result<T> {
         let number = self.values(query, &[])?.pop().flatten().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Error::Fatal(format!("the server gave no number for `{query}`")))
+        number.ok_or_else(|| Error::Fatal(format!("the server didn't return a number for `{query}`")))
     }
 
     /// Fills all columns of a table.

@@ -13,8 +13,9 @@ use serde_json::{Map, Value};
 use tiberius::ColumnData;
 use tiberius::time::{Date, DateTime2, Time};
 
-pub(super) const AMBIGUOUS_LITERAL: &str = "the query contains a date like '2026-03-04', which this login's language reads \
-    as 3 April if the column is a datetime; write CAST('2026-03-04' AS date), or pass the date in `params`";
+pub(super) const AMBIGUOUS_LITERAL: &str = "the query contains a date like '2026-03-04', which this login's language \
+    setting interprets as 3 April if the column is a datetime; use CAST('2026-03-04' AS date), or pass the date in \
+    `params`";
 
 const DATE_LENGTH: usize = "2026-03-04".len();
 const DIGITS_MAX: u8 = 7;

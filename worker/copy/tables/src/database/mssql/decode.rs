@@ -17,7 +17,7 @@ pub(super) const ALTERED_TEXT: &str = "some text contains U+FFFD, which may repl
 /// Names a column that has no name by its position, from 1.
 pub(super) fn column_name(sent: &str, position: usize) -> Result<String> {
     if sent.starts_with("JSON_F52E2B61-") || sent.starts_with("XML_F52E2B61-") {
-        let why = "the server cuts the text of FOR JSON and FOR XML into several rows; write SELECT (… FOR JSON PATH) AS text";
+        let why = "the server splits FOR JSON and FOR XML output across multiple rows; use SELECT (… FOR JSON PATH) AS text";
         return Err(Error::Fatal(why.to_owned()));
     }
     Ok(if sent.is_empty() { format!("column{position}") } else { sent.to_owned() })
@@ -109,7 +109,7 @@ fn push_time(time: Option<impl std::fmt::Display>, row: &mut Row) {
         Some(time) => row.push_display(time),
         None => {
             row.push_null();
-            row.blame("is not in the years 1 to 9999");
+            row.blame("is outside the years 1 to 9999");
         }
     }
 }

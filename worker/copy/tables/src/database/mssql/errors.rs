@@ -43,8 +43,8 @@ fn described(error: &TokenError, first_line: Option<usize>) -> String {
     let line = error.line() as usize;
     let place = match (error.procedure(), first_line) {
         ("", None) => String::new(),
-        ("", Some(first)) => format!(" in line {}", first + line.saturating_sub(1)),
-        (procedure, _) => format!(" in line {line} of {procedure}"),
+        ("", Some(first)) => format!(" on line {}", first + line.saturating_sub(1)),
+        (procedure, _) => format!(" on line {line} of {procedure}"),
     };
     let advice = if first_line.is_none() { advice_for_export(error.code()) } else { "" };
     format!("{:.900} (error {}{place}){advice}", error.message(), error.code())
@@ -73,7 +73,7 @@ pub(super) fn of_request(error: DriverError, first_line: Option<usize>) -> Error
         DriverError::Io { kind, message } => stream::failed(std::io::Error::new(kind, message)),
         DriverError::Protocol(cause) if cause.contains("UTF-16") => unreadable(&cause),
         DriverError::Encoding(_) | DriverError::Utf8 | DriverError::Utf16 => unreadable(&error.to_string()),
-        _ => Error::Failed(format!("the server's answer can't be read ({error}); try the query in another client")),
+        _ => Error::Failed(format!("the server's response can't be read ({error}); try the query in another client")),
     }
 }
 

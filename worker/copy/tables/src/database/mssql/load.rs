@@ -63,10 +63,11 @@ impl Field<'_> {
         // The key of a created table promises to keep different texts apart.
         let is_exact_key = self.is_key && collation.as_ref().is_some_and(|name| name.to_lowercase().ends_with("_bin2"));
         if is_exact_key && type_name == "nvarchar" && text.ends_with(' ') {
-            return Err(Error::bad_value(name, text, "ends in a space, so SQL Server would take it for another key"));
+            return Err(Error::bad_value(name, text, "ends in a space, so SQL Server would treat it as equal to the same \
+                key without the space"));
         }
         encode::value(text, kind).and_then(|value| encode::sized(value, self.column.max_bytes)).ok_or_else(|| {
-            Error::bad_value(name, text, &format!("does not fit the range or the length of its type {type_name}"))
+            Error::bad_value(name, text, &format!("is out of range or too long for the type {type_name}"))
         })
     }
 }
@@ -84,12 +85,12 @@ fn fields<'a>(definitions: &'a [Definition], target: &Target) -> Result<Vec<Fiel
         };
 
         if column.kind == SqlType::Unsupported {
-            return Err(column.unsupported("leave it out with `columns`"));
+            return Err(column.unsupported("exclude it with `columns`"));
         }
         let is_key = target.key.contains(&quoted);
         if column.is_identity && !target.key.is_empty() && !is_key {
             return Err(Error::Fatal(format!(
-                "SQL Server can't update the identity column {quoted}; leave it out with `columns`, or make it the key"
+                "SQL Server can't update the identity column {quoted}; exclude it with `columns`, or make it the key"
             )));
         }
         fields.push(Field { column, quoted, staged: format!("c{index}"), is_key });
@@ -116,7 +117,7 @@ pub(super) fn rows(
     // Without its transaction, the rest of the load would be committed row by row.
     match written {
         Err(Error::BadRow(why)) if client.number::<i8>("SELECT XACT_STATE()")? != 1 => Err(Error::Fatal(format!(
-            "{why}; that error has ended the transaction, as one in a trigger does, so the row can't be put aside and \
+            "{why}; this error aborted the transaction (as errors in triggers do), so the row can't be set aside and \
              nothing was loaded; correct the row"
         ))),
         written => written,
@@ -177,7 +178,7 @@ impl Batch<'_> {
 
         for (text, stored) in texts.zip(self.client.values(&query, &[])?) {
             if text != stored.as_deref() {
-                let problem = "has a character that the column's code page lacks (make the column nvarchar)";
+                let problem = "contains a character that isn't in the column's code page (change the column to nvarchar)";
                 return Err(Error::bad_value(&field.column.name, text.unwrap_or_default(), problem));
             }
         }
@@ -230,7 +231,8 @@ impl Batch<'_> {
         // The file's values stay, because other tables refer to them. The server then continues after the highest.
         self.client.execute(&format!("SET IDENTITY_INSERT {table} ON")).map_err(|error| match error {
             Error::Fatal(why) => Error::Fatal(format!(
-                "{why}; values for the identity column {} need the right ALTER, or leave it out with `columns`",
+                "{why}; loading the identity column {} requires the ALTER permission, so grant that or exclude the column \
+                 with `columns`",
                 identity.quoted
             )),
             other => other,

@@ -48,10 +48,10 @@ pub(super) fn inexact_types(session: &mut Mssql) -> Result<Vec<String>> {
             Ok(read) if read == values => {}
             Ok(read) => {
                 let changed = values.iter().find(|value| !read.contains(value)).and_then(Option::as_deref);
-                problems.push(format!("{type_name} changes {:.40}", changed.unwrap_or("NULL")));
+                problems.push(format!("{type_name} alters the value {:.40}", changed.unwrap_or("NULL")));
             }
             Err(error @ Error::Failed(_)) => return Err(error),
-            Err(error) => problems.push(format!("{type_name} fails ({:.150})", error.to_string())),
+            Err(error) => problems.push(format!("{type_name} failed ({:.150})", error.to_string())),
         }
         session.execute("IF @@TRANCOUNT > 0 ROLLBACK")?;
     }

@@ -16,7 +16,7 @@ use tiberius::{ColumnData, ColumnType, QueryItem, ToSql};
 const DEPTH: usize = 3;
 /// A request can have 2,100 parameters, and the driver uses two. Further values of a long list become literals.
 const PARAMETERS_MAX: usize = 2_098;
-const MAY_HAVE_COMMITTED: &str = "If its COMMIT has run in a loop or after a ROLLBACK, earlier changes may stay";
+const MAY_HAVE_COMMITTED: &str = "If a COMMIT ran in a loop or after a ROLLBACK, earlier changes may have been committed";
 
 impl Statements for Mssql {
     fn interrupter(&self, _: &Login) -> Interrupt {
@@ -79,8 +79,8 @@ impl Mssql {
             return Ok(());
         }
         Err(Error::Fatal(format!(
-            "the SQL has run a ROLLBACK, or its BEGIN TRANSACTION and COMMIT don't pair up, so the job does not commit; \
-             end a CATCH block with THROW to see its error, or set `transaction: false`. {MAY_HAVE_COMMITTED}"
+            "the SQL ran a ROLLBACK, or its BEGIN TRANSACTION and COMMIT statements don't pair up, so the job didn't \
+             commit; end any CATCH block with THROW to see the error, or set `transaction: false`. {MAY_HAVE_COMMITTED}"
         )))
     }
 }

@@ -89,20 +89,20 @@ impl Write for Stream {
 
 pub(super) fn failed(error: io::Error) -> Error {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::of_network("it gave no answer in time"),
-        ErrorKind::UnexpectedEof => Error::of_network("the server has closed the connection"),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::of_network("the server didn't respond in time"),
+        ErrorKind::UnexpectedEof => Error::of_network("the server closed the connection"),
         _ => Error::of_network(&error.to_string()),
     }
 }
 
 fn not_sql_server() -> io::Error {
-    io::Error::other("the answer is not that of SQL Server")
+    io::Error::other("the response doesn't look like it came from SQL Server")
 }
 
 /// Connects to the first address that answers. Reads from the socket end after `timeout`.
 pub(super) fn connect(server: &DatabaseServer, timeout: Duration) -> Result<TcpStream> {
     let addresses: Vec<SocketAddr> = (server.host.as_str(), server.port).to_socket_addrs().map_err(failed)?.collect();
-    let mut last_error = io::Error::other("the host has no address");
+    let mut last_error = io::Error::other("the hostname didn't resolve to an address");
 
     // The listener of an availability group has an address in each subnet, and only one of them answers.
     for address in &addresses {
@@ -145,8 +145,8 @@ fn ask_browser(browser: SocketAddr, instance: &str) -> io::Result<u16> {
         }
     }
     Err(io::Error::other(format!(
-        "SQL Server Browser (UDP port {BROWSER_PORT}) gave no answer for the instance {instance}, so give its `port` in \
-         place of `instance`"
+        "SQL Server Browser (UDP port {BROWSER_PORT}) didn't respond for the instance {instance}, so set `port` instead of \
+         `instance`"
     )))
 }
 
@@ -186,14 +186,14 @@ fn encryption_of(prelogin: &[u8]) -> Option<u8> {
 /// The handshake travels in packets of the prelogin. After it, the packets travel in TLS.
 fn encrypt(mut socket: TcpStream, server: &DatabaseServer) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let refused = |error: rustls::Error| {
-        let own_certificate = "; a certificate that SQL Server has made for itself needs `tls=unverified`";
+        let own_certificate = "; SQL Server's self-signed certificate requires `tls=unverified`";
         match Error::of_network(&error.to_string()) {
             Error::Fatal(why) => Error::Fatal(why + own_certificate),
             other => other,
         }
     };
     let config = tls::config_for_mssql(server)?;
-    let name = server.host.clone().try_into().map_err(|_| Error::Fatal("`host` is no valid name".to_owned()))?;
+    let name = server.host.clone().try_into().map_err(|_| Error::Fatal("`host` is not a valid hostname".to_owned()))?;
     let mut tls = ClientConnection::new(Arc::new(config), name).map_err(refused)?;
 
     loop {
@@ -208,9 +208,9 @@ fn encrypt(mut socket: TcpStream, server: &DatabaseServer) -> Result<StreamOwned
 
         let packet = next_packet(&mut socket).map_err(|error| {
             Error::Failed(format!(
-                "the server broke off the TLS handshake ({error}); it must support TLS 1.2 with ECDHE and AES-GCM, which \
+                "the server aborted the TLS handshake ({error}); it must support TLS 1.2 with ECDHE and AES-GCM, which \
                  Windows Server 2012 R2 offers only with an ECDSA certificate. The self-signed certificate of SQL Server \
-                 2016 or older needs `tls=unverified`"
+                 2016 or older requires `tls=unverified`"
             ))
         })?;
         let mut records = &packet[HEADER_BYTES..];

@@ -72,7 +72,7 @@ fn lock_known(session: &mut Mysql, table: &str, updates: &[Update]) -> Result<Ve
 
     match session.driver.run(session.connection.query::<usize, _>(query)) {
         Err(mysql_async::Error::Server(error)) if error.code == ILLEGAL_MIX_OF_COLLATIONS => {
-            Err(Error::BadRow("its key has a character that the column can't store".to_owned()))
+            Err(Error::BadRow("the row's key contains a character that the column can't store".to_owned()))
         }
         result => Ok(result?),
     }

@@ -24,8 +24,8 @@ pub(super) fn enter(session: &mut Mysql) -> Result<()> {
     match session.driver.run(session.connection.query_drop(format!("SET time_zone = '{name}'"))) {
         Err(mysql_async::Error::Server(error)) if error.code == UNKNOWN_TIME_ZONE => {
             return Err(Error::Fatal(format!(
-                "the server does not know the time zone {name}; load its zones with \
-                 `mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql -u root mysql`"
+                "the server doesn't recognise the time zone {name}; load its time zone tables with `mysql_tzinfo_to_sql \
+                 /usr/share/zoneinfo | mysql -u root mysql`"
             )));
         }
         result => result?,
@@ -108,7 +108,8 @@ pub(super) fn offset_of(local: &str, zone: Option<&TimeZone>) -> Option<String> 
     let Some(zone) = zone else { return Some("+00:00".to_owned()) };
     let readings = zone.to_ambiguous_timestamp(local.parse::<DateTime>().ok()?).offset();
     let AmbiguousOffset::Unambiguous { offset } = readings else {
-        messages::tell("warning", &format!("the clocks show {local} twice, so the result has it without an offset"));
+        messages::tell("warning", &format!("the local time {local} is ambiguous because of a clock change, so it is \
+            returned without an offset"));
         return None;
     };
     let sign = if offset.is_negative() { '-' } else { '+' };

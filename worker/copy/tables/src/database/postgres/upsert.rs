@@ -75,7 +75,7 @@ fn literals(row: &Row) -> Result<String> {
     let value = |value: Option<&str>| value.map_or_else(|| "NULL".to_owned(), literal);
     let values = row.values().map(value).collect::<Vec<_>>().join(",");
     if values.contains('\0') {
-        return Err(Error::BadRow("a text has a NUL character, which PostgreSQL can't store".to_owned()));
+        return Err(Error::BadRow("a text value contains a NUL character, which PostgreSQL can't store".to_owned()));
     }
     Ok(values)
 }

@@ -17,7 +17,7 @@ impl Selection {
         first_open: u64,
     ) -> Result<RowRange> {
         if since.lookback.is_some() {
-            return Err(Error::Fatal("a rowversion misses no row that commits late; remove `lookback`".to_owned()));
+            return Err(Error::Fatal("a rowversion column never misses rows that commit late; remove `lookback`".to_owned()));
         }
         let after = since.after.map(parse).transpose()?;
         if after.is_some_and(|after| after >= first_open) {
@@ -33,7 +33,7 @@ impl Selection {
         let highest_of_all = self.highest(session, &number, None)?.as_deref().map(parse).transpose()?;
         let last_given = session.values("SELECT CAST(@@DBTS AS bigint)")?.pop().flatten();
         if highest_of_all > last_given.as_deref().map(parse).transpose()? {
-            let why = "the row versions are those of another database; name that one in the connection";
+            let why = "the row versions come from a different database; point the connection at that database";
             return Err(Error::Fatal(why.to_owned()));
         }
 
@@ -51,7 +51,7 @@ fn parse(mark: &str) -> Result<u64> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => mark.parse(),
     };
-    version.map_err(|_| Error::Fatal(format!("\"{mark:.60}\" is no row version; write it like 2001 or 0x7D1")))
+    version.map_err(|_| Error::Fatal(format!("\"{mark:.60}\" is not a valid row version; use a value like 2001 or 0x7D1")))
 }
 
 /// Compared with a number, the column would be converted, and its index would not be used.

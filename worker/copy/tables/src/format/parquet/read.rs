@@ -47,8 +47,8 @@ struct ParquetReader {
 /// Describes the errors of the library, which panics on some damaged files.
 fn guarded<T>(work: impl FnOnce() -> ParquetResult<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(ParquetError::General("a page is damaged".to_owned())))
-        .map_err(|error| Error::Fatal(format!("the file is not valid Parquet ({error}); check that it is whole")))
+        .unwrap_or_else(|_| Err(ParquetError::General("a page is corrupt".to_owned())))
+        .map_err(|error| Error::Fatal(format!("the file is not valid Parquet ({error}); check that it is complete")))
 }
 
 pub(crate) fn reader(table: &[Column], file: File) -> Result<Box<dyn Reader>> {
@@ -66,7 +66,7 @@ pub(crate) fn reader(table: &[Column], file: File) -> Result<Box<dyn Reader>> {
         }
         let meaning = meaning(field, &column.kind).ok_or_else(|| {
             Error::Fatal(format!(
-                "the column {name:?} is nested or has an unsupported type; write it as text, or leave it out with `columns`"
+                "the column {name:?} is nested or has an unsupported type; write it as text, or exclude it with `columns`"
             ))
         })?;
         meanings.push((index, meaning));
@@ -203,7 +203,7 @@ fn time(moment: Moment, meaning: Meaning, row: &mut Row) {
         (Some(civil), Meaning::Time { .. }) if (0..DAY).contains(&moment.seconds) => row.push_display(civil.0.time()),
         (None, _) | (_, Meaning::Time { .. }) => {
             row.push_display(format_args!("{} seconds", moment.seconds));
-            row.blame("is out of the range of dates and times");
+            row.blame("is out of range for a date or time");
         }
         (Some(civil), Meaning::Timestamp { has_zone: true, .. }) => row.push_display(format_args!("{civil}+00")),
         (Some(civil), _) => row.push_display(civil),

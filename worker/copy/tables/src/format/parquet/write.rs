@@ -89,7 +89,7 @@ fn storable(column: &Column, allow_inexact: bool) -> Result<Column> {
     };
     allow_inexact.then(|| Column { name: column.name.clone(), kind: Type::Text }).ok_or_else(|| {
         Error::Fatal(format!(
-            "the column {:?} ({kind}) can't keep its type in Parquet; cast it in a query, or set `allow_inexact` to \
+            "the column {:?} ({kind}) has no equivalent type in Parquet; cast it in a query, or set `allow_inexact` to \
              write it as text",
             column.name
         ))
@@ -236,7 +236,7 @@ impl Writer for ParquetWriter {
             let Some(memory) = self.buffers[index].push(value) else {
                 self.buffers[..index].iter_mut().for_each(Buffer::pop);
                 let name = &self.buffers[index].column.name;
-                return Err(Error::bad_value(name, value.unwrap_or_default(), "does not fit its type in Parquet"));
+                return Err(Error::bad_value(name, value.unwrap_or_default(), "doesn't fit the column's Parquet type"));
             };
             used += memory;
         }

@@ -17,7 +17,7 @@ const EXACT_END: f64 = (1_u64 << 53) as f64;
 const IDS_END: f64 = 1e20;
 /// The decimal column of a new table has so many digits on both sides of the point, in each database.
 const DECIMAL_DIGITS_MAX: usize = 18;
-const NO_DATE: &str = "has the format of a date, but is not a valid date";
+const NO_DATE: &str = "is formatted as a date, but is not a valid date";
 
 pub(super) struct Cell {
     pub(super) text: String,
@@ -44,10 +44,10 @@ impl Cell {
     ) -> Option<Self> {
         let cell = match record.value {
             DataRef::Empty if record.formula.is_some() => {
-                Self::bad("=", "has a formula without a result (open the workbook in Excel, and save it)")
+                Self::bad("=", "contains a formula with no saved result (open the workbook in Excel and save it)")
             }
             DataRef::Empty => return None,
-            DataRef::Error(error) => Self::bad(error, "has an error"),
+            DataRef::Error(error) => Self::bad(error, "contains an error"),
             DataRef::Bool(truth) => Self::good(truth, Type::Bool),
             DataRef::Int(value) => Self::good(value, Type::Int64),
             DataRef::Float(value) => number(value),
@@ -95,7 +95,7 @@ fn number(value: f64) -> Cell {
         return Cell::bad(value, "is not a finite number");
     }
     if shown != value && (EXACT_END..IDS_END).contains(&value.abs()) {
-        return Cell::bad(value, "has more digits than a number of Excel keeps (store it as text)");
+        return Cell::bad(value, "has more digits than Excel can store in a number (store it as text)");
     }
 
     let text = shown.to_string();

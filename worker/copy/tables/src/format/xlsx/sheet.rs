@@ -48,7 +48,7 @@ impl Line {
             letters.insert(0, char::from(b'A' + (position % 26) as u8));
             rest = (position / 26).checked_sub(1);
         }
-        format!("the cell {letters}{} {problem}", self.number)
+        format!("cell {letters}{} {problem}", self.number)
     }
 }
 
@@ -95,7 +95,7 @@ impl Sheet {
         };
         let thread = thread::Builder::new()
             .spawn(work)
-            .map_err(|error| Error::Failed(format!("no thread could be started: {error}; check the job's limits")))?;
+            .map_err(|error| Error::Failed(format!("failed to start a thread: {error}; check the job's limits")))?;
 
         let layout = loop {
             match opened.recv_timeout(KEEP_ALIVE_INTERVAL) {
@@ -114,7 +114,7 @@ impl Sheet {
         }
         // Only the thread's result tells the end of the sheet from a failure.
         if let Some(thread) = self.thread.take() {
-            thread.join().map_err(|_| damaged("its reader has crashed"))??;
+            thread.join().map_err(|_| damaged("the reader crashed"))??;
         }
         Ok(None)
     }
@@ -126,7 +126,7 @@ fn send<T>(sender: &SyncSender<T>, value: T) -> Result<()> {
 
 fn damaged(cause: impl Display) -> Error {
     let cause = cause.to_string();
-    Error::Fatal(format!("the file is damaged or is not an .xlsx workbook ({cause:.200}); save it as .xlsx again"))
+    Error::Fatal(format!("the file is corrupt or is not an .xlsx workbook ({cause:.200}); save it as .xlsx again"))
 }
 
 fn open_workbook(mut file: File) -> Result<Workbook> {
@@ -141,7 +141,7 @@ fn open_workbook(mut file: File) -> Result<Workbook> {
         }
         // An .xls file can contain a ZIP archive with its theme, so it may even have opened.
         _ if start == COMPOUND_FILE => {
-            Err(Error::Fatal("the file has the old .xls format; save it as .xlsx".to_owned()))
+            Err(Error::Fatal("the file is in the old .xls format; save it as .xlsx".to_owned()))
         }
         opened => opened.map_err(damaged),
     }
@@ -152,7 +152,7 @@ fn choose(workbook: &mut Workbook, wanted: Option<&str>) -> Result<Option<String
     let sheets = workbook.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
     let names: Vec<String> = sheets.map(|sheet| sheet.name.clone()).collect();
     if names.is_empty() {
-        return Err(damaged("it has no sheet"));
+        return Err(damaged("it has no sheets"));
     }
 
     if let Some(wanted) = wanted {
@@ -177,7 +177,7 @@ fn choose(workbook: &mut Workbook, wanted: Option<&str>) -> Result<Option<String
         filled.retain(is_visible);
     }
     if filled.len() > 1 {
-        return Err(ask_for_sheet("several sheets with values", &filled));
+        return Err(ask_for_sheet("several non-empty sheets", &filled));
     }
     Ok(filled.pop())
 }
@@ -229,7 +229,7 @@ fn stream(
         }
         bytes += size_of::<Cell>() + cell.text.len();
         if bytes > ROW_MAX {
-            return Err(Error::Fatal(format!("the row {number} is larger than 16 MiB; check the file")));
+            return Err(Error::Fatal(format!("row {number} is larger than 16 MiB; check the file")));
         }
         line.cells.insert(position, cell);
     }
