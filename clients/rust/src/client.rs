@@ -29,7 +29,7 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The shortest retry time of commands that wait for jobs: they outlast a failover and a restart of all nodes.
 const MIN_RETRY_FOR_WAITING: Duration = Duration::from_secs(60);
-const TIMED_OUT: &str = "no response in time";
+const TIMED_OUT: &str = "timed out";
 
 /// An API token. Debug output does not show it.
 #[derive(Clone)]
@@ -119,7 +119,7 @@ impl Client {
         retry_for: Duration,
     ) -> Result<Self, Error> {
         if addresses.is_empty() {
-            return Err(Error::Setup("it has no address of a node".to_owned()));
+            return Err(Error::Setup("no node address was given".to_owned()));
         }
         // This fails if a provider is already installed, which is fine.
         drop(rustls::crypto::ring::default_provider().install_default());
@@ -390,7 +390,8 @@ impl Client {
 impl From<reqwest::Error> for Disconnected {
     fn from(error: reqwest::Error) -> Self {
         let cause = match is_unknown_authority(&error) {
-            true => "its certificate is from an unknown authority: `relais login` stores the cluster's, or name one with --ca".to_owned(),
+            true => "its certificate was issued by an unknown CA: run `relais login` to trust the cluster's CA, or specify one \
+                with --ca".to_owned(),
             false => root_cause(&error),
         };
         Self { unsent: error.is_connect(), cause }

@@ -14,7 +14,7 @@ pub enum Error {
     /// A node may have carried it out, and it is not safe to repeat.
     #[error(
         "lost the connection to {address} before the response was complete ({cause}); the request may or may not have been \
-         carried out; check before you repeat it"
+         carried out, so check before you retry it"
     )]
     OutcomeUnknown {
         /// The node's address.
@@ -23,7 +23,7 @@ pub enum Error {
         cause: String,
     },
     /// The request needs current data, but the node at this address has only old data.
-    #[error("the outcome is not known: {0} reaches no dispatcher and has only old data; see `relais cluster status`")]
+    #[error("the outcome is unknown: {0} can't reach a dispatcher, so its data is stale; see `relais cluster status`")]
     Outdated(String),
     /// The response does not match the API's description.
     #[error(
@@ -31,7 +31,7 @@ pub enum Error {
     )]
     InvalidResponse(#[from] serde_json::Error),
     /// The server at this URL has answered with something else than events.
-    #[error("{0} sent no event stream; check that it is a Relais node, and what a proxy in front of it changes")]
+    #[error("{0} didn't return an event stream; check that it is a Relais node, and that no proxy is altering the response")]
     NoEventStream(String),
     /// The client could not be created, for this reason.
     #[error("can't create an HTTP client: {0}")]

@@ -50,7 +50,7 @@ impl Authority {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.map_err(|error| error.to_string())?;
         if certificates.is_empty() {
-            return Err("it has no certificate in PEM format".to_owned());
+            return Err("it contains no PEM certificate".to_owned());
         }
         Ok(Self(certificates))
     }

@@ -37,7 +37,8 @@ pub(crate) struct Nodes {
 enum Command {
     /// List the nodes with their role, status and load
     #[command(after_help = "\
-RTT is the longest round trip from the node to a voter. `relais node show` lists each of them.
+RTT is the node's longest round-trip time to any voter. `relais node show` lists the time to each
+one.
 
 Example:
   relais nodes list -o json")]
@@ -48,33 +49,33 @@ Example:
         /// The name of the node
         name: String,
     },
-    /// Start no new jobs on a node, and move its services; running jobs continue
+    /// Stop assigning jobs to a node and move its services elsewhere; running jobs continue
     #[command(
         after_help = "Examples:\n  relais node drain n2 --deadline 10m\n  relais node drain n2 --wait && relais node delete n2"
     )]
     Drain {
         /// The name of the node
         name: String,
-        /// Wait until no job runs there any more
+        /// Wait until no jobs are running on the node
         #[arg(long)]
         wait: bool,
-        /// Stop the jobs that still run there after this time; they count as lost, and so run again elsewhere
+        /// Stop any jobs that are still running after this long; they count as lost and are restarted elsewhere
         #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
         deadline: Option<std::time::Duration>,
     },
-    /// Start jobs on a drained or suspended node again
+    /// Let a drained or suspended node accept jobs again
     #[command(after_help = "Example:\n  relais node undrain n2")]
     Undrain {
         /// The name of the node
         name: String,
     },
-    /// Remove a node from the cluster for good
+    /// Permanently remove a node from the cluster
     #[command(after_help = "\
-The other nodes refuse the certificate of a removed node, also when it is started from its old disk.
-Its name is free for another machine. Jobs that ran there count as lost and run elsewhere.
+The other nodes reject a removed node's certificate, even if it restarts from its old disk. Another
+machine can reuse its name. Jobs that were running on it count as lost and are restarted elsewhere.
 
-A node that is online must be drained first, or removed with --force. To take out the node on this
-machine, use `relais leave`.
+To remove an online node, drain it first or use --force. To remove the node on this machine, use
+`relais leave`.
 
 Examples:
   relais node delete n2 n3
@@ -84,17 +85,17 @@ Examples:
         /// The names of the nodes
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Remove it although it is online and not drained: jobs that run there are killed
+        /// Remove the node even if it is online and not drained, killing its running jobs
         #[arg(long)]
         force: bool,
-        /// Do not ask
+        /// Don't ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Change slots and labels of a running node
+    /// Change a running node's slots and labels
     #[command(after_help = "\
-Changes take effect at once. They override the flags of `relais start`, also after a restart, until
-you reset them.
+Changes take effect immediately. They override the flags passed to `relais start`, even after a
+restart, until you reset them.
 
 Settings:
   slots=N            how many jobs may run on the node at once
@@ -137,7 +138,7 @@ fn print_nodes(printer: Printer, nodes: &[types::Node]) -> Result<(), Failure> {
 /// Returns the words that follow "suspended".
 pub(crate) fn describe_suspension(suspension: &types::NodeSuspension) -> String {
     let types::NodeSuspension { queue, failures, last_job, .. } = suspension;
-    format!("for the queue `{queue}`, after {failures} failed attempts in a row; the last was of job {last_job}")
+    format!("for queue `{queue}` after {failures} consecutive failed attempts, most recently by job {last_job}")
 }
 
 /// Creates the table of nodes.
@@ -271,13 +272,13 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
         table.field("probes from", &utc_time(&suspension.next_probe_at));
     }
     if node["ephemeral"] == true {
-        table.field("ephemeral", "it is removed when it stops or is lost");
+        table.field("ephemeral", "removed from the cluster when it stops or is lost");
     }
     if node["worker_only"] == true {
-        table.field("worker-only", "it never votes");
+        table.field("worker-only", "never votes");
     }
     if node["reserved"] == true {
-        table.field("reserved", "it only runs work that asks for it by name or label");
+        table.field("reserved", "only runs jobs that request it by name or label");
     }
     if let Some(queues) = node["queues"].as_array() {
         table.field("queues", &queues.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "));
@@ -327,7 +328,7 @@ fn actor_health(actor: &Value) -> String {
 fn slots_origin(node: &Value) -> String {
     match node["slots_from"].as_str() {
         Some("set") => format!("from `relais node set`; started with {}", node["started_with"]["slots"]),
-        Some("derived") => "from cores and memory".to_owned(),
+        Some("derived") => "based on cores and memory".to_owned(),
         _ => "from `relais start`".to_owned(),
     }
 }

@@ -16,7 +16,7 @@ use std::io::{self, IsTerminal, Write};
 /// The format of a command's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Tables and text for people
+    /// Human-readable tables and text
     #[default]
     Table,
     /// The API's response, unchanged

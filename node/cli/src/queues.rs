@@ -47,63 +47,63 @@ enum Command {
     /// List the queues
     #[command(after_help = "Example:\n  relais queues list -o json")]
     List,
-    /// Show the figures and the settings of a queue
+    /// Show a queue's statistics and settings
     #[command(after_help = "Example:\n  relais queues show reports -o json")]
     Show {
         /// The name of the queue
         name: String,
     },
-    /// Change settings of a queue; other settings keep their values
+    /// Change a queue's settings, leaving the others unchanged
     #[command(after_help = "\
 Settings (the value `none` removes a limit):
-  concurrency=N             at most N jobs run at once, in the whole cluster
-  rate=N/DURATION           at most N jobs start in any period of this length
-  share_concurrency=N       like concurrency, for the jobs of each --share
-  share_rate=N/DURATION     like rate, for the jobs of each --share
-  weight=N                  part of the slots when several queues are busy, 1 to 1000
-  retention_age=DURATION    delete ended jobs after this time
-  retention_count=N         keep only the newest N ended jobs
-  alert_to=CHANNEL,...      these channels hear when a job or a schedule of the queue fails
-  alert_late=DURATION       and when it has not succeeded in this time
-  user=USER                 its jobs run as this user, and those of other queues can't
-  trusted=true              its jobs need no isolated node, even with isolation=required
-  service_slots=N           its services take at most N slots; each instance counts as one at least
+  concurrency=N             run at most N jobs at a time across the cluster
+  rate=N/DURATION           start at most N jobs in any period of this length
+  share_concurrency=N       like concurrency, but for each --share separately
+  share_rate=N/DURATION     like rate, but for each --share separately
+  weight=N                  relative share of the slots when several queues are busy, 1 to 1000
+  retention_age=DURATION    delete finished jobs after this long
+  retention_count=N         keep only the newest N finished jobs
+  alert_to=CHANNEL,...      alert these channels when a job or schedule in the queue fails
+  alert_late=DURATION       also alert if it hasn't succeeded within this time
+  user=USER                 run the queue's jobs as this user, which other queues then can't use
+  trusted=true              allow its jobs on nodes without isolation, even with isolation=required
+  service_slots=N           limit its services to N slots; each instance counts as at least one
 
-The limits that the cluster's admin sets are the queue's ceiling. The admin of the queue can lower
-them, and can't change weight, user, trusted or service_slots.
+Limits set by a cluster admin are the queue's ceiling. A queue admin can lower them, but can't
+change weight, user, trusted or service_slots.
 
 Examples:
   relais queues set reports concurrency=4 rate=100/1s weight=2
   relais queues set reports rate=none")]
     Set {
-        /// The name of the queue, which need not exist yet
+        /// The name of the queue, which doesn't have to exist yet
         name: String,
         /// The settings to change
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// Start no more jobs of these queues; running jobs continue
+    /// Stop starting jobs from these queues; running jobs continue
     #[command(after_help = "Example:\n  relais queues pause reports")]
     Pause {
         /// The names of the queues
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Start jobs of paused queues again
+    /// Resume paused queues
     #[command(after_help = "Example:\n  relais queues resume reports")]
     Resume {
         /// The names of the queues
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Cancel all jobs of these queues that have not started
+    /// Cancel all jobs in these queues that haven't started yet
     #[command(after_help = "Example:\n  relais queues purge reports")]
     Purge {
         /// The names of the queues
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Delete a queue that has no jobs, with its settings
+    /// Delete an empty queue and its settings
     #[command(after_help = "Example:\n  relais queues delete reports")]
     Delete {
         /// The name of the queue
@@ -125,19 +125,19 @@ impl Queues {
                 for_each(printer, &client, &names, "pause", |_| "is paused".to_owned()).await?;
             }
             Command::Resume { names } => {
-                for_each(printer, &client, &names, "resume", |_| "is resumed".to_owned()).await?;
+                for_each(printer, &client, &names, "resume", |_| "was resumed".to_owned()).await?;
             }
             Command::Purge { names } => {
                 let describe = |body: &Value| match body["cancelled"].as_u64() {
-                    Some(1) => "is purged, 1 job was cancelled".to_owned(),
-                    count => format!("is purged, {} jobs were cancelled", count.unwrap_or(0)),
+                    Some(1) => "was purged; 1 job was cancelled".to_owned(),
+                    count => format!("was purged; {} jobs were cancelled", count.unwrap_or(0)),
                 };
                 for_each(printer, &client, &names, "purge", describe).await?;
             }
             Command::Delete { name } => {
                 client.send(&Request::delete(format!("{PATH}/{}", check_name(&name)?))).await?;
                 match printer.format {
-                    Format::Table => printer.line(&format!("queue {name} is deleted"))?,
+                    Format::Table => printer.line(&format!("queue {name} was deleted"))?,
                     Format::Quiet => printer.line(&name)?,
                     Format::Json | Format::Jsonl => {}
                 }
@@ -198,7 +198,7 @@ fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
     let state = match (queue.paused, queue.held_by.as_deref()) {
         (true, _) => "paused",
         (false, Some("concurrency")) => "at its limit",
-        (false, Some("rate")) => "at its rate",
+        (false, Some("rate")) => "at its rate limit",
         (false, _) => "open",
     };
     [
@@ -290,7 +290,7 @@ fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
     let usage = |message: String| Failure::Usage(format!("`{text}`: {message}"));
     let (key, value) = text.split_once('=').ok_or_else(|| usage("write KEY=VALUE".to_owned()))?;
     let key = SETTINGS.into_iter().find(|known| *known == key.trim());
-    let key = key.ok_or_else(|| usage(format!("unknown setting; a queue has {}", SETTINGS.join(", "))))?;
+    let key = key.ok_or_else(|| usage(format!("unknown setting; the settings are {}", SETTINGS.join(", "))))?;
     let value = value.trim();
     if value == "none" {
         return Ok((key, Value::Null));

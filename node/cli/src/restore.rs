@@ -25,28 +25,31 @@ const NAMED_MAX: usize = 20;
 /// Prepare the first node of a new cluster from a backup
 #[derive(clap::Args)]
 #[command(after_help = "\
-The new cluster continues with everything that the backup has. Its certificate authority and its
-tokens are those of the old cluster, but nodes of the old cluster can't connect to it. Jobs that were
-running count as lost and run again. Work with `on_lost: fail`, and scheduled runs that were due since
-the backup, fail until you retry them. Stop the old cluster first if it still runs: otherwise both run
-the same jobs. For a rehearsal, use --paused.
+The new cluster starts with everything in the backup. It keeps the old cluster's CA and tokens, but
+the old cluster's nodes can't connect to it.
+
+Jobs that were running count as lost and are restarted. Jobs with `on_lost: fail`, and scheduled
+runs that came due after the backup, are marked as failed until you retry them.
+
+If the old cluster is still running, stop it first, or both clusters will run the same jobs. To
+rehearse a restore, use --paused.
 
 Example:
   relais restore cluster.backup --passphrase-file passphrase --data-dir /var/lib/relais/data
   systemctl start relais")]
 pub(crate) struct Restore {
-    /// The backup
+    /// The backup file
     file: PathBuf,
-    /// A file with the passphrase
+    /// Read the backup's passphrase from this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: PathBuf,
-    /// The data directory to create; it must be empty or missing
+    /// The data directory to restore into; it must be empty or not exist yet
     #[arg(long, value_name = "DIR", env = "RELAIS_DATA_DIR", default_value = "./relais-data")]
     data_dir: PathBuf,
-    /// The name of the node; if an old node had the same name, the new one takes its place [default: the host name]
+    /// The name of the node; it replaces any old node with the same name [default: the host name]
     #[arg(long, env = "RELAIS_NAME")]
     name: Option<NodeName>,
-    /// Start no job, fire no schedule and send nothing until `relais cluster set paused=false`
+    /// Don't start jobs, trigger schedules or send messages until you run `relais cluster set paused=false`
     #[arg(long)]
     paused: bool,
     /// Output format
@@ -102,15 +105,15 @@ impl Restore {
                 printer.line(&shown.to_string())
             }
             Format::Table => {
-                printer.line(&one_line(&format!("restored the cluster `{}` as it was at {at}", manifest.cluster)))?;
+                printer.line(&one_line(&format!("restored the cluster `{}` to its state as of {at}", manifest.cluster)))?;
                 let user = Owner::of(&self.data_dir).map(|owner| format!(", as the user {owner}, who owns the data"));
                 let user = user.unwrap_or_default();
                 printer.line(&format!("start its first node, `{name}`{user}:\n  relais start --data-dir {dir}"))?;
-                printer.line("then let other machines join it with a new token:\n  relais token create")?;
+                printer.line("then create a token so that other machines can join:\n  relais token create")?;
                 printer.line(match self.paused {
-                    true => "it does no work until:\n  relais cluster set paused=false",
+                    true => "the cluster stays paused until you run:\n  relais cluster set paused=false",
                     false => {
-                        "its jobs and schedules run as soon as it starts; for a rehearsal, restore it with --paused"
+                        "jobs and schedules will run as soon as the node starts; to rehearse a restore, use --paused"
                     }
                 })
             }
@@ -130,15 +133,15 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     let mut warnings = Vec::new();
     if work.repeated_jobs > 0 {
         warnings.push(format!(
-            "the open jobs of the backup ({}) will run, even if the old cluster has finished them since; with --paused, you \
-             can cancel them first",
+            "the unfinished jobs in the backup ({}) will run, even if the old cluster has since finished them; to cancel them \
+             first, restore with --paused",
             work.repeated_jobs
         ));
     }
     if !work.failed_jobs.is_empty() {
         warnings.push(format!(
-            "the open jobs with `on_lost: fail` ({}) will not run, because the old cluster may have run them; find them with \
-             `relais jobs --state failed`, and retry those that it has not run: {}",
+            "the unfinished jobs with `on_lost: fail` ({}) won't run, because the old cluster may have run them already; find \
+             them with `relais jobs --state failed`, and retry any that it didn't run: {}",
             work.failed_jobs.len(),
             some_of(work.failed_jobs.iter().map(JobId::to_string))
         ));
@@ -152,16 +155,16 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     }
     if !work.schedules.is_empty() {
         warnings.push(format!(
-            "these schedules were due since the backup: {}. Their catch-up runs will fail instead of starting, because the old \
-             cluster may have run them; find them with `relais jobs --state failed`, and use `relais retry ID` for those that \
-             it has not run",
+            "these schedules came due after the backup: {}. Their catch-up runs will fail instead of starting, because the old \
+             cluster may have run them already; find them with `relais jobs --state failed`, and use `relais retry ID` for any \
+             that it didn't run",
             some_of(work.schedules.iter().map(|name| format!("`{name}`")))
         ));
     }
     for workflow in &work.watching_workflows {
         warnings.push(format!(
-            "the workflow `{workflow}` will start a run for each file that has arrived since the backup, and load its rows \
-             again; before you start the node, move the files that are done out of the watched folder"
+            "the workflow `{workflow}` will start a run for every file that arrived after the backup, and load its rows again; \
+             move files that were already processed out of the watched folder before you start the node"
         ));
     }
     warnings

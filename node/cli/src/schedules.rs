@@ -15,7 +15,7 @@ use crate::output::Printer;
 use relais_client::types::FieldError;
 use relais_client::{Client, Request};
 
-/// Run jobs at the times of a cron expression, or at an interval
+/// Run jobs on a cron schedule or at a fixed interval
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -34,7 +34,7 @@ pub(crate) struct Schedules {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the schedules with their status and next times
+    /// List the schedules with their status and next run time
     #[command(after_help = "Example:\n  relais schedules list -o json")]
     List,
     /// Show a schedule and its latest runs
@@ -44,18 +44,19 @@ enum Command {
         #[arg(value_name = "NAME", value_parser = schedule_name)]
         name: String,
     },
-    /// Show what a cron expression means: its times in words, and the next ten
+    /// Describe a cron expression in words and list its next ten occurrences
     #[command(after_help = "Example:\n  relais schedules preview '0 22 * * 1-5' --time-zone Europe/Berlin")]
     Preview(preview::Preview),
-    /// Create a schedule, or replace it as a whole
+    /// Create or replace a schedule
     #[command(after_help = "\
-A cron expression is `minute hour day month weekday`, with an optional field for seconds in front.
+A cron expression has the form `minute hour day month weekday`, with an optional leading field for
+seconds.
 
 Examples:
   relais schedules set nightly --cron '0 30 2 * * *' --time-zone Europe/Paris -- python3 report.py
   relais schedules set tick --cron '*/10 * * * * *' --missed once -f job.json")]
     Set(Box<set::Set>),
-    /// Change some settings of a schedule, and keep all others
+    /// Change a schedule's settings, leaving the others unchanged
     #[command(after_help = "\
 Examples:
   relais schedules update nightly --cron '0 3 * * *' --timeout 2h
@@ -68,10 +69,10 @@ Examples:
     /// Pause schedules
     #[command(after_help = "Example:\n  relais schedules pause nightly")]
     Pause(Names),
-    /// Resume paused schedules; times during the pause are not made up for
+    /// Resume paused schedules, without catching up on runs missed during the pause
     #[command(after_help = "Example:\n  relais schedules resume nightly")]
     Resume(Names),
-    /// Submit the job of a schedule now, in addition to its regular times
+    /// Run a schedule's job now, in addition to its scheduled runs
     #[command(after_help = "\
 Examples:
   relais schedules trigger nightly
@@ -101,11 +102,11 @@ impl Schedules {
             Command::Delete(Names { names }) => {
                 for name in names {
                     let response = client.send(&Request::delete(format!("/v1/schedules/{name}"))).await?;
-                    printer.changed(&response, &name, &format!("{name} is deleted; its jobs are kept"))?;
+                    printer.changed(&response, &name, &format!("{name} was deleted; its jobs were kept"))?;
                 }
             }
             Command::Pause(Names { names }) => for_each(printer, &client, &names, "pause", "is paused").await?,
-            Command::Resume(Names { names }) => for_each(printer, &client, &names, "resume", "is resumed").await?,
+            Command::Resume(Names { names }) => for_each(printer, &client, &names, "resume", "was resumed").await?,
             Command::Trigger(trigger) => return trigger.run(printer, &client).await,
             Command::Logs(logs) => return logs.run().await,
         }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// Store passwords and keys for jobs
 #[derive(clap::Args)]
 #[command(after_help = "\
-No command shows the value of a secret.
+No command ever shows a secret's value.
 
 Examples:
   relais secrets set db-password
@@ -31,24 +31,24 @@ pub(crate) struct Secrets {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the secrets: who may use them, and which job did so last
+    /// List the secrets, who may use them, and which job used each one last
     #[command(after_help = "Example:\n  relais secrets list")]
     List,
-    /// Create a secret or change its value, which comes from a prompt, standard input or a file
+    /// Create or update a secret, reading its value from a prompt, standard input or a file
     #[command(after_help = "\
-If the value has only one line, its line end is dropped.
+The trailing newline is removed from single-line values.
 
 Examples:
   relais secrets set db-password --queue 'etl-*'
   relais secrets set deploy-key --from-file id_ed25519 --node zone=dmz")]
     Set(Set),
-    /// Change the queues that may use a secret, and keep its value
+    /// Change which queues may use a secret, without changing its value
     #[command(after_help = "Example:\n  relais secrets limit db-password --queue 'etl-*'")]
     Limit {
         /// The name of the secret
         #[arg(value_parser = definitions::name)]
         name: String,
-        /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated
+        /// Restrict the secret to jobs in this queue, or in queues that match a pattern such as `etl-*`. Can be repeated
         #[arg(long, required = true)]
         queue: Vec<String>,
     },
@@ -59,7 +59,7 @@ Examples:
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
     },
-    /// Seal all secrets with a new key of the cluster
+    /// Re-encrypt all secrets with a new cluster key
     #[command(after_help = "Example:\n  relais secrets rotate-key")]
     RotateKey,
 }
@@ -75,13 +75,14 @@ struct Set {
     /// Read the value from this file
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated [default: as before, or all]
+    /// Restrict the secret to jobs in this queue, or in queues that match a pattern such as `etl-*`. Can be repeated
+    /// [default: unchanged, or all queues for a new secret]
     #[arg(long)]
     queue: Vec<String>,
-    /// Only for nodes with this label. Can be repeated [default: as before, or all]
+    /// Restrict the secret to nodes with this label. Can be repeated [default: unchanged, or all nodes for a new secret]
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     node: Vec<(String, String)>,
-    /// Drop the queues and labels to which the secret was limited
+    /// Remove the secret's existing queue and node restrictions
     #[arg(long)]
     reset_scope: bool,
 }
@@ -103,7 +104,7 @@ impl Secrets {
                     Format::Json | Format::Jsonl => printer.json(&response)?,
                     Format::Quiet => {}
                     Format::Table => printer.line(&format!(
-                        "a new key is in use; secrets sealed with it: {}",
+                        "rotated the key; secrets re-encrypted: {}",
                         response.json::<Value>()?["secrets"]
                     ))?,
                 }
@@ -116,8 +117,8 @@ impl Secrets {
 impl Set {
     fn body(&self, printer: Printer) -> Result<Value, Failure> {
         if self.value.is_some() {
-            let text = "the value can't be an argument, because other users and the shell's history see those; leave it \
-                        out to be asked, pipe it in, or use --from-file";
+            let text = "the value can't be passed as an argument, because it would be visible to other users and saved in your \
+                shell history; omit it to be prompted, pipe it in, or use --from-file";
             return Err(Failure::Usage(text.to_owned()));
         }
         let value = match self.from_file.as_deref().filter(|file| *file != Path::new("-")) {
@@ -130,7 +131,7 @@ impl Set {
         };
         let value = value.map_err(|why| Failure::Usage(format!("can't read the value: {why}")))?;
         if (1..VALUE_BYTES_MIN).contains(&value.trim().len()) {
-            tell!("relais: warning: a value of under {VALUE_BYTES_MIN} bytes is not masked in the output of jobs");
+            tell!("relais: warning: values shorter than {VALUE_BYTES_MIN} bytes are not masked in job output");
         }
         let mut body = json!({ "value": value });
         if self.reset_scope || !self.queue.is_empty() {
@@ -147,10 +148,10 @@ impl Set {
 fn read_value(from: impl Read) -> io::Result<String> {
     let (mut bytes, limit) = (Vec::new(), 4 * VALUE_BYTES_MAX + 8);
     if from.take(limit as u64).read_to_end(&mut bytes)? == limit {
-        return Err(io::Error::other("it is longer than 64 KiB; store only the key to the data"));
+        return Err(io::Error::other("it is larger than 64 KiB; keep the data elsewhere, and store only the key to it"));
     }
     // The error of the decoder may quote the text.
-    let not_text = |_| io::Error::other("it is not Unicode text; save it as UTF-8, or write binary data in base64");
+    let not_text = |_| io::Error::other("it is not Unicode text; save it as UTF-8, or encode binary data as base64");
     let text = relais_protocol::text::decode(&bytes).map_err(not_text)?;
     let line = text.trim_end_matches(['\r', '\n']);
     Ok(if line.contains('\n') { &text } else { line }.to_owned())

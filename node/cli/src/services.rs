@@ -21,7 +21,7 @@ use std::time::Duration;
 /// The pause between two looks at a service that is waited for.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Keep programs running: restart them, check their health, and move them when their node dies
+/// Keep programs running, with automatic restarts, health checks and failover
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -42,7 +42,7 @@ enum Command {
         after_help = "Example:\n  relais services set web --port 8080 --health-http / --wait -- python3 -m http.server 8080"
     )]
     Set(Box<set::Set>),
-    /// Change some settings of a service, and keep the others
+    /// Change a service's settings, leaving the others unchanged
     #[command(
         after_help = "Examples:\n  relais services update web --count 3\n  relais services update web --wait -- /srv/web/v2/server"
     )]
@@ -50,34 +50,34 @@ enum Command {
     /// List the services with their status and nodes
     #[command(after_help = "Example:\n  relais services list -o json")]
     List,
-    /// Show a service with its instances
+    /// Show a service and its instances
     #[command(after_help = "Example:\n  relais services show web")]
     Show(Name),
-    /// Print the address of each healthy instance, or its node if it has no port; fail if there is none
+    /// Print each healthy instance's address, or its node if the service has no port; fail if none are healthy
     #[command(after_help = "Examples:\n  relais services where web\n  curl \"http://$(relais services where web)/\"")]
     Where(Name),
-    /// Show the output of the instances
+    /// Show the output of a service's instances
     #[command(after_help = "Example:\n  relais services logs web -f")]
     Logs(logs::Logs),
-    /// Replace the instances, one after the other
+    /// Restart a service's instances one at a time
     #[command(after_help = "Example:\n  relais services restart web --wait")]
     Restart(Change),
-    /// List the last deploys of a service, with what they have changed
+    /// List a service's recent deploys and what each one changed
     #[command(after_help = "Example:\n  relais services history web")]
     History(Name),
-    /// Go back to the definition of an earlier deploy
+    /// Roll a service back to an earlier deploy
     #[command(after_help = "Examples:\n  relais services rollback web --wait\n  relais services rollback web --to 4")]
     Rollback {
         #[command(flatten)]
         change: Change,
-        /// The number of the deploy [default: the last good one with another definition]
+        /// The number of the deploy to roll back to [default: the last good deploy with a different definition]
         #[arg(long, value_name = "NUMBER")]
         to: Option<u32>,
     },
     /// Stop all instances, but keep the service
     #[command(after_help = "Example:\n  relais services stop web --wait")]
     Stop(Change),
-    /// Start a service that was stopped
+    /// Start a stopped service
     #[command(after_help = "Example:\n  relais services start web")]
     Start(Change),
     /// Stop all instances and delete the service
@@ -96,7 +96,7 @@ struct Name {
 struct Change {
     #[command(flatten)]
     name: Name,
-    /// Wait until all instances have followed and stayed healthy; fail if the deploy fails
+    /// Wait until the change has reached all instances and they stay healthy; fail if the deploy fails
     #[arg(long)]
     wait: bool,
 }
@@ -144,7 +144,7 @@ impl Services {
             Command::Restart(change) => (action(&change, "restart"), change, "is restarting"),
             Command::Stop(change) => (action(&change, "stop"), change, "is stopping"),
             Command::Start(change) => (action(&change, "start"), change, "is starting"),
-            Command::Delete(name) => (Request::delete(name.path()), Change { name, wait: false }, "is deleted"),
+            Command::Delete(name) => (Request::delete(name.path()), Change { name, wait: false }, "was deleted"),
         };
 
         let waiter = if change.wait { Some(Waiter::before_change(&client, &change.name.service).await?) } else { None };

@@ -15,14 +15,14 @@ use std::{fs, io};
 
 const PATH: &str = "/v1/sign-on";
 
-/// Let people sign in with OpenID Connect, and give rights to their groups
+/// Configure single sign-on with OpenID Connect, and grant roles to groups
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   relais sign-on set -f sign-on.yaml
   relais sign-on show
   relais sign-on logins
-  relais token revoke ada@example.com      # ends her logins")]
+  relais token revoke ada@example.com      # signs her out everywhere")]
 pub(crate) struct SignOn {
     #[command(subcommand)]
     command: Command,
@@ -32,9 +32,9 @@ pub(crate) struct SignOn {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Set the provider and all rules; from then on, every request needs a login or an API token
+    /// Set the identity provider and access rules; every request then requires a login or an API token
     #[command(after_help = "\
-The file, in YAML or JSON:
+The settings file is YAML or JSON:
   issuer: https://id.example.com/realms/main
   client_id: relais
   client_secret: {secret: sign-on}
@@ -46,20 +46,20 @@ The file, in YAML or JSON:
 Example:
   relais sign-on set -f sign-on.yaml --provider-ca company.pem")]
     Set {
-        /// The file with the settings; `-` for standard input
+        /// The settings file, or `-` for standard input
         #[arg(short, long, value_name = "FILE")]
         file: PathBuf,
-        /// File with the private certificate authority of the provider (PEM)
+        /// Trust the private CA certificate in this PEM file when connecting to the provider
         #[arg(long, value_name = "FILE")]
         provider_ca: Option<PathBuf>,
     },
-    /// Show the provider and the rules; `set` takes the JSON back
+    /// Show the provider and access rules; the JSON output can be passed back to `set`
     #[command(after_help = "Example:\n  relais sign-on show -o json > sign-on.json")]
     Show,
-    /// List the open logins
+    /// List the active logins
     #[command(after_help = "Example:\n  relais sign-on logins")]
     Logins,
-    /// Turn sign-on off and end all logins; requests still need an API token
+    /// Turn off single sign-on and sign everyone out; requests still require an API token
     #[command(after_help = "Example:\n  relais sign-on delete")]
     Delete,
 }
@@ -85,7 +85,7 @@ impl SignOn {
             }
             Command::Delete => {
                 let response = client.send(&Request::delete(PATH)).await?;
-                printer.changed(&response, "sign-on", "sign-on is off; every request needs an API token")?;
+                printer.changed(&response, "sign-on", "sign-on is off; every request requires an API token")?;
             }
         }
         Ok(0)
@@ -95,7 +95,7 @@ impl SignOn {
 fn read_settings(file: &Path) -> Result<Map<String, Value>, String> {
     let text = if file == Path::new("-") { io::read_to_string(io::stdin()) } else { fs::read_to_string(file) };
     let documents = yaml::read(&text.map_err(|error| error.to_string())?)?;
-    let expected = || "it must have one map with `issuer`, `client_id` and `rules`".to_owned();
+    let expected = || "the file must contain a single map with `issuer`, `client_id` and `rules`".to_owned();
     let [document] = &documents[..] else { return Err(expected()) };
 
     // The output of `show` has the settings beside its warnings.

@@ -17,17 +17,19 @@ use std::time::Duration;
 /// killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Run a node; without --join and without existing state, it creates a cluster
+/// Start a node, creating a new cluster unless it has existing data or --join is given
 #[derive(clap::Args)]
 #[command(after_help = "\
-You can also give each setting in the config file (TOML; keys are named like the flags with `_` for
-`-`, labels are a table) or in the environment (RELAIS_NAME, RELAIS_SLOTS, RELAIS_LABELS=k=v,…; for
---token RELAIS_JOIN_TOKEN). Flags override the environment, and the environment overrides the file.
+You can also put any setting in the config file or the environment. The config file is TOML: its
+keys are the flag names with `_` instead of `-`, and labels are a table. Environment variables look
+like RELAIS_NAME, RELAIS_SLOTS and RELAIS_LABELS=k=v,…, except that --token is RELAIS_JOIN_TOKEN.
+Flags override the environment, and the environment overrides the file.
 
-A node refuses to start with a data directory that was copied or moved. If the original is stopped
-for good, start the node once with RELAIS_ACCEPT_MOVED=1 in the environment. While the original
-still runs, the other nodes refuse the copy. Never use an older backup like this: it lacks
-everything that was acknowledged later. Instead, join as a new node with an empty --data-dir.
+A node won't start from a data directory that was copied or moved. If the original node is
+permanently stopped, start the new one once with RELAIS_ACCEPT_MOVED=1 in the environment. The other
+nodes reject the copy while the original is still running. Never do this with an old backup, which
+is missing everything acknowledged since it was taken. Instead, join as a new node with an empty
+--data-dir.
 
 Examples:
   relais start
@@ -40,14 +42,14 @@ pub(crate) struct Start {
     /// The name of the node [default: the host name]
     #[arg(long)]
     name: Option<String>,
-    /// The folder for the node's data [default: ./relais-data]
-    #[arg(long, value_name = "FOLDER")]
+    /// The directory that stores the node's data [default: ./relais-data]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// The address on which the HTTP API listens [default: 127.0.0.1:7700]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<String>,
-    /// The certificate for HTTPS on the same port: `cluster` for one of the cluster's authority, or a certificate and
-    /// its key, both PEM, which are read again when they change [default: cluster]
+    /// The certificate for HTTPS, served on the same port: `cluster` for one issued by the cluster's CA, or PEM certificate
+    /// and key files, which are reloaded when they change [default: cluster]
     #[arg(long, value_name = "CERT,KEY")]
     http_tls: Option<String>,
     /// The address on which the node listens for other nodes (QUIC, UDP) [default: 0.0.0.0:7800]
@@ -56,7 +58,7 @@ pub(crate) struct Start {
     /// The address at which other nodes reach this one [default: the local address that routes to the join address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// The URL at which clients reach the HTTP API [default: made from --http]
+    /// The URL at which clients reach the HTTP API [default: derived from --http]
     #[arg(long, value_name = "URL")]
     advertise_http: Option<String>,
     /// How many jobs may run here at once [default: one per core, but at most one per 512 MiB of memory]
@@ -68,78 +70,81 @@ pub(crate) struct Start {
     /// The amount of memory that jobs can reserve [default: all]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// The users that jobs may run as with `submit --user`; jobs that name none run as the first. This needs root
-    /// [default: the user of the node; as root, also any that a job names]
+    /// The users that jobs may run as with `submit --user`; jobs that don't specify a user run as the first one. Requires
+    /// root [default: the node's user, or any user if the node runs as root]
     #[arg(long, value_name = "NAME,…")]
     job_users: Option<String>,
-    /// Something that jobs can ask for, with the names of its units (gpu=0,1) or their number (licence=4). Can be repeated
+    /// Offer a resource that jobs can request, as a list of named units (gpu=0,1) or a count (licence=4). Can be repeated
     #[arg(long, value_name = "NAME=UNITS")]
     resource: Vec<String>,
-    /// The container images that jobs may use; a star at the end stands for any text [default: none]
+    /// The container images that jobs may use; a trailing `*` is a wildcard [default: none]
     #[arg(long, value_name = "IMAGE,…")]
     images: Option<String>,
-    /// The program that runs containers [default: podman, or else docker]
+    /// The program that runs containers [default: podman, falling back to docker]
     #[arg(long, value_name = "PROGRAM")]
     container_runtime: Option<String>,
-    /// More arguments for its command `run`, separated by spaces
+    /// Extra arguments for the container runtime's `run` command, separated by spaces
     #[arg(long, value_name = "ARGUMENTS", allow_hyphen_values = true)]
     container_options: Option<String>,
-    /// The folders from which jobs may mount into their containers; with :ro only to read [default: none]
-    #[arg(long, value_name = "FOLDER[:ro],…")]
+    /// The directories that jobs may mount in their containers; append :ro for read-only access [default: none]
+    #[arg(long, value_name = "DIR[:ro],…")]
     container_mounts: Option<String>,
-    /// The time limit for the pull of an image [default: 30m]
+    /// The timeout for pulling an image [default: 30m]
     #[arg(long, value_name = "DURATION")]
     pull_timeout: Option<String>,
-    /// The most processes and threads of a job; 0 is no limit [default: a quarter of what the machine can have]
+    /// The maximum number of processes and threads per job, or 0 for no limit [default: a quarter of the machine's limit]
     #[arg(long, value_name = "NUMBER")]
     job_processes: Option<String>,
-    /// A shell command that checks this machine; while it fails, the node takes no jobs and gives up its services
+    /// A shell command that checks this machine's health; while it fails, the node accepts no jobs and its services move
+    /// elsewhere
     #[arg(long, value_name = "COMMAND")]
     health_command: Option<String>,
-    /// A label that jobs can require; nodes with the same failure_domain=… are expected to fail together
+    /// Add a label that jobs can require; nodes with the same failure_domain=… are expected to fail together
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Only vote and store the journal, but run no jobs and never dispatch: a small third node for a cluster of two
+    /// Only vote and store the journal, without running jobs or becoming the dispatcher. Use this for a small third node in a
+    /// two-node cluster
     #[arg(long)]
     witness: bool,
-    /// Only run jobs: never vote, and never get the journal or the cluster's keys. For machines that can't be dialled,
-    /// such as those behind NAT
+    /// Only run jobs, without voting or receiving the journal or the cluster's keys. Use this for machines that can't accept
+    /// incoming connections, such as those behind NAT
     #[arg(long)]
     worker_only: bool,
-    /// Like --worker-only, for a machine that is rented for a while. The node leaves the cluster and deletes its data when
-    /// it stops. If it is lost, it is removed without an alert
+    /// Like --worker-only, but for a short-lived machine. The node leaves the cluster and deletes its data when it stops. If
+    /// it is lost, it is removed without an alert
     #[arg(long)]
     ephemeral: bool,
-    /// Join the cluster of the node at this address (its --listen or --advertise address). A node that has joined dials
-    /// it again whenever it finds no dispatcher. A worker-only node without UDP can give the `https://` URL of a node or
-    /// of a load balancer, and then obeys HTTPS_PROXY
+    /// Join a cluster through the node with this --listen or --advertise address. After joining, the node reconnects to this
+    /// address whenever it can't find a dispatcher. A worker-only node that can't use UDP can specify the `https://` URL of a
+    /// node or load balancer instead, in which case HTTPS_PROXY applies
     #[arg(long, value_name = "HOST:PORT|URL")]
     join: Option<String>,
     /// The join token, from `relais token create`
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// If less disk space than this is free, the node takes no new work [default: 64MiB]
+    /// Stop accepting new work when free disk space falls below this size [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     min_free: Option<String>,
-    /// How long running jobs may continue when the node is stopped; a second signal stops them at once [default: 5s]
+    /// How long running jobs may continue after the node is told to stop; a second signal stops them immediately [default:
+    /// 5s]
     #[arg(long, value_name = "DURATION")]
     stop_timeout: Option<String>,
-    /// How much output of jobs to keep; beyond that the oldest is deleted [default: a quarter of the disk]
+    /// How much job output to keep before the oldest is deleted [default: a quarter of the disk]
     #[arg(long, value_name = "SIZE")]
     max_output: Option<String>,
-    /// Also write the masked output of jobs to this file as JSON lines; `-` is standard output
+    /// Also write job output to this file as JSON lines, with secrets masked; use `-` for standard output
     #[arg(long, value_name = "FILE")]
     output_log: Option<String>,
-    /// Serve HTTP to other machines without API tokens: anyone who can connect can run commands here
+    /// Serve HTTP to other machines without requiring API tokens; anyone who can connect can then run commands here
     #[arg(long)]
     insecure_http: bool,
-    /// The format of the log: text or json [default: text]
+    /// The log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// A TOML file with settings
+    /// Read settings from this TOML file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Print a systemd unit that runs this command in this folder as this user, and exit
+    /// Print a systemd unit that runs this command in the current directory as the current user, then exit
     #[arg(long)]
     print_unit: bool,
     /// Stop when standard input is closed
@@ -229,7 +234,7 @@ fn exit_code(result: Result<(), Failure>) -> ExitCode {
 /// Writes a unit that does the same as this process would do without `--print-unit`.
 fn write_unit(config: &StartConfig) -> Result<(), Failure> {
     let failed = |what| move |error| Failure::Local(format!("can't find {what}: {error}"));
-    let folder = std::env::current_dir().map_err(failed("the current folder"))?;
+    let folder = std::env::current_dir().map_err(failed("the current directory"))?;
     let program = std::env::current_exe().map_err(failed("the path of this program"))?;
     let arguments = std::env::args_os().skip(1).filter(|argument| argument != "--print-unit");
     let uid = nix::unistd::geteuid();

@@ -33,7 +33,7 @@ use std::str::FromStr;
 use warnings::Warnings;
 use work::Work;
 
-/// Submit a job: a command, a script, or jobs from a file
+/// Submit a command or script as a job, or submit jobs from a file
 #[derive(clap::Args)]
 #[command(
     override_usage = "\
@@ -41,7 +41,7 @@ relais submit [OPTIONS] -- COMMAND [ARGUMENTS]
        relais submit [OPTIONS] SCRIPT [ARGUMENTS]
        relais submit [OPTIONS] --file JOB_FILE",
     after_help = "\
-If the output is not a terminal, only the job's id is printed; for several jobs, one id per line.
+If standard output is not a terminal, only job ids are printed, one per line.
 
 Examples:
   relais submit -- sha256sum /etc/hosts
@@ -56,26 +56,26 @@ Examples:
 pub(crate) struct Submit {
     #[command(flatten)]
     work: Work,
-    /// Idempotency key: submits with the same key create only one job [default: a random key]
+    /// Set an idempotency key, so that submitting again with the same key doesn't create a second job [default: a random key]
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     key: Option<String>,
-    /// Start the job only after this job or group has ended: an id, a short id, or `last`. The condition is succeeded,
+    /// Start only after this job or group has finished, given as an id, a short id or `last`. CONDITION is succeeded,
     /// finished or failed [default: succeeded]. Can be repeated
     #[arg(long, value_name = "ID[=CONDITION]")]
     depends_on: Vec<Dependency>,
-    /// Only check the jobs, and submit nothing
+    /// Validate the jobs without submitting them
     #[arg(long, conflicts_with = "until_end")]
     dry_run: bool,
-    /// If some jobs of a file are invalid, submit the others [default: submit none]
+    /// Submit the valid jobs in a file even if others are invalid [default: submit none]
     #[arg(long, conflicts_with = "dry_run")]
     partial: bool,
-    /// Wait until the job has ended, and exit with its exit code
+    /// Wait for the job to finish, and exit with its exit code
     #[arg(long, group = "until_end")]
     wait: bool,
-    /// Like --wait, and print the job's output as it comes
+    /// Like --wait, but also stream the job's output
     #[arg(long, group = "until_end", conflicts_with = "members")]
     follow: bool,
-    /// Like --wait, and show the progress
+    /// Like --wait, but also show progress
     #[arg(long, group = "until_end")]
     progress: bool,
     #[command(flatten)]
@@ -93,11 +93,11 @@ impl Submit {
             Input::One(job) if self.depends_on.is_empty() => job,
             Input::One(job) => self.with_dependencies(&job).await?,
             Input::Many(_) if !self.depends_on.is_empty() => {
-                let text = "--depends-on works for one job only; write `depends_on` into the job file";
+                let text = "--depends-on only works with a single job; set `depends_on` in the job file instead";
                 return Err(Failure::Usage(text.to_owned()));
             }
             Input::Many(_) if self.follow => {
-                let text = "--follow prints the output of one job, but there are several; use --wait or --progress";
+                let text = "--follow only works with a single job; use --wait or --progress for several";
                 return Err(Failure::Usage(text.to_owned()));
             }
             Input::Many(jobs) => {
@@ -194,7 +194,7 @@ impl Submit {
     fn hint_at_unread_input(&self) -> bool {
         let is_unread = !self.work.reads_stdin() && piped_input::has_data();
         if is_unread {
-            tell!("relais: the data piped into this command is not sent; add `--stdin -` to pass it to the job");
+            tell!("relais: the data piped into this command was ignored; add `--stdin -` to pass it to the job");
         }
         is_unread
     }
@@ -272,8 +272,8 @@ fn files_unknown(error: relais_client::Error) -> Failure {
     match error.into() {
         Failure::Refused(problem) if problem.status == 400 && problem.to_string().contains("unknown field `files`") => {
             Failure::Local(
-                "this node is too old to take files with a job; update the nodes, or put the files where the job can read \
-                 them"
+                "this node's version is too old to accept files with a job; upgrade the nodes, or put the files where the job \
+                 can read them"
                 .to_owned(),
             )
         }
@@ -292,7 +292,8 @@ fn job_id(response: &Response) -> Result<String, Failure> {
     let body: Value = response.json()?;
     let id = body.get("id").and_then(Value::as_str);
     id.map(str::to_owned).ok_or_else(|| {
-        Failure::Local("the response has no job id; check that the address is a Relais node of this version".to_owned())
+        Failure::Local("the response contains no job id; check that the address points to a Relais node \
+            of the same version".to_owned())
     })
 }
 

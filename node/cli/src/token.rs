@@ -26,7 +26,7 @@ const ID_DIGITS: usize = 16;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  relais token create                      # prints the command with which a new node joins
+  relais token create                      # prints the join command for a new node
   relais token create --role submit --name ci
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost
   relais token list
@@ -34,9 +34,9 @@ Examples:
 pub(crate) struct Token {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Use the running node with this data directory, as the owner of the directory: no API token is needed [default:
-    /// if there is no valid admin token, the directory of the node, if that runs on this machine]
-    #[arg(long, value_name = "FOLDER", global = true)]
+    /// Authenticate as the owner of a running node's data directory, instead of with an API token [default: the local node's
+    /// directory, if you have no valid admin token]
+    #[arg(long, value_name = "DIR", global = true)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     options: ClientOptions,
@@ -44,12 +44,13 @@ pub(crate) struct Token {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Create a join token, or with --role an API token; the secret is shown only once
+    /// Create a join token, or an API token with --role; the secret is shown only once
     #[command(after_help = "\
-From the first API token on, every request needs one. At a terminal, this command asks before it
-creates the first one. If that is no admin token for all queues, it creates one as well.
+Once the first API token exists, every request requires one. In a terminal, this command asks for
+confirmation before creating the first API token. Unless that token is a cluster admin token, it
+then creates one of those too.
 
-The admin of some queues creates tokens for those queues only.
+An admin who is limited to certain queues can only create tokens for those queues.
 
 Examples:
   relais token create --ttl 1h
@@ -64,10 +65,10 @@ Examples:
     /// List the tokens without their secrets
     #[command(after_help = "Example:\n  relais token list -o json")]
     List,
-    /// Revoke tokens; they stop working at once
+    /// Revoke tokens, with immediate effect
     #[command(after_help = "Example:\n  relais token revoke grafana")]
     Revoke {
-        /// The names or the ids of the tokens, from `relais token list`. A person's name ends all their logins
+        /// The token names or ids, from `relais token list`. Pass a person's name to sign them out everywhere
         #[arg(required = true, value_name = "NAME|ID", value_parser = token_id)]
         ids: Vec<String>,
     },
@@ -84,29 +85,30 @@ struct Create {
     /// A name for the API token, such as its purpose
     #[arg(long, requires = "rights")]
     name: Option<String>,
-    /// Limit the API token, or the workers that join with the token, to this queue or to a pattern like `etl-*`; can be
+    /// Limit the API token, or the workers that join with the token, to this queue or a pattern such as `etl-*`. Can be
     /// repeated
     #[arg(long, value_name = "QUEUE", requires = "limitable")]
     queue: Vec<String>,
-    /// Limit the API token to jobs of this kind, such as `external`; can be repeated
+    /// Limit the API token to jobs of this kind, such as `external`. Can be repeated
     #[arg(long, value_name = "KIND", requires = "role")]
     kind: Vec<String>,
-    /// In place of --role: a role on queues, like `read`, `run:etl,etl-*` or `submit:mail:external`; can be repeated
+    /// Grant a role on specific queues instead of using --role, such as `read`, `run:etl,etl-*` or `submit:mail:external`.
+    /// Can be repeated
     #[arg(long, value_name = "ROLE[:QUEUES[:KINDS]]", value_parser = grants::parse, conflicts_with_all = ["queue", "kind"])]
     grant: Vec<serde_json::Value>,
-    /// Let the join token admit only nodes that start with --worker-only
+    /// Restrict the join token to nodes started with --worker-only
     #[arg(long, conflicts_with = "rights")]
     worker_only: bool,
-    /// Let the join token admit only nodes that start with --ephemeral. Without --ttl, it is valid until it is revoked
+    /// Restrict the join token to nodes started with --ephemeral. Without --ttl, the token is valid until it is revoked
     #[arg(long, conflicts_with = "rights")]
     ephemeral: bool,
-    /// Reserve the workers that join with the token for work that asks for them by name or label
+    /// Reserve the workers that join with this token for jobs that request them by name or label
     #[arg(long, requires = "workers")]
     reserved: bool,
-    /// How long the token is valid [default: 24h for a join token, without end for an API token]
+    /// How long the token is valid [default: 24h for a join token, no expiry for an API token]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     ttl: Option<Duration>,
-    /// Do not ask before the first API token is created
+    /// Don't ask for confirmation before creating the first API token
     #[arg(long)]
     yes: bool,
 }
@@ -164,10 +166,10 @@ async fn prepare_first(
     needs_admin: bool,
     yes: bool,
 ) -> Result<(), Failure> {
-    let more = if needs_admin { " An admin token is created as well, for you." } else { "" };
+    let more = if needs_admin { " An admin token will also be created for you." } else { "" };
     tell!(
-        "This is the cluster's first API token. From now on, every request needs one, also from this machine: clients \
-         without a token get 401.{more}"
+        "This is the cluster's first API token. Once it exists, every request requires a token, even from this machine, and \
+         clients without one get a 401 error.{more}"
     );
     if !yes && !printer.confirm("Continue?")? {
         return Err(Failure::Usage("nothing was created".to_owned()));
@@ -176,10 +178,10 @@ async fn prepare_first(
         let body = json!({ "role": "admin", "name": "first-admin" }).to_string();
         let token: types::Token = client.send(&Request::post("/v1/tokens", body)).await?.json()?;
         let secret = token.token.unwrap_or_default();
-        tell!("admin token, for RELAIS_TOKEN; store it now, it is not shown again:\n{}", one_line(&secret));
+        tell!("admin token for RELAIS_TOKEN (save it now, because it won't be shown again):\n{}", one_line(&secret));
         let token = BearerToken::new(&secret);
         tell!("token with the role {}:", role.unwrap_or_default());
-        client.set_token(token.ok_or_else(|| Failure::Local("the node sent no valid token; see its log".to_owned()))?);
+        client.set_token(token.ok_or_else(|| Failure::Local("the node didn't return a valid token; check its log".to_owned()))?);
     }
     Ok(())
 }
@@ -261,14 +263,15 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
             ));
             if token.reserved {
                 printer.note(
-                    "add its labels, as in `--label site=plant`; after the first start, only an admin can change them",
+                    "add the node's labels to the command, such as `--label site=plant`; once it has started, only an admin \
+                     can change them",
                 );
             }
         }
         _ => {
             printer.line(&secret)?;
             printer.note(&format!(
-                "store this secret now: it is not shown again; clients read it from RELAIS_TOKEN; its id is {}",
+                "save this secret now, because it won't be shown again; clients read it from RELAIS_TOKEN; the token's id is {}",
                 token.id
             ));
         }
@@ -333,7 +336,7 @@ fn id_of(tokens: &[types::Token], text: &str) -> Result<String, Failure> {
         [] => Err(Failure::Local(format!("there is no token `{text}`; `relais token list` lists all tokens"))),
         [id] => Ok(id.clone()),
         _ => Err(Failure::Local(format!(
-            "several tokens are named `{text}`; give one of their ids: {}",
+            "several tokens are named `{text}`; specify one of their ids: {}",
             named.join(", ")
         ))),
     }
@@ -352,23 +355,23 @@ async fn revoke(
 
     let is_token = tokens.iter().any(|token| token.name.as_deref() == Some(text));
     if text.contains('@') && !is_token && !left_behind::made_by(tokens, &[text.to_owned()]).is_empty() {
-        printer.note(&format!("{text} has no open login"));
+        printer.note(&format!("{text} has no active logins"));
         return Ok(Some(text.to_owned()));
     }
 
     let id = id_of(tokens, text)?;
     let response = access.send(&Request::delete(format!("/v1/tokens/{id}"))).await?;
-    printer.changed(&response, &id, &format!("{id} is revoked"))?;
+    printer.changed(&response, &id, &format!("{id} was revoked"))?;
     let revoked = tokens.extract_if(.., |token| token.id.starts_with(&id)).next();
     Ok(revoked.map(|token| token.name.unwrap_or(token.id)))
 }
 
 fn token_id(text: &str) -> Result<String, String> {
     if text.starts_with("rl1.") || text.starts_with("rlt_") {
-        return Err("this is the secret, not the id; see the ids with `relais token list`".to_owned());
+        return Err("this is the secret, not the id; list the ids with `relais token list`".to_owned());
     }
     if text.is_empty() {
-        return Err("it is empty; see the names and ids with `relais token list`".to_owned());
+        return Err("the value is empty; list the names and ids with `relais token list`".to_owned());
     }
     Ok(text.to_owned())
 }

@@ -20,11 +20,11 @@ use tokio::time::{Instant, sleep_until};
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_JOBS: usize = 50;
 
-/// Watch nodes, queues and running jobs live
+/// Show a live view of nodes, queues and running jobs
 #[derive(clap::Args)]
 #[command(after_help = "\
-Keys: q or Ctrl-C quits, space pauses and resumes. Without a terminal, or with --once, the view is
-printed once.
+Press q or Ctrl-C to quit, and space to pause or resume. With --once, or if the output is not a
+terminal, the view is printed once.
 
 Examples:
   relais top
@@ -64,7 +64,7 @@ impl Top {
         let printer = self.options.printer();
         if printer.format != Format::Table {
             return Err(Failure::Usage(
-                "`relais top` has no other output formats; use `relais nodes` or `relais queues` with -o".to_owned(),
+                "`relais top` only supports table output; use `relais nodes` or `relais queues` with -o".to_owned(),
             ));
         }
         let client = self.options.client_without_warning()?;
@@ -144,7 +144,7 @@ async fn fetch(client: &Client, printer: Printer) -> Result<Vec<String>, Failure
     let running = response.rows::<types::Job>("jobs")?;
     let mut lines = vec![heading(&cluster, &queues), String::new()];
     if response.outdated_ms.is_some() {
-        lines.insert(1, "warning: this is old data, because the node reaches no dispatcher".to_owned());
+        lines.insert(1, "warning: this data is stale, because the node can't reach a dispatcher".to_owned());
     }
     lines.extend(nodes::table(printer, &nodes).lines());
     lines.push(String::new());

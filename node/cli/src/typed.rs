@@ -28,11 +28,11 @@ const SUBMIT_HINT: &str = "`relais submit --follow -- COMMAND` runs a command on
 
 /// Commands that could mean several things, with the right command for each.
 const HINTS: [(&[&str], &str); 9] = [
-    (&["validate", "lint"], "`relais check` finds mistakes in YAML files"),
+    (&["validate", "lint"], "`relais check` validates YAML files"),
     (&["exec"], SUBMIT_HINT),
     (
         &["stop"],
-        "`relais cancel ID` stops a job; `relais node drain NAME` takes a node out of service; SIGTERM stops it",
+        "`relais cancel ID` stops a job; `relais node drain NAME` takes a node out of service; SIGTERM shuts a node down",
     ),
     (&["restart"], "`relais retry ID` runs a job again"),
     (
@@ -44,7 +44,8 @@ const HINTS: [(&[&str], &str); 9] = [
     (&["server", "agent", "up"], "`relais start` runs a node; `relais dev` runs a whole cluster on this machine"),
     (
         &["cron", "crontab"],
-        "`relais schedules set NAME --cron EXPRESSION -- COMMAND` runs a job at regular times; `relais import crontab` takes over a crontab",
+        "`relais schedules set NAME --cron EXPRESSION -- COMMAND` runs a job on a schedule; `relais import crontab` converts \
+         an existing crontab",
     ),
 ];
 

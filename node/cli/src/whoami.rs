@@ -28,7 +28,7 @@ impl Whoami {
             Format::Table => {
                 let mut table = Table::key_values(printer);
                 let kind = if me.is_person { "person" } else { "API token" };
-                table.field(kind, me.name.as_deref().unwrap_or("none; the cluster needs no token"));
+                table.field(kind, me.name.as_deref().unwrap_or("none; the cluster doesn't require a token"));
                 table.field("groups", &me.groups.join(", "));
                 table.field("grants", &grants_text(&me.grants));
                 if me.expires_at.is_some() {

@@ -10,7 +10,7 @@ use relais_client::types::Worker;
 /// So many names of a list are shown in the table.
 const SHOWN_MAX: usize = 3;
 
-/// List the external workers that run a job or wait for one
+/// List the external workers that are running or waiting for jobs
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  relais workers\n  relais workers -o json")]
 pub(crate) struct Workers {
@@ -46,7 +46,7 @@ impl Workers {
             Format::Jsonl => printer.json_rows(&response, "workers")?,
             Format::Quiet => workers.iter().try_for_each(|worker| printer.line(&worker.name))?,
             Format::Table if workers.is_empty() => {
-                printer.note("no external worker is connected; `relais nodes` lists the nodes")
+                printer.note("no external workers are connected; to list the nodes, use `relais nodes`")
             }
             Format::Table => {
                 let mut table = Table::new(printer, &["NAME", "RUNNING", "QUEUES", "OFFERS"]);

@@ -27,7 +27,7 @@ use serde_json::Value;
 /// List, show, pause and delete workflows
 #[derive(clap::Args)]
 #[command(after_help = "\
-`relais apply` creates and changes them, and `relais run` starts one.
+Use `relais apply` to create or update workflows, and `relais run` to start one.
 
 Examples:
   relais workflows
@@ -41,32 +41,32 @@ pub(crate) struct Workflows {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the workflows with their status and next times
+    /// List the workflows with their status and next run time
     #[command(after_help = "Example:\n  relais workflows list -o json")]
     List,
-    /// Show a workflow with its parameters and its last runs
+    /// Show a workflow with its parameters and recent runs
     #[command(after_help = "Example:\n  relais workflows show orders")]
     Show(Name),
     #[command(alias = "start")]
     Run(Box<run::Run>),
     Backfill(backfill::Backfill),
-    /// Print the definition of a workflow as YAML
+    /// Print a workflow's definition as YAML
     #[command(after_help = "Example:\n  relais workflows source orders 3fa2c1d09b7e")]
     Source {
         /// The name of the workflow
         #[arg(value_parser = workflow_name)]
         name: String,
-        /// A version that one of its stored runs has [default: the newest one]
+        /// The version to print, which can be any version used by a stored run [default: the latest]
         #[arg(value_name = "VERSION")]
         wanted: Option<String>,
     },
     /// Delete a workflow, but keep its runs
     #[command(after_help = "Example:\n  relais workflows delete orders")]
     Delete(Name),
-    /// Pause the schedule, the webhook and the scans for files of a workflow
+    /// Pause a workflow's schedule, webhook and file triggers
     #[command(after_help = "Example:\n  relais workflows pause orders")]
     Pause(Name),
-    /// Resume a paused workflow; times during the pause are not made up for
+    /// Resume a paused workflow, without catching up on runs missed during the pause
     #[command(after_help = "Example:\n  relais workflows resume orders")]
     Resume(Name),
 }
@@ -99,10 +99,10 @@ impl Workflows {
             }
             Command::Show(Name { name }) => (Request::get(path(&name)), name, None),
             Command::Delete(Name { name }) => {
-                (Request::delete(path(&name)), name, Some("is deleted; its runs are kept"))
+                (Request::delete(path(&name)), name, Some("was deleted; its runs were kept"))
             }
             Command::Pause(Name { name }) => (Request::post(path(&name) + ":pause", "{}"), name, Some("is paused")),
-            Command::Resume(Name { name }) => (Request::post(path(&name) + ":resume", "{}"), name, Some("is resumed")),
+            Command::Resume(Name { name }) => (Request::post(path(&name) + ":resume", "{}"), name, Some("was resumed")),
         };
         let response = client.send(&request).await?;
         match (printer.format, done) {
@@ -124,7 +124,7 @@ fn list(printer: Printer, response: &Response) -> Result<(), Failure> {
         Format::Jsonl => printer.json_rows(response, "workflows"),
         Format::Quiet => workflows.iter().try_for_each(|workflow| printer.line(&workflow.name)),
         Format::Table if workflows.is_empty() => {
-            printer.note("no workflows; `relais apply FILE` creates one");
+            printer.note("no workflows; create one with `relais apply FILE`");
             Ok(())
         }
         Format::Table => {
@@ -166,7 +166,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         table.field("watches", &format!("{connection}:{}", workflow.on["files"]["path"].as_str().unwrap_or_default()));
     }
     if let Some(scan) = &workflow.failed_scan {
-        table.field("last scan", &format!("job {} has failed: {}", scan.job, scan.error));
+        table.field("last scan", &format!("job {} failed: {}", scan.job, scan.error));
     }
     for missing in &workflow.awaited {
         table.field(
@@ -175,8 +175,8 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         );
     }
     for other in &workflow.passed_over {
-        let advice = format!("to follow such runs, write {{workflow: {}, params: any}}", other.workflow);
-        table.field("passed over", &format!("run {} has other parameters; {advice}", other.run));
+        let advice = format!("to trigger on such runs too, write {{workflow: {}, params: any}}", other.workflow);
+        table.field("passed over", &format!("run {} has different parameters; {advice}", other.run));
     }
     table.field("calls", &workflow.calls.join(", "));
     table.field("called by", &workflow.callers.join(", "));
@@ -187,7 +187,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         let mut text = format!("{name}: {}", param.r#type.as_deref().unwrap_or("string"));
         text.extend((!param.choices.is_empty()).then(|| format!(", one of {}", Value::from(param.choices.clone()))));
         text +=
-            &if param.default.is_null() { ", required".to_owned() } else { format!(", by default {}", param.default) };
+            &if param.default.is_null() { ", required".to_owned() } else { format!(", defaults to {}", param.default) };
         table.field("parameter", &text);
     }
     table.field(

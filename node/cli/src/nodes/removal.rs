@@ -25,7 +25,8 @@ pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration
     match response.json::<types::Node>()?.version.as_str() {
         version if Feature::Services.is_in(rules_of(version)) => Ok(response),
         version => {
-            Err(Failure::Local(format!("{name} is drained, but without a deadline, because it runs version {version}")))
+            Err(Failure::Local(format!("{name} was drained, but the deadline was ignored because the node runs version \
+                {version}")))
         }
     }
 }
@@ -41,12 +42,12 @@ pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &st
         }
         if !node.draining {
             return Err(Failure::Local(format!(
-                "somebody has ended the drain of {name}, and it takes new jobs; drain it again"
+                "{name} was undrained and is accepting jobs again; drain it again"
             )));
         }
         if running != told {
             let jobs = if running == 1 { "1 job".to_owned() } else { format!("{running} jobs") };
-            printer.note(&format!("{name} takes no new jobs; waiting for {jobs}; after Ctrl-C it stays drained"));
+            printer.note(&format!("{name} is draining; waiting for {jobs} to finish (it stays drained if you press Ctrl-C)"));
             told = running;
         }
         sleep(POLL_INTERVAL).await;
@@ -84,8 +85,8 @@ pub(super) async fn remove(
             Removal { name, force, purge: false, dry_run: true }.send(client).await?;
         }
         let question = format!(
-            "Remove {} from the cluster for good? The other nodes refuse a removed node, and what only it has stored is \
-             lost to the cluster.",
+            "Permanently remove {} from the cluster? A removed node can't reconnect, and any data stored only on that node \
+             becomes unavailable.",
             names.join(", ")
         );
         if !printer.confirm(&question)? {
@@ -116,8 +117,8 @@ fn print_removed(printer: Printer, name: &str, response: &Response) -> Result<()
         Format::Table => {
             let removed: types::NodeRemoved = response.json()?;
             printer.line(&match removed.data_dir {
-                Some(dir) => one_line(&format!("{name} has left the cluster, and stops; its data is kept in {dir}")),
-                None => format!("{name} is removed; another machine can join under its name"),
+                Some(dir) => one_line(&format!("{name} left the cluster and is shutting down; its data remains in {dir}")),
+                None => format!("{name} was removed; another machine can now join with that name"),
             })?;
         }
     }

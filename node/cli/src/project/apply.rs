@@ -16,10 +16,10 @@ use relais_client::{Request, Response};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Create or change workflows, schedules, services, queues, connections and channels from YAML files
+/// Create or update workflows, schedules, services, queues, connections and channels from YAML files
 #[derive(clap::Args)]
 #[command(after_help = "\
-It checks everything first, and then changes all or nothing.
+All files are validated first, and then either all changes are applied or none are.
 
 Examples:
   relais apply orders.yaml
@@ -28,21 +28,22 @@ Examples:
 pub(crate) struct Apply {
     #[command(flatten)]
     files: Files,
-    /// Only print what would change
+    /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Wait until the instances of all services in the files have stayed healthy; fail if a deploy fails
+    /// Wait until every service in the files is deployed and stays healthy; fail if a deploy fails
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
-    /// Don't ask before the project gets another environment
+    /// Don't ask before switching the project to a different environment
     #[arg(short, long)]
     yes: bool,
 }
 
-/// Show how the cluster differs from YAML files
+/// Show the differences between the cluster and YAML files
 #[derive(clap::Args)]
 #[command(after_help = "\
-The exit code is 0 if they are equal, 1 if they differ, and another one for an error.
+The exit code is 0 if there are no differences and 1 if there are. Any other code indicates an
+error.
 
 Example:
   relais diff . --prune")]
@@ -53,15 +54,15 @@ pub(crate) struct Diff {
 
 #[derive(clap::Args)]
 struct Files {
-    /// A file, or a folder with files
+    /// A YAML file, or a directory of YAML files
     path: PathBuf,
-    /// Use the variables of this environment in relais.yaml
+    /// Use this environment's variables from relais.yaml
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
     /// Also delete the objects that this project no longer contains
     #[arg(long)]
     prune: bool,
-    /// Change nothing if there is a warning, or if something that the project no longer contains would keep running
+    /// Fail without changing anything if there are warnings, or if an object removed from the project would keep running
     #[arg(long)]
     strict: bool,
     /// Whether a dry run names files that the cluster lacks.
@@ -105,7 +106,7 @@ impl Apply {
 
         let plan: Applied = self.files.post(documents, true).await?.json()?;
         match plan.warnings.iter().find(|warning| warning.pointer == "/environment") {
-            Some(warning) => printer.confirm(&format!("{}. Go on?", warning.detail)),
+            Some(warning) => printer.confirm(&format!("{}. Continue?", warning.detail)),
             None => Ok(true),
         }
     }
@@ -200,7 +201,7 @@ impl Files {
         for Lookalike { path, kind, name } in &documents.lookalikes {
             if plan.objects.iter().any(|one| one.action == "delete" && one.kind == *kind && one.name == *name) {
                 return Err(Failure::Usage(format!(
-                    "--prune would delete the {kind} `{name}`, although {} still has it; nothing was changed",
+                    "--prune would delete the {kind} `{name}`, although it is still defined in {}; nothing was changed",
                     path.display()
                 )));
             }
@@ -209,13 +210,14 @@ impl Files {
         if self.strict && self.breaks_strict(documents, plan).await? {
             print_warnings(documents, plan);
             let count = plural(documents.warnings.len() + plan.warnings.len(), "warning");
-            return Err(Failure::Usage(format!("{count}, and --strict allows none; nothing was changed")));
+            return Err(Failure::Usage(format!("found {count}, which --strict doesn't allow; nothing was changed")));
         }
 
         let leftovers = if self.strict { leftovers::find(documents, self.env.as_deref(), plan) } else { Vec::new() };
         if leftovers.iter().any(|leftover| leftover.is_active) {
             leftovers::print(&leftovers);
-            return Err(Failure::Usage("--strict allows no leftovers that still run; nothing was changed".to_owned()));
+            return Err(Failure::Usage("objects removed from the project are still running, which --strict doesn't allow; \
+                nothing was changed".to_owned()));
         }
         Ok(())
     }
@@ -224,7 +226,7 @@ impl Files {
         let documents = Documents::read(&self.path, self.env.as_deref())?;
         if self.prune && !documents.project.as_ref().is_some_and(Project::is_whole) {
             return Err(Failure::Usage(format!(
-                "--prune needs the whole project: give the folder that has {PROJECT_FILE}, with `project: NAME`"
+                "--prune requires the whole project: pass the directory whose {PROJECT_FILE} sets `project: NAME`"
             )));
         }
         Ok(documents)
@@ -292,12 +294,12 @@ async fn lines(object: &AppliedObject, dry_run: bool, files: &mut FileChanges<'_
             Ok(described) => lines.extend(described),
             Err(failure) if dry_run => return Err(failure),
             // The change is made, so the command has succeeded.
-            Err(failure) => lines.push(format!("  {field}: other files, which can't be listed: {failure}")),
+            Err(failure) => lines.push(format!("  {field}: the files changed, but can't be listed: {failure}")),
         }
     }
     if object.action == "update" && object.differences.is_empty() {
         lines.push(
-            if object.kind == "workflow" { "  the order of its steps or parameters" } else { "  a hidden value" }
+            if object.kind == "workflow" { "  the order of its steps or parameters differs" } else { "  a hidden value differs" }
                 .to_owned(),
         );
     }

@@ -9,23 +9,23 @@ use relais_spec::project::CheckDocuments;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
-/// Find the mistakes in YAML files, without a cluster
+/// Check YAML files for errors without connecting to a cluster
 #[derive(clap::Args)]
 #[command(after_help = "\
-The exit code is 0 without mistakes, and otherwise 2. It can't know which secrets and nodes a cluster
-has; `relais apply --dry-run` checks those, too.
+The exit code is 0 if the files are valid, and 2 otherwise. To also check that the cluster has the
+required secrets and nodes, use `relais apply --dry-run`.
 
 Examples:
   relais check
   relais check pipelines --env prod --strict")]
 pub(crate) struct Check {
-    /// A file, or a folder with files
+    /// A YAML file, or a directory of YAML files
     #[arg(default_value = ".")]
     path: PathBuf,
-    /// Check only this environment of relais.yaml [default: all]
+    /// Check only this environment from relais.yaml [default: all]
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// Also fail on a warning
+    /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
 }
@@ -91,18 +91,18 @@ impl Check {
         let warnings = warnings.print(environments.len());
         let mistakes = mistakes.print(environments.len());
         if mistakes > 0 {
-            return Err(Failure::Usage(plural(mistakes, "mistake")));
+            return Err(Failure::Usage(plural(mistakes, "error")));
         }
         if self.strict && warnings > 0 {
-            return Err(Failure::Usage(format!("{}, and --strict allows none", plural(warnings, "warning"))));
+            return Err(Failure::Usage(format!("found {}, which --strict doesn't allow", plural(warnings, "warning"))));
         }
 
         let printer = Printer::new(Format::Table);
         let scope =
             if environments.len() > 1 { format!(" with --env {}", environments.join(", ")) } else { String::new() };
-        printer.line(&format!("no mistakes in {}{scope}", plural(count, "document")))?;
+        printer.line(&format!("no errors in {}{scope}", plural(count, "document")))?;
         for id in assumed {
-            printer.line(&format!("the cluster must have the {id}"))?;
+            printer.line(&format!("the {id} must already exist in the cluster"))?;
         }
         Ok(0)
     }

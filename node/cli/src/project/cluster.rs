@@ -23,8 +23,8 @@ pub(crate) async fn check(path: &Path, environment: Option<&str>, options: &Clie
 
     let addresses = client.addresses().collect::<Vec<_>>().join(",");
     Err(Failure::Usage(format!(
-        "{PROJECT_FILE} says that `{environment}` is for the cluster `{wanted}`, but {addresses} is the cluster `{}`; \
-         choose another --context or --env; nothing was changed",
+        "{PROJECT_FILE} restricts the environment `{environment}` to the cluster `{wanted}`, but {addresses} belongs to the \
+         cluster `{}`; use a different --context or --env; nothing was changed",
         cluster.name
     )))
 }

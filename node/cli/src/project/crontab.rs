@@ -51,7 +51,7 @@ pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, St
         let mut word = || {
             let (word, after) = rest
                 .split_once(BLANKS)
-                .ok_or((line, "it is neither a variable nor five times and a command".to_owned()))?;
+                .ok_or((line, "expected a variable, or five time fields followed by a command".to_owned()))?;
             rest = after.trim_start_matches(BLANKS);
             Ok::<_, (usize, String)>(word)
         };
@@ -59,19 +59,19 @@ pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, St
             "@reboot" => None,
             name if name.starts_with('@') => {
                 let known = NICKNAMES.iter().find(|(known, _)| *known == name);
-                Some(known.ok_or((line, format!("cron has no `{name}`")))?.1.to_owned())
+                Some(known.ok_or((line, format!("`{name}` is not a valid cron schedule")))?.1.to_owned())
             }
             minute => Some([minute, word()?, word()?, word()?, word()?].join(" ")),
         };
         let user = has_users.then(|| word().map(str::to_owned)).transpose()?;
         let (command, input) = split_input(rest);
         if command.trim().is_empty() {
-            return Err((line, "it has no command".to_owned()));
+            return Err((line, "the command is missing".to_owned()));
         }
 
         copied_bytes += variables.iter().map(|(name, value)| VARIABLE_BYTES + name.len() + value.len()).sum::<usize>();
         if copied_bytes > COPIED_BYTES_MAX {
-            let why = "each line gets all variables before it, which makes more than 4 MiB; split the crontab";
+            let why = "every entry gets a copy of the variables above it, and the copies exceed 4 MiB; split the crontab";
             return Err((line, why.to_owned()));
         }
         entries.push(Entry { line, cron, user, command, input, variables: variables.clone() });

@@ -98,7 +98,7 @@ impl File {
     fn read(path: &Path) -> Result<(Rc<Self>, Vec<Rc<Node>>), Failure> {
         let wrong = |why: &dyn ToString| Failure::Usage(format!("{}: {}", path.display(), why.to_string()));
         let bytes = fs::read(path).map_err(|error| {
-            Failure::Usage(format!("can't read {}: {error}; name a YAML file that you can read", path.display()))
+            Failure::Usage(format!("can't read {}: {error}; specify a readable YAML file", path.display()))
         })?;
         let text = relais_protocol::text::decode(&bytes).map_err(|error| wrong(&error))?.into_owned();
         let nodes = yaml::read(&text).map_err(|why| {
@@ -106,7 +106,7 @@ impl File {
             let (line, column) = place.split_once(" column ").unwrap_or((place, "1"));
             let has_expression = line.parse().ok().and_then(|line: usize| text.lines().nth(line.saturating_sub(1)));
             let hint = if has_expression.is_some_and(|line| line.contains("${{")) {
-                "; put a value with `${{` in quotes"
+                "; quote any value that contains `${{`"
             } else {
                 ""
             };
@@ -138,7 +138,8 @@ impl Documents {
         let known =
             documents.project.as_ref().map(|project| project.variables.environments().join(", ")).unwrap_or_default();
         if environment.is_none() && !known.is_empty() {
-            tell!("relais: without --env, the plain `vars` count; {PROJECT_FILE} also has the environments {known}");
+            tell!("relais: no --env given, so using the top-level `vars`; {PROJECT_FILE} also defines these environments: \
+                {known}");
         }
         if let Some(last) = documents.mistakes.pop() {
             documents.mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
@@ -217,7 +218,7 @@ impl Documents {
 
         for Lookalike { path, kind, name } in &lookalikes {
             warnings.push(format!(
-                "{}: warning: the {kind} `{name}` is not applied, because `files` sends this file as data; move the file, \
+                "{}: warning: the {kind} `{name}` was not applied, because `files` sends this file as data; move the file, \
                  or list it under `ignore` in {PROJECT_FILE}",
                 path.display()
             ));
@@ -229,14 +230,14 @@ impl Documents {
             let pointer = format!("/environments/{}", environment.unwrap_or_default());
             for name in &values.unread {
                 let detail = format!(
-                    "warning: `{name}` is not in the plain `vars`, and no document reads it; check its spelling"
+                    "warning: `{name}` is not in the top-level `vars`, and no document uses it; check its spelling"
                 );
                 warnings.push(project.file.message(0, &pointer, &detail));
             }
         }
 
         if all.is_empty() && mistakes.is_empty() {
-            return Err(Failure::Usage(format!("{} has no YAML document; nothing was changed", path.display())));
+            return Err(Failure::Usage(format!("{} contains no YAML documents; nothing was changed", path.display())));
         }
         Ok(Self {
             project,
@@ -268,7 +269,7 @@ fn find_files(
             continue;
         }
         if path.is_dir() && path.is_symlink() {
-            let detail = "is a link to a folder, so its documents are not read; list it under `ignore` if it has none";
+            let detail = "is a symlink to a directory, so it was skipped; if it contains no documents, list it under `ignore`";
             warnings.push(format!("relais: warning: {} {detail}", path.display()));
         } else if path.is_dir() {
             find_files(&path, is_ignored, found, warnings)?;
@@ -296,7 +297,8 @@ pub(super) fn cluster_of(path: &Path, environment: &str) -> Result<Option<String
         std::fs::read_to_string(file).is_ok_and(|text| spellings.iter().any(|spelling| text.contains(spelling)))
     };
     if field.is_variable && files_beside(path)?.iter().any(reads_it) {
-        tell!("relais: `cluster` is a variable of `{environment}`, so no cluster is checked; put it under `vars`");
+        tell!("relais: `cluster` is used as a variable in `{environment}`, so the target cluster is not checked; move it under \
+            `vars`");
         return Ok(None);
     }
     Ok(Some(field.name))
@@ -323,7 +325,8 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let Some(root) = whole.ancestors().find(|folder| folder.join(PROJECT_FILE).is_file()) else { return Ok(None) };
     let (file, nodes) = File::read(&root.join(PROJECT_FILE))?;
     let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(0, pointer, why));
-    let usage = "must have `project: NAME`, and may have `queues: [NAME, …]`, `vars`, `environments`, `gitignore: true` and `ignore: [PATTERN, …]`";
+    let usage = "must contain `project: NAME`, and may contain `queues: [NAME, …]`, `vars`, `environments`, `gitignore: true` \
+        and `ignore: [PATTERN, …]`";
     let [settings] = &nodes[..] else { return Err(wrong("", usage)) };
     let Node::Map(entries) = &**settings else { return Err(wrong("", usage)) };
     let name = settings.get("project").ok_or_else(|| wrong("", usage))?.as_text().to_owned();
@@ -434,5 +437,5 @@ pub(crate) fn refused<'a>(
         tell!("relais: if a file is not meant for Relais, list it under `ignore` in {PROJECT_FILE}");
     }
     let count = messages.len() as u64 + problem.omitted_errors.unwrap_or(0);
-    Failure::Usage(format!("{count} mistake{}; nothing was changed", if count == 1 { "" } else { "s" }))
+    Failure::Usage(format!("{count} error{}; nothing was changed", if count == 1 { "" } else { "s" }))
 }

@@ -24,19 +24,19 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
-/// Write workflows, services, schedules, queues, connections and channels as YAML for `relais apply`
+/// Export workflows, services, schedules, queues, connections and channels as YAML for `relais apply`
 #[derive(clap::Args)]
 #[command(after_help = "\
-Secrets appear only by name.
+The export refers to secrets by name and doesn't include their values.
 
 Examples:
   relais export
   relais export orders --project orders")]
 pub(crate) struct Export {
-    /// A new or empty folder for the documents and their files [default: print the documents]
+    /// A new or empty directory to write the documents and their files to [default: print the documents]
     #[arg(value_name = "DIR")]
     folder: Option<PathBuf>,
-    /// Only the objects of this project
+    /// Export only this project's objects
     #[arg(long, value_name = "NAME")]
     project: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,7 @@ async fn write_set(
     lists: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let own = folder_of_set(hash);
-    let gone = || Failure::Local(format!("the node has not sent all of {own}; export again, into a new folder"));
+    let gone = || Failure::Local(format!("the node didn't send all of {own}; export again into a new directory"));
     let files = transfer::members(&content_of(hash, lists).ok_or_else(gone)?)?;
     let contents = transfer::download(client, &files).await?;
     for file in files {
@@ -97,7 +97,7 @@ impl Export {
             self.folder.as_ref().filter(|folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()))
         {
             return Err(Failure::Usage(format!(
-                "{} is not empty; give a new folder, so that no file is overwritten",
+                "{} is not empty; specify a new directory so that no files are overwritten",
                 folder.display()
             )));
         }
@@ -115,7 +115,8 @@ impl Export {
             let Some((kind, name)) = entries.first().map(|(kind, name)| (kind, name.as_text())) else { continue };
             if json.get().contains(HIDDEN) {
                 tell!(
-                    "relais: warning: the {kind} {name} has hidden values; `{HIDDEN}` keeps them only in this cluster"
+                    "relais: warning: the {kind} {name} has hidden values; the `{HIDDEN}` placeholder only works when applied \
+                     to this cluster"
                 );
             }
             let mut files = Files::default();
@@ -139,7 +140,7 @@ impl Export {
             sets.extend(files.sets);
             for (path, (hash, is_program)) in files.single {
                 let content = content_of(&hash, &contents).ok_or_else(|| {
-                    Failure::Local(format!("the node has not sent {own}/{path}; export again, into a new folder"))
+                    Failure::Local(format!("the node didn't send {own}/{path}; export again into a new directory"))
                 })?;
                 write(folder, &format!("{own}/{path}"), &content, is_program)?;
             }
@@ -151,7 +152,7 @@ impl Export {
             self.project
                 .iter()
                 .try_for_each(|name| write(folder, PROJECT_FILE, format!("project: {name}\n").as_bytes(), false))?;
-            printer.line(&format!("{} objects are in {}", documents.len(), folder.display()))?;
+            printer.line(&format!("exported {} objects to {}", documents.len(), folder.display()))?;
         }
         Ok(0)
     }
@@ -161,7 +162,7 @@ fn write(folder: &Path, path: &str, content: &[u8], is_program: bool) -> Result<
     let whole = folder.join(path);
     let create = || {
         if !Path::new(path).components().all(|part| matches!(part, Component::Normal(_))) {
-            return Err(std::io::Error::other("it is outside of the folder"));
+            return Err(std::io::Error::other("the path is outside the export directory"));
         }
         fs::create_dir_all(whole.parent().unwrap_or(folder))?;
         fs::OpenOptions::new()

@@ -56,7 +56,7 @@ impl<'a> FileChanges<'a> {
         }
 
         let (Some(old), Some(new)) = (self.by_path(&before).await?, self.by_path(&after).await?) else {
-            return Ok(vec![format!("  {field}: other files")]);
+            return Ok(vec![format!("  {field}: the files changed")]);
         };
         let paths: BTreeSet<&String> =
             old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect();
@@ -76,7 +76,7 @@ impl<'a> FileChanges<'a> {
         if paths.len() > FILES_SHOWN {
             lines.push(format!("  {field}: … and {} more", paths.len() - FILES_SHOWN));
         } else if paths.is_empty() {
-            lines.push(format!("  {field}: the same files, listed in another way"));
+            lines.push(format!("  {field}: the same files, listed differently"));
         }
         self.described.insert(key, object.to_owned());
         Ok(lines)

@@ -96,7 +96,7 @@ impl Reader<'_> {
             has_folder |= local.is_dir();
             let bundle = self.finder.find(&local, &remote, &excluded).map_err(wrong)?;
             if let Some(path) = self.lists.at(pointer).find_map(|earlier| clash(earlier, &bundle)) {
-                return Err(wrong(format!("the job would get two files `{path}`; exclude or rename one of them")));
+                return Err(wrong(format!("the job would receive two files named `{path}`; exclude or rename one of them")));
             }
             let entry = |named: &LocalFile| Node::Plain { written: String::new(), json: named.by_hash().to_string() };
             entries.extend(bundle.named().iter().map(entry).map(Rc::new));
@@ -104,7 +104,8 @@ impl Reader<'_> {
         }
 
         if !excluded.is_empty() && !has_folder {
-            let why = "an exclusion applies only to the folders in its own list, and this list has none; move it to that list";
+            let why = "an exclusion only applies to directories in the same list, and this list has none; move it to the list \
+                that includes the directory";
             return Err((pointer.to_owned(), why.to_owned()));
         }
         Ok(Rc::new(Node::List(entries)))

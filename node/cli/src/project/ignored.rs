@@ -21,7 +21,7 @@ impl Ignored {
             format!("**/{pattern}")
         };
         let glob = GlobBuilder::new(&whole).literal_separator(true).build();
-        self.0.push(glob.map_err(|error| format!("is not a pattern: {}", error.kind()))?.compile_matcher());
+        self.0.push(glob.map_err(|error| format!("is not a valid pattern: {}", error.kind()))?.compile_matcher());
         Ok(())
     }
 

@@ -26,9 +26,9 @@ const SYSTEM_VARIABLES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
 /// Cron never makes up for the time that its machine was off. A minute still covers a failover or a short network outage.
 const START_DEADLINE: &str = "1m";
 const PASSWORD_ADVICE: &str = "store it with `relais secrets set NAME`, pass it in `env` as `{secret: NAME}`, and remove it \
-    from the output before you share that";
+    from this output before sharing it";
 
-/// Print the work of another scheduler as YAML for `relais apply`; it changes nothing
+/// Convert another scheduler's jobs to YAML for `relais apply`, without changing anything
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  relais import crontab > cron.yaml")]
 pub(crate) struct Import {
@@ -38,7 +38,7 @@ pub(crate) struct Import {
 
 #[derive(clap::Subcommand)]
 enum Source {
-    /// Print the lines of a crontab as schedules
+    /// Convert a crontab's entries to schedules and print them as YAML
     #[command(
         after_help = "Examples:\n  relais import crontab > cron.yaml\n  relais import crontab /etc/cron.d/backup --system"
     )]
@@ -47,12 +47,12 @@ enum Source {
 
 #[derive(clap::Args)]
 struct Crontab {
-    /// The crontab, or - for standard input [default: your own; with --system, /etc/crontab]
+    /// The crontab file, or - for standard input [default: your own crontab, or /etc/crontab with --system]
     file: Option<PathBuf>,
-    /// Each line has a user before its command, as in /etc/crontab and /etc/cron.d
+    /// Expect a user name before each command, as in /etc/crontab and /etc/cron.d
     #[arg(long)]
     system: bool,
-    /// The node that runs the commands [default: that of this machine]
+    /// The node to run the commands on [default: the node on this machine]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     #[command(flatten)]
@@ -70,7 +70,7 @@ impl Import {
         let documents = convert(&text, crontab.system, &machine);
         let documents = documents.map_err(|(line, why)| Failure::Usage(format!("{origin}:{line}: {why}")))?;
         if documents.is_empty() {
-            return Err(Failure::Usage(format!("{origin} has no line with a command")));
+            return Err(Failure::Usage(format!("{origin} contains no commands")));
         }
         crontab.options.printer().bytes(documents.join("---\n").as_bytes()).map(|()| 0)
     }
@@ -154,7 +154,7 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         };
         let Some(cron) = &entry.cron else {
             warn(
-                "not imported, because a cluster has no `@reboot`; make it a service (`relais services set`), or leave it in cron",
+                "not imported, because `@reboot` isn't supported; make it a service (`relais services set`), or leave it in cron",
             );
             documents.push(document);
             continue;
@@ -163,7 +163,8 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
             && mail_addresses.insert(address.clone())
         {
             warn(&format!(
-                "cron mails the output to {address}; to hear of failures, add a channel, and run `relais cluster set alert_to=CHANNEL`"
+                "cron emails the output to {address}; to be notified of failures, add a channel and run `relais cluster set \
+                 alert_to=CHANNEL`"
             ));
         }
 
@@ -191,12 +192,12 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
 fn warn_of_passwords(lines: &[&str], machine: &impl Machine) {
     for (number, line) in (1..).zip(lines) {
         if passwords::is_in_line(line) {
-            machine.warn(number, &format!("this line seems to have a password; {PASSWORD_ADVICE}"));
+            machine.warn(number, &format!("this line appears to contain a password; {PASSWORD_ADVICE}"));
         }
     }
     for (name, value) in machine.variables() {
         if passwords::is_in_setting(&name, &value) {
-            machine.warn(1, &format!("this machine's variable {name} seems to have a password; {PASSWORD_ADVICE}"));
+            machine.warn(1, &format!("the variable {name} on this machine appears to contain a password; {PASSWORD_ADVICE}"));
         }
     }
 }
@@ -231,7 +232,7 @@ impl Crontab {
             }
         };
         let bytes =
-            read.map_err(|error| Failure::Usage(format!("can't read {origin}: {error}; give the file of a crontab")))?;
+            read.map_err(|error| Failure::Usage(format!("can't read {origin}: {error}; specify a crontab file")))?;
         Ok((origin, bytes))
     }
 
@@ -257,7 +258,7 @@ impl Crontab {
 fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
     let zone = entry.variables.get("CRON_TZ").cloned().or_else(|| machine.time_zone());
     zone.unwrap_or_else(|| {
-        machine.warn(entry.line, "the time zone of this machine has no name, so this line gets UTC");
+        machine.warn(entry.line, "can't determine the name of this machine's time zone, so this entry will use UTC");
         "UTC".to_owned()
     })
 }

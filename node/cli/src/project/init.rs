@@ -18,15 +18,16 @@ const SCHEMA_FILE: &str = "relais.schema.json";
 /// Leaves room for the rest of the workflow's name.
 const NAME_LENGTH_MAX: usize = 40;
 
-/// Write a small project: a workflow, its script, and the schema for editors
+/// Create a starter project with a workflow, a script and a schema for editors
 #[derive(clap::Args)]
 #[command(after_help = "\
-The project is named after its folder. The command needs no cluster, and replaces no file.
+The project is named after its directory. This command doesn't need a cluster, and never overwrites
+existing files.
 
 Example:
   relais init shop")]
 pub(crate) struct Init {
-    /// The folder for the project; it is created if it does not exist
+    /// The project directory, which is created if it doesn't exist
     #[arg(default_value = ".")]
     folder: PathBuf,
 }
@@ -37,7 +38,7 @@ impl Init {
 
         let printer = Printer::new(Format::Table);
         printer.line(&format!("created the project {name} in {}", self.folder.display()))?;
-        printer.line("With a cluster, such as that of `relais dev`, go on in that folder:")?;
+        printer.line("Next, start a cluster (for example with `relais dev`) and run these commands in that directory:")?;
         printer.line("  relais run report.yaml --follow    # try the workflow")?;
         printer.line("  relais apply . --prune             # make the cluster match this directory")?;
         Ok(0)
@@ -71,9 +72,9 @@ fn write_project(folder: &Path) -> Result<String, Failure> {
 fn not_created(path: &Path, error: &io::Error) -> Failure {
     let path = path.display();
     if error.kind() == io::ErrorKind::AlreadyExists {
-        Failure::Usage(format!("{path} exists already, so nothing was changed; name a new folder: relais init FOLDER"))
+        Failure::Usage(format!("{path} already exists, so nothing was changed; choose a new directory: relais init FOLDER"))
     } else {
-        Failure::Local(format!("can't create {path}: {error}; name another folder: relais init FOLDER"))
+        Failure::Local(format!("can't create {path}: {error}; choose another directory: relais init FOLDER"))
     }
 }
 

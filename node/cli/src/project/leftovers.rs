@@ -27,7 +27,7 @@ pub(super) fn find<'a>(documents: &Documents, environment: Option<&str>, applied
                 .collect()
         }
         _ => {
-            tell!("relais: other files of the project have mistakes, so it wasn't checked for renamed objects");
+            tell!("relais: skipped the check for renamed objects, because other files in the project contain errors");
             Vec::new()
         }
     }
@@ -41,7 +41,7 @@ fn kind_and_name(document: &str) -> Option<(String, String)> {
 pub(super) fn print(leftovers: &[&OtherObject]) {
     for OtherObject { kind, name, is_active } in leftovers {
         if *is_active {
-            tell!("relais: warning: the {kind} `{name}` is no longer in the project's files, but it still runs");
+            tell!("relais: warning: the {kind} `{name}` is no longer in the project's files, but is still active");
         } else {
             tell!("relais: the {kind} `{name}` is no longer in the project's files");
         }

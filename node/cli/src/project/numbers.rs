@@ -111,9 +111,10 @@ fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, f
     {
         let written = node.as_text();
         let mut detail =
-            format!("`{written}` is read as the number {read}; write \"{written}\" for the text, or else {read}");
+            format!("`{written}` is read as the number {read}; write \"{written}\" if you mean a string, or {read} if you mean \
+                the number");
         if path.windows(2).any(|keys| keys == ["from", "params"] || keys == ["from", "since"]) {
-            detail += ". With the text, an incremental copy that has run before begins anew";
+            detail += ". If you switch to a string, an existing incremental copy starts over";
         }
         found.push((format!("/{}", path.join("/")), detail));
     }

@@ -16,10 +16,10 @@ const KINDS: [(&str, &str); 6] = [
     ("channel", "ChannelSpec"),
 ];
 
-/// Print a JSON Schema of the YAML files, for editors
+/// Print a JSON Schema for validating YAML files in your editor
 #[derive(clap::Args)]
 #[command(after_help = "\
-Editors with the YAML language server use it if a file begins with this line:
+To use the schema in an editor that supports the YAML language server, start each file with:
   # yaml-language-server: $schema=relais.schema.json
 
 Example:
@@ -37,9 +37,10 @@ pub(super) fn schema() -> Value {
     // The description leaves out `copy`, so that a tool that makes up requests from it copies nothing.
     known["Kind"]["pattern"] = "^[a-z][a-z0-9._-]{0,63}$".into();
     let path =
-        json!({"type": "string", "description": "A file or a folder beside this file, or `!PATTERN` to exclude some."});
+        json!({"type": "string", "description": "A file or directory, relative to this file, or `!PATTERN` to exclude files."});
     let contents = json!({"type": "object", "required": ["contents_of"], "additionalProperties": false, "properties": {
-        "contents_of": {"type": "string", "description": "A folder whose files lie at the top of the job's folder."}}});
+        "contents_of": {"type": "string", "description": "A directory whose contents are placed directly in the job's \
+            directory."}}});
     known["FileSpec"] = json!({"anyOf": [path, contents, known["FileSpec"].take()]});
     let document = |(key, name): (&str, &str)| {
         let mut schema = known[name].clone();
@@ -61,16 +62,18 @@ pub(super) fn schema() -> Value {
 
 pub(crate) fn project_file() -> Value {
     json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
-        "project": {"type": "string", "description": "In relais.yaml: the name of the project."},
+        "project": {"type": "string", "description": "The name of the project. Only valid in relais.yaml."},
         "queues": {"type": "array", "items": {"type": "string"},
-            "description": "The queues of the team that owns the project. An empty list stands for the whole cluster."},
-        "vars": {"type": "object", "description": "The values of `vars.NAME` in all documents."},
-        "environments": {"type": "object", "description": "Other values, which `--env NAME` chooses.",
+            "description": "The queues of the team that owns the project. An empty list means the whole cluster."},
+        "vars": {"type": "object", "description": "Variables that any document can read as `vars.NAME`."},
+        "environments": {"type": "object", "description": "Per-environment overrides, selected with `--env NAME`.",
             "additionalProperties": {"type": ["object", "null"], "properties": {
                 "vars": {"type": "object", "description": "The variables that differ in this environment."},
-                "cluster": {"type": "string", "description": "The name of the only cluster that takes these values."}}}},
-        "gitignore": {"type": "boolean", "description": "Whether `files` leaves out what .gitignore lists."},
-        "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and folders without documents."},
+                "cluster": {"type": "string", "description": "The name of the only cluster that this environment can be \
+                    applied to."}}}},
+        "gitignore": {"type": "boolean", "description": "Whether `files` skips files that match .gitignore."},
+        "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and directories to skip when looking \
+            for documents."},
     }})
 }
 

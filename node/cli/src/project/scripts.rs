@@ -80,7 +80,7 @@ impl Place<'_> {
             let is_expected = at == 0 && !has_other_files || folder.join(script).is_file() && !self.has("image");
             if is_expected && !may_be_written && !self.sends(script, lists) {
                 let why = format!(
-                    "`{script}` is not in `files`, so the job won't find it; add it there, or give its path on the node"
+                    "`{script}` is not in `files`, so the job won't find it; add it to `files`, or use its full path on the node"
                 );
                 return Some((format!("{}/{field}", self.pointer), why));
             }

@@ -38,7 +38,7 @@ fn with_query(work: &Rc<Node>, field: &str, folder: &Path) -> Result<Rc<Node>, S
 
     let path = folder.join(file.as_text());
     let bytes = std::fs::read(&path).map_err(|error| {
-        format!("can't read {}: {error}; its path begins at the folder of this file", path.display())
+        format!("can't read {}: {error}; the path is relative to this file's directory", path.display())
     })?;
     let text = relais_protocol::text::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
 

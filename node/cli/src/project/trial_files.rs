@@ -69,14 +69,14 @@ fn find_child(files: &[PathBuf], name: &str, environment: Option<&str>) -> Resul
     let all: Vec<&Document> = found.iter().flat_map(|documents| &documents.all).collect();
     if all.len() > 1 {
         all.iter().for_each(|document| tell!("{}", document.message("/workflow", name)));
-        return Err(Failure::Usage(format!("several documents have the workflow `{name}`; remove all but one")));
+        return Err(Failure::Usage(format!("the workflow `{name}` is defined in several documents; remove all but one")));
     }
 
     found.pop().ok_or_else(|| {
         mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
         Failure::Usage(format!(
-            "the trial calls `{name}`, but no readable file of its project or folder has that workflow. A trial never calls \
-             a stored workflow, so put its file there; `relais export` writes stored ones"
+            "the trial calls the workflow `{name}`, which isn't defined in any readable file in this project or directory. \
+             Trials never call stored workflows, so add its file; you can get it with `relais export`"
         ))
     })
 }
@@ -92,7 +92,7 @@ impl TrialFiles {
         let [own] = &documents.all[..] else {
             let path = path.display();
             return Err(Failure::Usage(format!(
-                "{path} must have exactly one document that begins with `workflow: NAME`"
+                "{path} must contain exactly one document that begins with `workflow: NAME`"
             )));
         };
         let definition = parsed(own)?;

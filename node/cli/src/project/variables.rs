@@ -41,10 +41,10 @@ fn read_map(node: &Rc<Node>, pointer: &str) -> Result<Json, Mistake> {
         if !name.starts_with(|c: char| c.is_ascii_alphabetic())
             || name.contains(|c: char| !c.is_ascii_alphanumeric() && c != '_')
         {
-            return wrong("the name of a variable has letters, digits and _, and starts with a letter");
+            return wrong("a variable name must start with a letter and contain only letters, digits and _");
         }
         if value.text().contains("${{") {
-            return wrong("a variable can't have an expression; write it where the variable is used");
+            return wrong("a variable can't contain an expression; put the expression where the variable is used");
         }
     }
     Ok(map)
@@ -57,7 +57,7 @@ fn read_cluster(fields: &Node, pointer: &str) -> Result<Option<String>, Mistake>
 
     // An environment without `vars` can list its variables directly, and one of them may have this name.
     if !is_name && fields.get("vars").is_some() {
-        let why = "must be the name of a cluster, as `relais cluster status` shows it";
+        let why = "must be a cluster name, as shown by `relais cluster status`";
         return Err((format!("{pointer}/cluster"), why.to_owned()));
     }
     Ok(is_name.then(|| cluster.as_text().to_owned()))
@@ -80,7 +80,7 @@ impl Variables {
         let written = match settings.get("environments").map(|all| &**all) {
             Some(Node::Map(entries)) => &entries[..],
             Some(_) => {
-                return Err(("/environments".to_owned(), "must be like {prod: {vars: {NAME: VALUE}}}".to_owned()));
+                return Err(("/environments".to_owned(), "must be a map such as {prod: {vars: {NAME: VALUE}}}".to_owned()));
             }
             None => &[],
         };
@@ -89,7 +89,7 @@ impl Variables {
             let pointer = format!("/environments/{}", escaped(name));
             check_name(name).map_err(|why| (pointer.clone(), why.to_string()))?;
             if name == DEFAULT_ENVIRONMENT {
-                return Err((pointer, "this name stands for the plain `vars`; put the values there".to_owned()));
+                return Err((pointer, "this name is reserved for the top-level `vars`; put the values there".to_owned()));
             }
             let cluster = read_cluster(fields, &pointer)?;
             let known_fields = 1 + usize::from(cluster.is_some());
@@ -98,7 +98,7 @@ impl Variables {
                     read_map(vars, &format!("{pointer}/vars"))?
                 }
                 (Some(_), _) => {
-                    return Err((pointer, "has fields beside `vars` and `cluster`; move them into `vars`".to_owned()));
+                    return Err((pointer, "has fields other than `vars` and `cluster`; move them into `vars`".to_owned()));
                 }
                 (None, _) => read_map(fields, &pointer)?,
             };
@@ -171,7 +171,7 @@ impl Values {
         if let Some((name, _)) = own.members().find(|(name, value)| differs(name, value)) {
             return Err((
                 format!("/vars/{name}"),
-                "relais.yaml has another value for it; remove one of the two".to_owned(),
+                "relais.yaml sets this variable to a different value; remove one of the two definitions".to_owned(),
             ));
         }
 

@@ -13,13 +13,13 @@ pub(super) struct Preview {
     /// The cron expression, in quotes
     #[arg(value_name = "EXPRESSION")]
     cron: String,
-    /// The time zone of the cron expression, like Europe/Paris [default: UTC]
+    /// The time zone for the cron expression, such as Europe/Paris [default: UTC]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
-    /// Do not run on these dates: like 2026-12-31, or 12-25 for each year
+    /// Don't run on these dates, such as 2026-12-31, or 12-25 for every year
     #[arg(long, value_name = "DATE", value_delimiter = ',')]
     skip_dates: Vec<String>,
-    /// Run a skipped date on the working day before or after it. With `never`, no warning tells of a lost run
+    /// Move a run that falls on a skipped date to the previous or next working day. `never` drops the run without a warning
     #[arg(long, value_name = "WHERE", value_parser = ["before", "after", "never"])]
     move_skipped: Option<String>,
 }

@@ -25,30 +25,30 @@ struct Settings {
     /// The cron expression
     #[arg(long, value_name = "EXPRESSION", group = "times")]
     cron: Option<String>,
-    /// An interval like 90m, in place of a cron expression
+    /// Run at this interval, such as 90m, instead of using a cron expression
     #[arg(long, value_name = "DURATION", group = "times")]
     every: Option<String>,
-    /// The time zone of the cron expression and of dates, like Europe/Paris [default: UTC]
+    /// The time zone for the cron expression and dates, such as Europe/Paris [default: UTC]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
-    /// Do not run on these dates: like 2026-12-31, or 12-25 for each year
+    /// Don't run on these dates, such as 2026-12-31, or 12-25 for every year
     #[arg(long, value_name = "DATE", value_delimiter = ',')]
     skip_dates: Vec<String>,
-    /// Run a skipped date on the working day before or after it. With `never`, no warning tells of a lost run
+    /// Move a run that falls on a skipped date to the previous or next working day. `never` drops the run without a warning
     #[arg(long, value_name = "WHERE", value_parser = ["before", "after", "never"])]
     move_skipped: Option<String>,
-    /// What to do about times at which no node could submit the job: skip them, run the job once for all of them, or
-    /// run it for each of them [default: skip]
+    /// What to do about runs that were missed because no node could submit the job: skip them, catch up with a single run
+    /// (once), or run all of them [default: skip]
     #[arg(long, value_parser = ["skip", "once", "all"])]
     missed: Option<String>,
-    /// What to do if the previous run has not ended: allow both, forbid the new one, replace the old one, or queue the new
-    /// one behind it [default: allow]
+    /// What to do if the previous run hasn't finished: allow both, forbid the new run, replace the old run, or queue the new
+    /// run behind it [default: allow]
     #[arg(long, value_parser = ["allow", "forbid", "replace", "queue"])]
     overlap: Option<String>,
-    /// Give a run up if it has not started so long after its time
+    /// Give up on a run that hasn't started this long after its scheduled time
     #[arg(long, value_name = "DURATION")]
     start_deadline: Option<String>,
-    /// Let each run wait for a random part of this time
+    /// Delay each run by a random amount, up to this long
     #[arg(long, value_name = "DURATION")]
     random_delay: Option<String>,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(super) struct Set {
 
 #[derive(clap::Args)]
 pub(super) struct Update {
-    /// Give this field its default again, like `skip_dates` or `job.payload.env.DEBUG`. Can be repeated
+    /// Reset a field to its default, such as `skip_dates` or `job.payload.env.DEBUG`. Can be repeated
     #[arg(long, value_name = "FIELD")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -115,7 +115,7 @@ impl Update {
             self.unset.iter().try_for_each(|field| unset("schedule", &mut body, &before, field))?;
         }
         if body == json!({"job": {}}) {
-            return Err(Failure::Usage("nothing to change; give options as for `relais schedules set`".to_owned()));
+            return Err(Failure::Usage("nothing to change; pass any of the options that `relais schedules set` accepts".to_owned()));
         }
         send_as_set(client, printer, &mut body["job"], false).await?;
         let response = client.send(&Request::patch(self.settings.path(), body.to_string())).await?;
@@ -140,7 +140,7 @@ pub(crate) fn print_set(printer: Printer, name: &str, response: &Response) -> Re
         }
         // The node that responded does not know the schedule yet.
         None if schedule.time_zone.is_empty() => printer.line(&format!("{name} is set"))?,
-        None => printer.line(&format!("{name} never runs: its cron expression has no future time"))?,
+        None => printer.line(&format!("{name} will never run: its cron expression has no future occurrences"))?,
     }
     print_warnings(printer, &schedule.warnings)
 }

@@ -36,16 +36,16 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
     }
     Some(match schedule.status.as_str() {
         "failing" if schedule.consecutive_failures > 1 => {
-            format!("its last {} runs have failed", schedule.consecutive_failures)
+            format!("its last {} runs failed", schedule.consecutive_failures)
         }
-        "failing" if schedule.consecutive_failures == 0 => "a failure is not mended yet".to_owned(),
-        "failing" => "its last run has failed".to_owned(),
+        "failing" if schedule.consecutive_failures == 0 => "an earlier failure is still unresolved".to_owned(),
+        "failing" => "its last run failed".to_owned(),
         "late" => "a run hasn't succeeded in time".to_owned(),
         "skipping" => {
-            "its times are skipped, because an earlier run has not ended, or another job has its unique key".to_owned()
+            "its runs are being skipped, because an earlier run hasn't finished or another job holds its unique key".to_owned()
         }
-        "missed" => "its last time was missed, because no node could submit the job".to_owned(),
-        "waiting" => "its runs wait, and further ones are added".to_owned(),
+        "missed" => "its last run was missed, because no node could submit the job".to_owned(),
+        "waiting" => "its runs are piling up, waiting to start".to_owned(),
         "cancelled" => "its last run was cancelled".to_owned(),
         _ => return None,
     })
@@ -63,8 +63,8 @@ fn duration(ms: Option<u64>) -> String {
 fn job_or_reason(run: &Firing) -> String {
     match (run.outcome.as_str(), &run.job, &run.running, run.missed) {
         ("fired", Some(job), _, _) => job.clone(),
-        ("skipped", _, Some(running), _) if run.key_held => format!("skipped: job {running} had its unique key"),
-        ("skipped", _, Some(running), _) => format!("skipped: job {running} had not ended"),
+        ("skipped", _, Some(running), _) if run.key_held => format!("skipped: job {running} held its unique key"),
+        ("skipped", _, Some(running), _) => format!("skipped: job {running} hadn't finished"),
         ("skipped", ..) => format!("skipped: {}", or_dash(run.reason.as_deref())),
         ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),
         (other, ..) => other.to_owned(),

@@ -20,13 +20,13 @@ pub(crate) struct Trigger {
     /// The name of the schedule
     #[arg(value_name = "NAME", value_parser = schedule_name)]
     pub(crate) name: String,
-    /// The time for which it runs, like `2026-12-24` or `2026-12-24 02:30` in the time zone of the schedule [default: now]
+    /// The scheduled time to run for, such as `2026-12-24` or `2026-12-24 02:30`, in the schedule's time zone [default: now]
     #[arg(long, value_name = "TIME")]
     pub(crate) time: Option<String>,
-    /// Wait until the run has ended, and exit with its exit code
+    /// Wait for the run to finish, and exit with its exit code
     #[arg(long)]
     pub(crate) wait: bool,
-    /// Like --wait, and show the run's output
+    /// Like --wait, but also stream the run's output
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) follow: bool,
 }

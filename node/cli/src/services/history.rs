@@ -21,7 +21,7 @@ pub(super) async fn print(printer: Printer, client: &Client, name: &Name) -> Res
         Format::Jsonl => return printer.json_rows(&response, "deploys"),
         Format::Quiet => return deploys.iter().try_for_each(|deploy| printer.line(&deploy.number.to_string())),
         Format::Table if deploys.is_empty() => {
-            printer.note("no deploys; the history begins with the first change after the upgrade to 0.7.0");
+            printer.note("no deploys yet; the history starts with the first change made after upgrading to 0.7.0");
             return Ok(());
         }
         Format::Table => {}
@@ -50,7 +50,7 @@ fn cause(deploy: &Deploy, before: Option<&Deploy>) -> String {
         (Some(number), _) => format!("{cause} to {number}"),
         (None, Some(before)) if cause == "change" && before.number + 1 == deploy.number => {
             format!(
-                "change of {}",
+                "changed {}",
                 joined_or(&changed_fields(&before.definition, &deploy.definition), "a hidden value")
             )
         }

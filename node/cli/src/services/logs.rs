@@ -20,10 +20,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Logs {
     #[command(flatten)]
     name: Name,
-    /// Only the instance with this number [default: all]
+    /// Show only the instance with this number [default: all]
     #[arg(long, value_name = "NUMBER")]
     instance: Option<u64>,
-    /// Print new output as it comes, also after a restart
+    /// Keep streaming new output, even across restarts
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
@@ -86,7 +86,7 @@ impl Logs {
                     continue;
                 }
                 if !is_first {
-                    tell!("relais: instance {number} goes on as job {}", source.job);
+                    tell!("relais: instance {number} is now running as job {}", source.job);
                 }
 
                 let selection = if is_first { self.selection.clone() } else { self.selection.streams() };
@@ -153,7 +153,7 @@ impl Logs {
                 && is_silent(client, instance).await
             {
                 tell!(
-                    "relais: the current start has printed nothing yet; this is job {}, which failed before it",
+                    "relais: the instance hasn't printed anything since it restarted; showing the previous job, {}, which failed",
                     crash.job
                 );
                 sources.insert(number, crash);

@@ -15,11 +15,12 @@ const ONLY_OF_JOBS: &str = "priority timeout retries initial-interval backoff-co
 fn for_service(option: clap::Arg) -> clap::Arg {
     match option.get_long() {
         Some(name) if ONLY_OF_JOBS.split(' ').any(|other| other == name) => option.hide(true),
-        Some("slots") => option.help("The number of slots that an instance takes [default: none]"),
+        Some("slots") => option.help("The number of slots that each instance uses [default: none]"),
         Some("on-disconnect") => option
-            .help("With `continue`, an instance keeps running while its node is unreachable, and may run twice [default: stop]"),
-        Some("late") => option.help("Alert if an instance is not healthy for this time [default: 1m]"),
-        Some("file") => option.help("A file or folder to send with the service, into its folder. Can be repeated"),
+            .help("With `continue`, an instance keeps running while its node is unreachable, so two copies may run at once \
+                [default: stop]"),
+        Some("late") => option.help("Alert if an instance is unhealthy for this long [default: 1m]"),
+        Some("file") => option.help("Upload a file or directory to the service's working directory. Can be repeated"),
         _ => option,
     }
 }
@@ -32,37 +33,37 @@ pub(super) struct Set {
     /// The number of instances, or `every` for one on each suitable node [default: 1]
     #[arg(long, value_name = "NUMBER|every")]
     count: Option<String>,
-    /// The port on which it listens
+    /// The port that the service listens on
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Run it on the node of this other service
+    /// Run the service on the same node as this other service
     #[arg(long, value_name = "SERVICE", value_parser = service_name)]
     with: Option<String>,
-    /// It is healthy while this path on its port has a status below 400
+    /// Check health by requesting this path on the service's port; any status below 400 is healthy
     #[arg(long, value_name = "PATH", group = "probe")]
     health_http: Option<String>,
-    /// It is healthy while its port takes connections
+    /// Check health by opening a TCP connection to the service's port
     #[arg(long, group = "probe")]
     health_tcp: bool,
-    /// It is healthy while this shell command succeeds
+    /// Check health by running this shell command, which must succeed
     #[arg(long, value_name = "COMMAND", group = "probe")]
     health_command: Option<String>,
-    /// It is healthy once it has sent READY=1 to its NOTIFY_SOCKET, as under systemd
+    /// Consider an instance healthy once it sends READY=1 to its NOTIFY_SOCKET, as with systemd
     #[arg(long, group = "probe")]
     health_notify: bool,
-    /// The pause between two checks [default: 5s]
+    /// The interval between health checks [default: 5s]
     #[arg(long, value_name = "DURATION")]
     health_every: Option<String>,
-    /// The time limit of a check [default: that pause, but from 1s to 5s]
+    /// The timeout for each health check [default: the interval, limited to between 1s and 5s]
     #[arg(long, value_name = "DURATION")]
     health_timeout: Option<String>,
-    /// Replace an instance after so many failed checks in a row [default: 3]
+    /// Replace an instance after this many consecutive failed checks [default: 3]
     #[arg(long, value_name = "NUMBER")]
     health_failures: Option<u16>,
-    /// The additional time that an instance has for its first successful check
+    /// Give a new instance this much extra time to pass its first check
     #[arg(long, value_name = "DURATION")]
     health_start_period: Option<String>,
-    /// How long a new instance must stay healthy before a deploy goes on [default: 10s]
+    /// How long a new instance must stay healthy before the deploy continues [default: 10s]
     #[arg(long, value_name = "DURATION")]
     healthy_for: Option<String>,
     #[command(flatten)]
@@ -73,18 +74,19 @@ impl Set {
     pub(super) fn body(&self) -> Result<Value, Failure> {
         self.check_files()?;
         if !self.work.has_command() && !self.work.has_image() {
-            let text = "nothing to run; give a command after `--`, or a script. `relais apply FILE` reads a service from a file";
+            let text = "nothing to run; specify a script, or a command after `--`. To define a service in a file, use `relais \
+                apply FILE`";
             return Err(Failure::Usage(text.to_owned()));
         }
         if self.port.is_none() && (self.health_http.is_some() || self.health_tcp) {
-            return Err(Failure::Usage("this health check needs --port".to_owned()));
+            return Err(Failure::Usage("this health check requires --port".to_owned()));
         }
         let has_probe =
             self.health_http.is_some() || self.health_tcp || self.health_command.is_some() || self.health_notify;
         let body = self.given_with(self.work.read_one()?);
         if !has_probe && !body["health"].is_null() {
             let text =
-                "the health check needs one of --health-http, --health-tcp, --health-command and --health-notify";
+                "health check options require one of --health-http, --health-tcp, --health-command or --health-notify";
             return Err(Failure::Usage(text.to_owned()));
         }
         Ok(body)
@@ -93,7 +95,7 @@ impl Set {
     /// Without a command, the option would name a job file.
     fn check_files(&self) -> Result<(), Failure> {
         if self.work.has_files() && !self.work.has_command() {
-            let text = "--file needs the command after `--`, too. `relais apply FILE` reads a service from a file";
+            let text = "--file also requires a command after `--`. To define a service in a file, use `relais apply FILE`";
             return Err(Failure::Usage(text.to_owned()));
         }
         Ok(())
@@ -135,7 +137,7 @@ fn members(object: Value) -> Map<String, Value> {
 
 #[derive(clap::Args)]
 pub(super) struct Update {
-    /// Give this field its default again, like `health` or `env.DEBUG`. Can be repeated
+    /// Reset a field to its default, such as `health` or `env.DEBUG`. Can be repeated
     #[arg(long, value_name = "FIELD")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -152,7 +154,7 @@ impl Update {
         }
 
         if body == json!({}) {
-            return Err(Failure::Usage("nothing to change; give options as for `relais services set`".to_owned()));
+            return Err(Failure::Usage("nothing to change; pass any of the options that `relais services set` accepts".to_owned()));
         }
         Ok(body)
     }

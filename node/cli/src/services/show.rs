@@ -28,13 +28,13 @@ pub(crate) fn trouble(service: &Service) -> Option<String> {
 
 fn rolled_back(service: &Service) -> Option<String> {
     let failed = service.rolled_back.as_ref()?;
-    Some(one_line(&format!("deploy {} has failed and was rolled back: {}", failed.number, failed.error.as_ref()?)))
+    Some(one_line(&format!("deploy {} failed and was rolled back: {}", failed.number, failed.error.as_ref()?)))
 }
 
 fn outdated_secrets(service: &Service) -> Option<String> {
     let secret = service.instances.iter().flat_map(|one| &one.outdated_secrets).next()?;
     Some(format!(
-        "an instance has an older value of the secret `{secret}`; `relais services restart {}` renews it",
+        "an instance is using an old value of the secret `{secret}`; run `relais services restart {}` to update it",
         service.name
     ))
 }
@@ -53,7 +53,7 @@ pub(super) fn list(printer: Printer, response: &Response) -> Result<(), Failure>
         Format::Jsonl => printer.json_rows(response, "services"),
         Format::Quiet => services.iter().try_for_each(|service| printer.line(&service.name)),
         Format::Table if services.is_empty() => {
-            printer.note("no services; `relais services set NAME -- COMMAND` creates one");
+            printer.note("no services; create one with `relais services set NAME -- COMMAND`");
             Ok(())
         }
         Format::Table => {
@@ -131,7 +131,7 @@ pub(super) fn places(printer: Printer, response: &Response) -> Result<(), Failur
     if service.status == "unknown" {
         let name = &service.name;
         return Err(Failure::Local(format!(
-            "it is not known where {name} runs, because this node reaches no dispatcher; see `relais doctor`"
+            "can't tell where {name} is running, because this node can't reach a dispatcher; run `relais doctor`"
         )));
     }
     if healthy.is_empty() {

@@ -56,7 +56,7 @@ impl Waiter {
                 }
                 self.check_instances(&service)?;
             } else if was_started {
-                return Err(Failure::Local(format!("somebody has stopped {name} before it was healthy")));
+                return Err(Failure::Local(format!("{name} was stopped before it became healthy")));
             }
 
             let Some(progress) = progress(&service) else { return Ok(response) };
@@ -109,7 +109,7 @@ impl Waiter {
                 _ => {
                     let number = own.number;
                     return Err(Failure::Local(format!(
-                        "another change has replaced deploy {number} of {name}; see `relais services history {name}`"
+                        "deploy {number} of {name} was superseded by another change; see `relais services history {name}`"
                     )));
                 }
             }
@@ -125,11 +125,11 @@ impl Waiter {
         }
 
         let error = failed.error.as_deref().unwrap_or_default();
-        let mut text = format!("deploy {} of {name} has failed: {error}", failed.number);
+        let mut text = format!("deploy {} of {name} failed: {error}", failed.number);
         let is_its_rollback = |next: &&Deploy| next.number == failed.number + 1 && next.cause == "automatic_rollback";
         match history.iter().find(is_its_rollback).and_then(|rollback| rollback.restores) {
-            Some(number) => text += &format!("; the service is going back to deploy {number}"),
-            None => text += "; it keeps failing, and has no good deploy to go back to",
+            Some(number) => text += &format!("; rolling back to deploy {number}"),
+            None => text += "; the service keeps failing, and there is no good deploy to roll back to",
         }
         text.extend(failed.job.iter().map(|job| format!("; see `relais logs {job}`")));
         Failure::Local(one_line(&text))
@@ -164,6 +164,6 @@ fn progress(service: &Service) -> Option<String> {
 
     let mut text = format!("{done} of {total} have stayed healthy");
     let waiting = service.instances.iter().find(|one| one.state == "waiting");
-    text.extend(waiting.and_then(|one| one.reason.as_ref()).map(|why| format!("; an instance waits: {why}")));
+    text.extend(waiting.and_then(|one| one.reason.as_ref()).map(|why| format!("; an instance is waiting: {why}")));
     Some(text)
 }

@@ -96,7 +96,8 @@ impl Batch {
         let results = match self.check(client, Printer { format: Format::Quiet, ..printer }).await {
             Err(Failure::Refused(problem)) if problem.status == 400 && problem.to_string().contains("dry_run") => {
                 tell!(
-                    "relais: warning: this node is too old to check all jobs first, so it may take only some of them"
+                    "relais: warning: this node's version is too old to validate all jobs first, so it may accept only some of \
+                     them"
                 );
                 return Ok(true);
             }
@@ -106,7 +107,7 @@ impl Batch {
             results.print_rows(printer)?;
             let (refused, all) = (results.refused, self.jobs.len());
             tell!(
-                "relais: {refused} of {all} jobs were refused, so nothing was submitted; correct them, or add --partial"
+                "relais: {refused} of {all} jobs were rejected, so nothing was submitted; fix them, or add --partial"
             );
         }
         Ok(results.refused == 0)
@@ -183,7 +184,7 @@ impl Batch {
         let mut code = 0;
         loop {
             let Some(next) = unless_interrupted(ended_jobs.next()).await else {
-                tell!("\nrelais: {} jobs continue; list them with `relais jobs`", ids.len() - ended);
+                tell!("\nrelais: {} jobs haven't finished and will continue; list them with `relais jobs`", ids.len() - ended);
                 return Ok(EXIT_INTERRUPTED);
             };
             let Some(result) = next else { break };
@@ -199,11 +200,11 @@ impl Batch {
                 }
             }
             if let Some(bar) = &bar {
-                bar.update(ended as u64, &format!("ended, {failed} without success"));
+                bar.update(ended as u64, &format!("finished, {failed} unsuccessful"));
             }
         }
         drop(bar);
-        printer.note(&format!("{} ended, {failed} without success", plural(ended, "job")));
+        printer.note(&format!("{} finished, {failed} unsuccessful", plural(ended, "job")));
         Ok(code)
     }
 }
@@ -224,7 +225,7 @@ impl Results {
                     self.refused += 1;
                     let problem = result.problem.unwrap_or(Value::Null).to_string();
                     let cause = one_line(&Problem::parse(result.status, problem.as_bytes()).to_string());
-                    tell!("relais: job {} (from 0) was refused: {cause}", first + index);
+                    tell!("relais: job {} (counting from 0) was rejected: {cause}", first + index);
                 }
             }
             self.rows.push(row.get().to_owned());
@@ -245,7 +246,7 @@ impl Results {
         match printer.format {
             Format::Json | Format::Jsonl => self.print_rows(printer)?,
             Format::Table if printer.terminal => {
-                printer.line(&format!("{} submitted, {} refused", plural(self.ids.len(), "job"), self.refused))?;
+                printer.line(&format!("{} submitted, {} rejected", plural(self.ids.len(), "job"), self.refused))?;
                 if !waits {
                     printer.note("relais jobs");
                 }
@@ -257,8 +258,7 @@ impl Results {
         }
         if self.refused > 0 {
             tell!(
-                "relais: {} of {} jobs were refused, the others are submitted; correct the refused jobs and submit \
-                 only those",
+                "relais: {} of {} jobs were rejected and the rest were submitted; fix the rejected jobs and resubmit only those",
                 self.refused,
                 self.rows.len()
             );
@@ -286,8 +286,8 @@ fn split(jobs: &[String]) -> Result<Vec<Range<usize>>, Failure> {
         let job_bytes = job.len() + 1;
         if job_bytes + 2 > MAX_BATCH_BYTES {
             return Err(Failure::Usage(format!(
-                "job {index} (from 0) is larger than 16 MiB, the limit for several jobs at once; if it has files, \
-                 submit it alone; nothing was submitted"
+                "job {index} (counting from 0) exceeds the 16 MiB limit for a batch; if it includes files, submit it \
+                 separately; nothing was submitted"
             )));
         }
         let job_files = file_count(job);

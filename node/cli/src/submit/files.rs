@@ -30,7 +30,7 @@ impl JobFiles {
     /// # Errors
     /// If it can't be read, if there are too many files, or if they are too large.
     pub(super) fn add(&mut self, argument: &Path) -> Result<(), Failure> {
-        let text = argument.to_str().ok_or_else(|| unreadable(argument, "its name is not UTF-8 text"))?;
+        let text = argument.to_str().ok_or_else(|| unreadable(argument, "its name is not valid UTF-8"))?;
         let (local, remote) = match text.rsplit_once(':') {
             Some((local, remote)) if !argument.exists() => (Path::new(local), remote.to_owned()),
             _ => (argument, remote_path(argument)),
@@ -76,7 +76,7 @@ impl JobFiles {
             return self.add_folder(local, remote);
         }
         if !metadata.is_file() {
-            return Err(unreadable(local, "it is neither a file nor a folder"));
+            return Err(unreadable(local, "it is neither a file nor a directory"));
         }
         self.bytes += metadata.len();
         self.sizes.push((remote.to_owned(), metadata.len()));
@@ -90,7 +90,7 @@ impl JobFiles {
         self.warnings.extend(file.line_end_warning().map(|why| format!("{remote}: {why}")));
         if self.files.insert(remote.to_owned(), file.inline()).is_some() {
             return Err(Failure::Usage(format!(
-                "the job would get two files `{remote}`; give one of them another name with --file LOCAL:REMOTE"
+                "the job would receive two files named `{remote}`; rename one with --file LOCAL:REMOTE"
             )));
         }
         Ok(())
@@ -101,20 +101,20 @@ impl JobFiles {
         let entries = fs::read_dir(folder).map_err(failed)?.collect::<Result<Vec<_>, _>>().map_err(failed)?;
         if entries.is_empty() {
             self.warnings
-                .push(format!("the folder {} is empty, so it is not sent; let the job create it", folder.display()));
+                .push(format!("skipped the empty directory {}; have the job create it instead", folder.display()));
         }
         for entry in entries {
             let path = entry.path();
             if is_virtual_environment(&path) {
-                self.warnings.push(format!("{} is a virtual environment, so it is not sent", path.display()));
+                self.warnings.push(format!("skipped {}, because it is a virtual environment", path.display()));
                 continue;
             }
             // A link to a folder may lead back to this one.
             if path.is_symlink() && path.is_dir() {
-                return Err(unreadable(&path, "it is a link to a folder"));
+                return Err(unreadable(&path, "it is a symlink to a directory"));
             }
             let name = entry.file_name();
-            let name = name.to_str().ok_or_else(|| unreadable(&path, "its name is not UTF-8 text"))?;
+            let name = name.to_str().ok_or_else(|| unreadable(&path, "its name is not valid UTF-8"))?;
             let remote = if remote.is_empty() { name.to_owned() } else { format!("{remote}/{name}") };
             self.add_path(&path, &remote)?;
         }
@@ -126,7 +126,7 @@ impl JobFiles {
 fn ignored_directives(name: &str, content: &[u8]) -> Option<String> {
     let lines = || content.split(|byte| *byte == b'\n').filter(|_| content.starts_with(b"#"));
     let found = DIRECTIVES.iter().find(|start| lines().any(|line| line.starts_with(format!("{start} ").as_bytes())))?;
-    Some(format!("the {found} lines of {name} are ignored; use options such as --array, --timeout, --cpu and --memory"))
+    Some(format!("the {found} lines in {name} are ignored; use options such as --array, --timeout, --cpu and --memory"))
 }
 
 /// Returns the path that a file gets in the job's folder: the same as here if it is below the current folder, else only
@@ -144,7 +144,7 @@ fn remote_path(local: &Path) -> String {
 
 fn unreadable(path: &Path, reason: &str) -> Failure {
     Failure::Usage(format!(
-        "can't send {}: {reason}; give --file a readable file; nothing was submitted",
+        "can't send {}: {reason}; pass a readable file to --file; nothing was submitted",
         path.display()
     ))
 }

@@ -47,7 +47,7 @@ impl Input {
         } else {
             std::fs::read(path).map(|whole| bytes = whole)
         };
-        read.map_err(|error| Failure::Usage(format!("can't read {name}: {error}; give -f a readable job file")))?;
+        read.map_err(|error| Failure::Usage(format!("can't read {name}: {error}; pass a readable job file to -f")))?;
         let text = relais_protocol::text::decode(&bytes)
             .map_err(|error| Failure::Usage(format!("{name}: {error}; nothing was submitted")))?;
         let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
@@ -96,7 +96,7 @@ impl Input {
             if !value.get().starts_with('{') {
                 let start: String = value.get().chars().take(30).collect();
                 return Err(format!(
-                    "item {index} (from 0) is `{start}`, not a job spec; write {{\"kind\": …, \"payload\": …}}"
+                    "item {index} (counting from 0) is `{start}`, not a job spec; write {{\"kind\": …, \"payload\": …}}"
                 ));
             }
         }
@@ -117,7 +117,7 @@ impl Input {
             };
             for item in items {
                 let index = jobs.len();
-                jobs.push(item.to_job().map_err(|reason| format!("item {index} (from 0) is {reason}"))?);
+                jobs.push(item.to_job().map_err(|reason| format!("item {index} (counting from 0) is {reason}"))?);
             }
         }
         Self::new(jobs, has_list)

@@ -22,13 +22,13 @@ const MAX_STDIN_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[group(id = "spec_flags", multiple = true)]
 pub(crate) struct JobOptions {
-    /// The queue, created on first use [default: default]
+    /// The queue to use, which is created if it doesn't exist [default: default]
     #[arg(long)]
     queue: Option<String>,
     /// The priority, from 0 to 100; jobs with a higher priority start first
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(0..=100))]
     priority: Option<u8>,
-    /// Stop each attempt after this time
+    /// Stop an attempt if it runs for longer than this
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<String>,
     /// The time between SIGTERM and SIGKILL when the job is cancelled, times out, or its node stops [default: 5s]
@@ -36,47 +36,47 @@ pub(crate) struct JobOptions {
     grace: Option<String>,
     #[command(flatten)]
     retry: RetryOptions,
-    /// What the command does while its node is unreachable: it pauses, and is killed if another node takes it over
-    /// (stop), or it keeps running (continue) [default: stop]
+    /// What to do while the job's node is unreachable: pause the command, and kill it if another node takes over the job
+    /// (stop), or keep it running (continue) [default: stop]
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "continue"])]
     on_disconnect: Option<String>,
-    /// Set an environment variable of the command
+    /// Set an environment variable for the command
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
     /// Set an environment variable to the value of a secret from `relais secrets`
     #[arg(long, value_name = "NAME=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
-    /// Like --secret, but the variable has the path of a file in memory with the value
+    /// Like --secret, but set the variable to the path of an in-memory file that contains the value
     #[arg(long, value_name = "NAME=SECRET", value_parser = secret_for)]
     secret_file: Vec<(String, String)>,
-    /// Add a label, by which you can find the job
+    /// Add a label that you can use to find the job
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
     /// Run at most LIMIT jobs with this key at the same time [default LIMIT: 1]
     #[arg(long, value_name = "KEY[=LIMIT]", value_parser = concurrency)]
     concurrency: Option<(String, u32)>,
-    /// If a job with this key has not ended yet, return that job instead of creating one
+    /// If an unfinished job already has this key, return that job instead of creating a new one
     #[arg(long, value_name = "KEY")]
     unique: Option<String>,
-    /// How long the job holds its --unique key [default: until it has ended]
+    /// How long the job holds its --unique key [default: until it finishes]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "unique")]
     unique_for: Option<String>,
-    /// Which jobs count for the --unique key: those of all queues, or of the same queue [default: cluster]
+    /// Whether the --unique key must be unique across the cluster or only within the queue [default: cluster]
     #[arg(long, value_name = "SCOPE", value_parser = ["cluster", "queue"], requires = "unique")]
     unique_scope: Option<String>,
-    /// Take turns with the other shares of the queue, such as other tenants
+    /// Assign the job to a share, such as a tenant; the shares in a queue take turns starting jobs
     #[arg(long, value_name = "NAME")]
     share: Option<String>,
-    /// Replace the job with this key in the queue, unless that has begun
+    /// Replace the job with this key in the same queue, unless it has already started
     #[arg(long, value_name = "KEY", requires = "debounce_delay")]
     debounce: Option<String>,
-    /// How long the job waits for a newer one with its --debounce key
+    /// How long to wait for a newer job with the same --debounce key before starting
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "debounce")]
     debounce_delay: Option<String>,
-    /// The longest wait, counted from the first of the replaced jobs
+    /// The maximum total debounce delay, measured from when the first job was submitted
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "debounce")]
     debounce_max_wait: Option<String>,
-    /// If another job has the --unique key: return that job, reject the new one, or replace the old one
+    /// What to do if another job holds the --unique key: return that job, reject the new one, or replace the old one
     /// [default: return]
     #[arg(long, value_name = "ACTION", value_parser = ["return", "reject", "replace"], requires = "unique")]
     on_conflict: Option<String>,
@@ -86,74 +86,75 @@ pub(crate) struct JobOptions {
     /// Run the job only on the node with this name
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// The number of slots that the job takes [default: 1]
+    /// The number of slots that the job uses [default: 1]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     slots: Option<u16>,
-    /// The number of cores to reserve for the job. It can't use more, unless its node can't enforce that
+    /// The number of cores to reserve for the job. This is also a hard limit on nodes that can enforce it
     #[arg(long, value_name = "CORES", value_parser = cores)]
     cpu: Option<f64>,
-    /// Give the job so many units of a counted resource, such as gpu=1 [default NUMBER: 1]
+    /// Reserve this many units of a resource for the job, such as gpu=1 [default NUMBER: 1]
     #[arg(long, value_name = "NAME[=NUMBER]", value_parser = resource)]
     resource: Vec<(String, u32)>,
-    /// Run the command in a container of this image. Without a command, that of the image runs. The node must allow the image
+    /// Run the job in a container from this image, which the node must allow. Omit the command to run the image's default
+    /// command
     #[arg(long)]
     pub(super) image: Option<String>,
-    /// A folder or file of the node that the container sees. The node must allow it. Can be repeated
+    /// Mount a directory or file from the node in the container; the node must allow it. Can be repeated
     #[arg(long, value_name = "SOURCE[:TARGET][:ro]")]
     mount: Vec<String>,
     /// The size of /dev/shm in the container [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     shm_size: Option<String>,
-    /// The amount of memory to reserve for the job. If it uses more, it is stopped. Some nodes can't enforce that, so
-    /// there it may take more; `relais doctor` lists them
+    /// The amount of memory to reserve for the job, which is stopped if it uses more. `relais doctor` lists the nodes that
+    /// can't enforce this limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<String>,
-    /// Where to run the job: on the least loaded node (spread), the most loaded one (pack), or once on each node
-    /// (every). With every_or_fail, a matching node that is down or drained is a failure
+    /// Where to run the job: on the least loaded node (spread), on the most loaded node (pack), or once on each node (every).
+    /// every_or_fail is like every, but counts a matching node that is down or drained as a failure
     #[arg(long, value_name = "STRATEGY", value_parser = ["spread", "pack", "every", "every_or_fail"])]
     placement: Option<String>,
-    /// Wait this long before the job may start
+    /// Delay the job's start by this long
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "at")]
     delay: Option<String>,
-    /// Do not start the job before this time, like `2026-11-23 02:00` or `02:00` in local time
+    /// Don't start the job before this time, such as `2026-11-23 02:00` or `02:00` in local time
     #[arg(long, value_name = "TIME")]
     at: Option<StartTime>,
-    /// Give the job up if it has not started by this time, written as for --at
+    /// Let the job expire if it hasn't started by this time, in the same format as --at
     #[arg(long, value_name = "TIME")]
     expires_at: Option<StartTime>,
     /// The working directory [default: a new private directory]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     cwd: Option<String>,
-    /// The user that the command runs as. The node must run as root [default: the user of the node]
+    /// Run the command as this user, which requires the node to run as root [default: the node's user]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// The permissions that the command's new files don't get, like 022 [default: 077]
+    /// The umask for files that the command creates, such as 022 [default: 077]
     #[arg(long, value_name = "MASK")]
     umask: Option<String>,
-    /// What becomes of processes that the command leaves running [default: kill]
+    /// What to do with background processes that are still running when the command exits [default: kill]
     #[arg(long, value_name = "ACTION", value_parser = ["kill", "keep"])]
     background: Option<String>,
-    /// A name for people
+    /// A display name for the job
     #[arg(long)]
     name: Option<String>,
     /// A JSON object to store with the job
     #[arg(long, value_name = "JSON", value_parser = object)]
     metadata: Option<Value>,
-    /// Send a webhook to this URL when the job has ended
+    /// Send a webhook to this URL when the job finishes
     #[arg(long, value_name = "URL")]
     notify: Option<String>,
     #[command(flatten)]
     pub(super) alert: AlertOptions,
-    /// Create an array of jobs; each gets its number in RELAIS_ARRAY_INDEX
+    /// Create an array of jobs; each job receives its index in RELAIS_ARRAY_INDEX
     #[arg(long, value_name = "FIRST-LAST|COUNT", value_parser = array, group = "members")]
     array: Option<(u32, u32)>,
-    /// Create an array with a job for each line of this file; each gets its line in RELAIS_ARRAY_INPUT
+    /// Create an array with one job per line of this file; each job receives its line in RELAIS_ARRAY_INPUT
     #[arg(long, value_name = "FILE", group = "members")]
     inputs: Option<PathBuf>,
-    /// Cancel the rest of the array after more failures than this
+    /// Cancel the rest of the array if more than this many jobs fail
     #[arg(long, value_name = "NUMBER", requires = "members")]
     max_failures: Option<u32>,
-    /// File for the command's standard input; `-` passes on what is piped into this program
+    /// Send this file to the command's standard input; use `-` to forward piped input
     #[arg(long, value_name = "FILE")]
     stdin: Option<PathBuf>,
 }
@@ -161,28 +162,28 @@ pub(crate) struct JobOptions {
 /// The options for further attempts.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 struct RetryOptions {
-    /// How often a failed job is tried again [default: 0]
+    /// How many times to retry a failed job [default: 0]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(0..=10_000))]
     retries: Option<u16>,
     /// How long to wait before the first retry [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     initial_interval: Option<String>,
-    /// The factor by which each wait is longer than the last one [default: 2]
+    /// Multiply the delay by this factor after each retry [default: 2]
     #[arg(long, value_name = "NUMBER")]
     backoff_coefficient: Option<f64>,
-    /// The longest wait before a retry [default: 10m]
+    /// The maximum delay between retries [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     maximum_interval: Option<String>,
-    /// Wait for a random part of that time (full), or for all of it (none) [default: full]
+    /// Wait for a random fraction of each retry delay (full), or for the whole delay (none) [default: full]
     #[arg(long, value_name = "KIND", value_parser = ["full", "none"])]
     jitter: Option<String>,
-    /// An error after which the job is not tried again, like `exit:2` or `timeout`. Can be repeated
+    /// Don't retry after this error, such as `exit:2` or `timeout`. Can be repeated
     #[arg(long, value_name = "ERROR")]
     non_retryable: Vec<String>,
-    /// What to do if the node of the running job is lost: run it again (retry), or let it fail [default: retry]
+    /// Whether to retry or fail the job if its node is lost while it is running [default: retry]
     #[arg(long, value_name = "ACTION", value_parser = ["retry", "fail"])]
     on_lost: Option<String>,
-    /// Let the job fail if more attempts than this are lost [default: 3]
+    /// Fail the job if more than this many attempts are lost [default: 3]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(0..=10_000))]
     max_lost: Option<u16>,
 }
@@ -313,7 +314,7 @@ fn put_pairs(object: &mut Map<String, Value>, key: &str, pairs: &[(String, Strin
 /// Reads the inputs of an array: the lines of a file.
 fn read_inputs(path: &Path) -> Result<Vec<String>, Failure> {
     let unusable = |reason: String| Failure::Usage(format!("can't use {} for --inputs: {reason}", path.display()));
-    let bytes = std::fs::read(path).map_err(|error| unusable(format!("{error}; give --inputs a readable file")))?;
+    let bytes = std::fs::read(path).map_err(|error| unusable(format!("{error}; pass a readable file to --inputs")))?;
     let text = relais_protocol::text::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
     Ok(text.lines().map(str::to_owned).collect())
 }
@@ -321,7 +322,7 @@ fn read_inputs(path: &Path) -> Result<Vec<String>, Failure> {
 /// Reads the text for the command's standard input. UTF-8 arrives unchanged, and UTF-16 as UTF-8.
 fn read_stdin_file(path: &Path) -> Result<String, Failure> {
     let unreadable = |error: std::io::Error| {
-        Failure::Usage(format!("can't read {} for --stdin: {error}; give --stdin a readable file", path.display()))
+        Failure::Usage(format!("can't read {} for --stdin: {error}; specify a readable file", path.display()))
     };
     let mut bytes = Vec::new();
     let limit = MAX_STDIN_BYTES + 1;
@@ -332,14 +333,14 @@ fn read_stdin_file(path: &Path) -> Result<String, Failure> {
         file.take(limit).read_to_end(&mut bytes).map_err(unreadable)?;
     }
     if bytes.len() as u64 > MAX_STDIN_BYTES {
-        let text = "the standard input is longer than 1 MiB; store it in a file and let the job read that";
+        let text = "the input for --stdin is larger than 1 MiB; save it to a file and have the job read that instead";
         return Err(Failure::Usage(text.to_owned()));
     }
     match String::from_utf8(bytes) {
         Ok(text) => Ok(text),
         Err(error) => relais_protocol::text::decode(error.as_bytes()).map(Cow::into_owned).map_err(|_| {
             Failure::Usage(
-                "the standard input is not text; send it as a file with --file, and let the job read that".to_owned(),
+                "the input for --stdin is not text; upload it with --file and have the job read that instead".to_owned(),
             )
         }),
     }
@@ -350,7 +351,7 @@ fn concurrency(text: &str) -> Result<(String, u32), String> {
     let with_limit = text.rsplit_once('=').and_then(|(key, limit)| Some((key.to_owned(), limit.parse().ok()?)));
     match with_limit.unwrap_or_else(|| (text.to_owned(), 1)) {
         (key, _) if key.is_empty() => Err("the key is missing; write KEY or KEY=LIMIT".to_owned()),
-        (_, 0) => Err("with a limit of 0 no job could run; give 1 or more".to_owned()),
+        (_, 0) => Err("a limit of 0 would prevent any job from running; use 1 or more".to_owned()),
         key_and_limit => Ok(key_and_limit),
     }
 }
@@ -358,14 +359,14 @@ fn concurrency(text: &str) -> Result<(String, u32), String> {
 fn resource(text: &str) -> Result<(String, u32), String> {
     let (name, number) = text.split_once('=').unwrap_or((text, "1"));
     relais_protocol::units::check_name(name)?;
-    let number = number.parse().map_err(|_| "a job asks for a number of units, like gpu=2; the node chooses which")?;
+    let number = number.parse().map_err(|_| "specify a number of units, such as gpu=2; the node chooses which units to assign")?;
     Ok((name.to_owned(), number))
 }
 
 fn object(text: &str) -> Result<Value, String> {
     match serde_json::from_str(text) {
         Ok(value @ Value::Object(_)) => Ok(value),
-        _ => Err("not a JSON object; write it like {\"ticket\": 7}".to_owned()),
+        _ => Err("not a JSON object; expected something like {\"ticket\": 7}".to_owned()),
     }
 }
 

@@ -31,11 +31,11 @@ impl StartTime {
             let is_plain = text.parse::<Timestamp>().is_ok();
             return Ok(Self { text: if is_plain { text.to_owned() } else { time.rfc3339() }, understood: None });
         }
-        let ms = i64::try_from(time.0).map_err(|_| format!("`{text}` is too late"))?;
+        let ms = i64::try_from(time.0).map_err(|_| format!("`{text}` is too far in the future"))?;
         let local = Timestamp::from_millisecond(ms).map_err(|error| error.to_string())?.to_zoned(zone.clone());
         let local = local.strftime("%Y-%m-%d %H:%M %Z");
         let understood =
-            if time > now { format!("runs at {local}") } else { format!("runs at once: {local} is in the past") };
+            if time > now { format!("runs at {local}") } else { format!("runs immediately, because {local} is in the past") };
         Ok(Self { text: time.rfc3339(), understood: Some(understood) })
     }
 }

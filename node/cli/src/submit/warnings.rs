@@ -19,7 +19,7 @@ impl Warnings {
 
     /// Prints the warnings to standard error. `job` is the index of the job in its batch.
     pub(super) fn print(&self, job: Option<usize>) {
-        let job = job.map_or_else(String::new, |index| format!("job {index} (from 0): "));
+        let job = job.map_or_else(String::new, |index| format!("job {index} (counting from 0): "));
         for Warning { pointer, detail } in &self.warnings {
             let pointer = pointer.trim_start_matches('#');
             let separator = if pointer.is_empty() { "" } else { ": " };

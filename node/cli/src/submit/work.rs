@@ -18,12 +18,12 @@ const JOB_EXTENSIONS: [&str; 6] = ["json", "ndjson", "jsonl", "yaml", "yml", "to
 pub(crate) struct Work {
     #[command(flatten)]
     spec: JobOptions,
-    /// With a command: a file or folder to send with the job, into its folder. Without one: a file with jobs as JSON,
-    /// NDJSON, YAML or TOML; `-` reads standard input. Can be repeated
+    /// With a command, upload this file or directory to the job's directory. Without a command, read jobs from this JSON,
+    /// NDJSON, YAML or TOML file, or from standard input with `-`. Can be repeated
     #[arg(short, long, value_name = "FILE[:REMOTE]")]
     file: Vec<PathBuf>,
-    /// After `--`: a command of the node and its arguments, run without a shell. Without `--`: a script of this machine,
-    /// which is sent and run
+    /// A local script to upload and run or, after `--`, a command to run on the node without a shell, followed by its
+    /// arguments
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -46,7 +46,7 @@ impl Work {
         match self.read()? {
             Input::One(job) => serde_json::from_str(&job).map_err(|error| Failure::Usage(error.to_string())),
             Input::Many(jobs) => {
-                Err(Failure::Usage(format!("there are {} jobs, but a schedule has exactly one", jobs.len())))
+                Err(Failure::Usage(format!("found {} jobs, but a schedule must have exactly one", jobs.len())))
             }
         }
     }
@@ -112,7 +112,8 @@ impl Work {
                 && is_shell_line(line)
             {
                 let corrected = line_of(before, &["sh", "-c", line]);
-                let text = format!("this is the name of one program, because no shell reads it; write {corrected}");
+                let text = format!("commands run without a shell, so this whole string is treated as the program name; did you \
+                    mean: {corrected}");
                 tell!("relais: warning: {}", one_line(&text));
             }
         } else {
@@ -129,14 +130,14 @@ impl Work {
     fn read_job_files(&self) -> Result<Input, Failure> {
         if self.file.is_empty() {
             return Err(Failure::Usage(
-                "nothing to run; give a command after `--`, a script, or a job file with --file, like `relais submit -- \
+                "nothing to run; specify a command after `--`, a script, or a job file with --file, such as `relais submit -- \
                  echo hello` or `relais submit --file job.yaml`"
                     .to_owned(),
             ));
         }
         if self.spec != JobOptions::default() {
             return Err(Failure::Usage(
-                "options of a job can't be used with a job file; write them into the file, or add a command after `--`"
+                "job options can't be combined with a job file; set them in the file, or add a command after `--`"
                     .to_owned(),
             ));
         }
@@ -173,25 +174,25 @@ fn script(path: &Path, files: &mut JobFiles, before: &[String], command: &[Strin
     if !path.is_file() {
         let line = corrected("--");
         return Err(Failure::Usage(format!(
-            "there is no script `{name}` here; to run a command of the node, write `--` before it: {line}"
+            "there is no local script `{name}`; to run a command that is installed on the node, put `--` before it: {line}"
         )));
     }
     if path.extension().and_then(|extension| extension.to_str()).is_some_and(|known| JOB_EXTENSIONS.contains(&known)) {
-        return Err(Failure::Usage(format!("{name} is a job file, not a script; write {}", corrected("--file"))));
+        return Err(Failure::Usage(format!("{name} is a job file, not a script; use {}", corrected("--file"))));
     }
     let mut start = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(256).read_to_end(&mut start));
-    read.map_err(|error| Failure::Usage(format!("can't read {name}: {error}; give a readable script")))?;
+    read.map_err(|error| Failure::Usage(format!("can't read {name}: {error}; specify a readable script")))?;
     let first_line = start.split(|byte| *byte == b'\n').next().unwrap_or_default();
     if start.starts_with(b"#!") && first_line.ends_with(b"\r") {
         return Err(Failure::Usage(format!(
-            "{name} has Windows line ends, with which Linux can't start it; save it with Unix line ends"
+            "{name} has Windows line endings, so Linux can't run it; save it with Unix line endings"
         )));
     }
     if !start.starts_with(b"#!") && !start.starts_with(b"\x7fELF") {
         return Err(Failure::Usage(format!(
-            "{name} does not say which program runs it; begin it with a line like `#!/bin/sh`, or name the program: relais \
-             submit --file {0} -- sh {0}",
+            "{name} has no shebang line; start it with a line such as `#!/bin/sh`, or specify the interpreter: relais submit \
+             --file {0} -- sh {0}",
             quoted(&name.to_string())
         )));
     }

@@ -24,8 +24,8 @@ impl Access {
         };
         let access = LocalAccess::read(data_dir).map_err(|error| {
             Failure::Usage(format!(
-                "{error}; give the --data-dir of a node that runs on this machine, and run this command as its user or \
-                 as root"
+                "{error}; set --data-dir to the directory of a node running on this machine, and run this command as that \
+                 node's user or as root"
             ))
         })?;
         Ok(Self { client: owner_client(&access, options.retry_for)?, addresses: Vec::new() })
@@ -52,8 +52,8 @@ impl Access {
         let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
         match self.send(&Request::delete(format!("/v1/logins/{escaped}"))).await {
             Ok(response) => {
-                printer.changed(&response, name, &format!("all logins of {name} have ended"))?;
-                printer.note("they can sign in again as long as the provider and a rule let them");
+                printer.changed(&response, name, &format!("{name} was signed out everywhere"))?;
+                printer.note("they can sign in again as long as the provider and the sign-on rules allow it");
                 Ok(true)
             }
             Err(Failure::Refused(problem)) if problem.status == 404 => Ok(false),

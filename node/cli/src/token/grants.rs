@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 pub(crate) fn parse(text: &str) -> Result<Value, String> {
     let parts: Vec<&str> = text.split(':').collect();
     if parts.len() > 3 || parts.contains(&"") {
-        return Err("write it like `read`, `run:etl,etl-*` or `submit:*:external`".to_owned());
+        return Err("expected a grant such as `read`, `run:etl,etl-*` or `submit:*:external`".to_owned());
     }
 
     let mut grant = json!({"role": parts[0]});

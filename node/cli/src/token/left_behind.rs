@@ -25,14 +25,14 @@ pub(super) fn report(tokens: &[Token], names: &[String]) {
         return;
     }
 
-    tell!("relais: warning: these tokens are not revoked, and {} may know their secrets:", one_line(&names.join(", ")));
+    tell!("relais: warning: these tokens are still valid, and {} may know their secrets:", one_line(&names.join(", ")));
     for token in &left {
         let (name, role) = (token.name.as_deref().unwrap_or("-"), token.role.as_deref().unwrap_or(&token.kind));
         let creator = token.created_by.as_deref().unwrap_or_default();
         tell!("  {}", one_line(&format!("{}  {name}  {role}  {}  created by {creator}", token.id, limits_of(token))));
     }
     let ids: Vec<&str> = left.iter().map(|token| token.id.as_str()).collect();
-    tell!("replace those that you need, then run: relais token revoke {}", one_line(&ids.join(" ")));
+    tell!("replace any that you still need, then run: relais token revoke {}", one_line(&ids.join(" ")));
 }
 
 #[cfg(test)]

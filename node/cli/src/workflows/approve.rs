@@ -11,9 +11,9 @@ use relais_client::{Client, Request};
 pub(crate) struct Answer {
     /// The run: its id, its short id, or `last`
     run: JobRef,
-    /// The step [default: the only one that is waiting for an answer]
+    /// The name of the step [default: the only step waiting for approval]
     step: Option<String>,
-    /// A comment, which becomes part of the step's result
+    /// Add a comment to the step's result
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
     #[command(flatten)]
@@ -30,13 +30,13 @@ impl Answer {
             (None, Some(step)) => step,
             (None, None) => waiting_step(&client, &id, verb).await?,
             (Some(_), Some(_)) => {
-                return Err(Failure::Usage(format!("name one step, as in `relais {verb} {id} STEP`")));
+                return Err(Failure::Usage(format!("specify the step only once, as in `relais {verb} {id} STEP`")));
             }
         };
 
         let body = serde_json::json!({"step": step, "comment": self.comment});
         let response = client.send(&Request::post(format!("/v1/runs/{id}:{verb}"), body.to_string())).await?;
-        printer.changed(&response, &id, &format!("{step} is {}ed", verb.trim_end_matches('e')))?;
+        printer.changed(&response, &id, &format!("{step} was {}ed", verb.trim_end_matches('e')))?;
         Ok(0)
     }
 }

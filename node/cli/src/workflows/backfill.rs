@@ -8,27 +8,27 @@ use crate::output::Format;
 use crate::output::humanize::{plural, time_in};
 use relais_client::{Request, types};
 
-/// Run a workflow for its past times, oldest first and at a low priority
+/// Run a workflow for past scheduled times, oldest first and at low priority
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  relais backfill orders --from 2026-11-01 --to 2026-11-30 --parallel 4 --dry-run")]
 pub(crate) struct Backfill {
     /// The name of the workflow
     name: String,
-    /// The first date, in the time zone of the workflow, or an exact time like `2026-11-01T06:00:00Z`
+    /// The first date, in the workflow's time zone, or an exact time such as `2026-11-01T06:00:00Z`
     #[arg(long, value_name = "DATE")]
     from: String,
     /// The last date, or an exact time
     #[arg(long, value_name = "DATE")]
     to: String,
-    /// How many of the runs go on at a time
+    /// How many runs to execute at the same time
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     parallel: u32,
-    /// Also run the times that have succeeded
+    /// Also rerun scheduled times that already succeeded
     #[arg(long)]
     again: bool,
     #[command(flatten)]
     params: Params,
-    /// Only print the times
+    /// Print the scheduled times without starting any runs
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -41,7 +41,7 @@ impl Backfill {
         let name = &self.name;
         let Some(definition) = stored(&client, name).await? else {
             let advice = format!("run one date at a time with `relais run {name} --time DATE`");
-            return Err(Failure::Local(format!("`{name}` is a schedule, and only workflows have backfills; {advice}")));
+            return Err(Failure::Local(format!("`{name}` is a schedule, and only workflows can be backfilled; {advice}")));
         };
         let params = self.params.typed(&definition);
         let body = serde_json::json!({"from": self.from, "to": self.to, "parallel": self.parallel, "again": self.again, "params": params});
@@ -64,7 +64,7 @@ impl Backfill {
                 tell!("relais: {} {}", if self.dry_run { "would start" } else { "started" }, plural(runs.len(), "run"));
                 if left_out > 0 {
                     let skipped = plural(left_out, "scheduled time");
-                    tell!("relais: skipped {skipped} with a successful or active run; add --again to repeat successes");
+                    tell!("relais: skipped {skipped} with a successful or active run; add --again to rerun the successful ones");
                 }
             }
         }

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const TREND_CHARS: usize = 20;
 
-/// List past runs with their durations, also those of which only a summary is left
+/// List past runs and their durations, including runs for which only a summary remains
 #[derive(clap::Args)]
 #[command(after_help = "\
-Waiting does not count as duration. Trials are left out.
+Durations exclude time spent waiting. Trial runs are not listed.
 
 Examples:
   relais runs history --workflow orders --since 30d
@@ -24,13 +24,13 @@ Examples:
 pub(super) struct History {
     #[command(flatten)]
     filter: RunFilter,
-    /// Show this step of each run
+    /// Show only this step for each run
     #[arg(long, value_name = "STEP")]
     step: Option<String>,
-    /// Show a line for each step, with its usual duration and its trend
+    /// Show one line per step, with its typical duration and trend
     #[arg(long, conflicts_with = "step")]
     steps: bool,
-    /// The most runs to read, latest time first
+    /// The maximum number of runs to include, starting from the latest scheduled time
     #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }
@@ -49,7 +49,7 @@ impl History {
         }
 
         if listed.next_cursor.is_some() {
-            printer.note(&format!("these are the latest {} runs; --limit reads more", runs.len()));
+            printer.note(&format!("showing the latest {} runs; raise --limit to include more", runs.len()));
         }
         Ok(0)
     }
@@ -71,7 +71,7 @@ fn remarks(run: &RunSummary) -> String {
         }
     }
     if !run.stored {
-        remarks.push("only the summary is left".to_owned());
+        remarks.push("summary only".to_owned());
     }
     remarks.join(", ")
 }
@@ -94,7 +94,7 @@ fn print_runs(printer: Printer, runs: &[RunSummary]) -> Result<(), Failure> {
 fn print_step(printer: Printer, runs: &[RunSummary], name: &str) -> Result<(), Failure> {
     if !runs.iter().any(|run| run.steps.contains_key(name)) {
         return Err(Failure::Usage(format!(
-            "none of these runs has reached a step `{name}`; --steps lists their steps"
+            "none of these runs reached a step named `{name}`; use --steps to list their steps"
         )));
     }
 

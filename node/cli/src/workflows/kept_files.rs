@@ -20,7 +20,7 @@ use std::time::Duration;
 /// A node fetches a large file from its store before it answers.
 const FETCH_LIMIT: Duration = Duration::from_secs(3_600);
 
-/// List or download the files that a run has kept (artifacts)
+/// List or download a run's artifacts
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,10 +31,10 @@ pub(crate) struct Files {
     /// A run, or one of its steps
     #[arg(value_name = "RUN[/STEP]")]
     id: JobRef,
-    /// Print this file. With --to, download only this file or folder
+    /// The file to print or, with --to, the only file or directory to download
     path: Option<String>,
-    /// Download the files into this folder. Each step of a run, and each item, gets a folder in it
-    #[arg(long, value_name = "FOLDER")]
+    /// Download the artifacts to this directory, with a subdirectory for each step and `for_each` item
+    #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     #[command(flatten)]
     options: ClientOptions,
@@ -60,7 +60,7 @@ impl Files {
                 printer.list(&response, "files", |file: &KeptFile| file.path.clone(), |all| list(printer, all))?
             }
             _ if files.is_empty() => {
-                return Err(Failure::Local(format!("no such file was kept; `relais files {run}` lists all")));
+                return Err(Failure::Local(format!("no matching artifact; `relais files {run}` lists them all")));
             }
             (None, Some(_)) => print(printer, &client, &files).await?,
             (Some(folder), _) => {
@@ -73,7 +73,7 @@ impl Files {
         }
 
         if has_more {
-            return Err(Failure::Local("only the first 10,000 files were read; name one step as RUN/STEP".to_owned()));
+            return Err(Failure::Local("only the first 10,000 files were read; select a single step with RUN/STEP".to_owned()));
         }
         Ok(0)
     }
@@ -85,7 +85,7 @@ fn origin(file: &KeptFile) -> String {
 
 fn list(printer: Printer, files: &[KeptFile]) -> Result<(), Failure> {
     if files.is_empty() {
-        printer.note("no artifacts; a step names them in `keep`");
+        printer.note("no artifacts; a step declares its artifacts with `keep`");
         return Ok(());
     }
 
@@ -101,7 +101,8 @@ async fn print(printer: Printer, client: &Client, files: &[KeptFile]) -> Result<
     let file = &files[0];
     if let Some(other) = files.iter().find(|other| other.sha256 != file.sha256 || other.path != file.path) {
         return Err(Failure::Local(format!(
-            "both `{}` of {} and `{}` of {} match; name one file of one step as RUN/STEP, or download all with --to",
+            "both `{}` from {} and `{}` from {} match; specify a single file and select its step with RUN/STEP, or download \
+             them all with --to",
             file.path,
             origin(file),
             other.path,
@@ -119,7 +120,7 @@ fn place_of(file: &KeptFile, folder: &Path, is_one_step: bool) -> Result<PathBuf
     below.push(&file.path);
 
     if !below.components().all(|part| matches!(part, Component::Normal(_))) {
-        return Err(Failure::Local(format!("the path `{}` would lead out of the folder", below.display())));
+        return Err(Failure::Local(format!("the path `{}` is outside the target directory", below.display())));
     }
     Ok(folder.join(below))
 }
@@ -143,7 +144,7 @@ async fn read(
     mut take: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     if file.from_failure {
-        tell!("relais: warning: `{}` is from a failed attempt, so it may not be complete", file.path);
+        tell!("relais: warning: `{}` is from a failed attempt, so it may be incomplete", file.path);
     }
 
     let mut query = Query::default();
@@ -151,7 +152,7 @@ async fn read(
     let request = Request::file(query.path(&format!("/v1/jobs/{}/file", file.job)), FETCH_LIMIT);
     let mut response = client.download(&request).await?;
 
-    let broken = |why: String| Failure::Local(format!("`{}` has not arrived whole ({why}); try again", file.path));
+    let broken = |why: String| Failure::Local(format!("the download of `{}` is incomplete ({why}); try again", file.path));
     let mut hash = Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await.map_err(|error| broken(error.to_string()))? {
         hash.update(&bytes);
@@ -159,5 +160,5 @@ async fn read(
     }
 
     let is_whole = file.sha256.parse().is_ok_and(|listed: FileHash| listed.0 == hash.finish().as_ref());
-    if is_whole { Ok(()) } else { Err(broken("its hash differs".to_owned())) }
+    if is_whole { Ok(()) } else { Err(broken("checksum mismatch".to_owned())) }
 }

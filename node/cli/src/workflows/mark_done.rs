@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// Mark failed steps as done by hand, and continue their run
+/// Mark failed steps as done manually, and resume their run
 #[derive(clap::Args)]
 #[command(after_help = "\
-The other failed steps of the run are tried again, so name all steps that you have done.
+Any other failed steps in the run are retried, so list every step that you completed manually.
 
 Examples:
   relais runs mark-done last load --note 'loaded with psql'
@@ -25,22 +25,22 @@ pub(super) struct MarkDone {
     /// The names of the steps
     #[arg(value_name = "STEP", required = true)]
     steps: Vec<String>,
-    /// What was done instead. The run and the audit trail show it
+    /// Describe what was done instead; the note appears in the run and the audit trail
     #[arg(long, value_name = "TEXT")]
     note: String,
-    /// The result of a step, for later steps that read it. Can be repeated
+    /// Set a step's result for later steps to read. Can be repeated
     #[arg(long = "result", value_name = "STEP=JSON", value_parser = step_result)]
     results: Vec<(String, Box<RawValue>)>,
-    /// Go on although later steps would miss results or artifacts
+    /// Continue even if later steps would be missing results or artifacts
     #[arg(long)]
     without_outputs: bool,
-    /// Go ahead even if work could be left out or done twice
+    /// Continue even if work could be skipped or done twice
     #[arg(long)]
     despite_warnings: bool,
-    /// Only print which steps would run
+    /// Show which steps would run without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask first
+    /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -55,7 +55,7 @@ struct Body<'a> {
 
 fn step_result(text: &str) -> Result<(String, Box<RawValue>), &'static str> {
     let (step, json) = pair(text).map_err(|_| "write STEP=JSON")?;
-    let result = RawValue::from_string(json).map_err(|_| "the result is not JSON; a text needs double quotes")?;
+    let result = RawValue::from_string(json).map_err(|_| "the result is not valid JSON; strings must be in double quotes")?;
     Ok((step, result))
 }
 
@@ -65,7 +65,7 @@ impl MarkDone {
         let mut results = BTreeMap::new();
         for (step, result) in self.results {
             if results.insert(step.clone(), result).is_some() {
-                return Err(Failure::Usage(format!("--result names `{step}` twice; give each step one result")));
+                return Err(Failure::Usage(format!("--result was given twice for `{step}`; specify one result per step")));
             }
         }
 
@@ -78,7 +78,8 @@ impl MarkDone {
         if !missing_outputs.is_empty() && !self.without_outputs {
             let missing = missing_outputs.join("; ");
             return Err(Failure::Local(format!(
-                "{missing}; a step without items can get its result from --result; to go on anyway, add --without-outputs"
+                "{missing}; use --result to set the result of a step without `for_each`, or add --without-outputs to continue \
+                 anyway"
             )));
         }
         for warning in retry.warnings.iter().chain(&missing_outputs) {
@@ -105,7 +106,7 @@ impl MarkDone {
         }
 
         let response = client.send(&request(false)).await?;
-        printer.changed(&response, &retry.id, &format!("marked {names} as done; the run goes on"))?;
+        printer.changed(&response, &retry.id, &format!("marked {names} as done; resuming the run"))?;
         Ok(0)
     }
 }

@@ -13,36 +13,37 @@ use relais_client::{Client, Request, Response};
 use relais_protocol::ids::JobId;
 use serde_json::json;
 
-/// Continue many runs at the steps that have failed
+/// Retry runs from their failed steps
 #[derive(clap::Args)]
 #[command(after_help = "\
-A filter without --state selects the runs that have failed. The exit code is 1 if a run is refused.
+Unless you pass --state, a filter selects only failed runs. The exit code is 1 if any run can't be
+retried.
 
 Examples:
   relais runs retry --workflow orders --since 7d --dry-run
   relais runs retry --workflow orders --latest --keep-succeeded")]
 pub(super) struct RetryRuns {
-    /// The runs, instead of a filter
+    /// The runs to retry, if you don't use a filter
     #[arg(value_name = "ID")]
     ids: Vec<JobRef>,
     #[command(flatten)]
     filter: RunFilter,
-    /// Also repeat this step, and all steps after it
+    /// Also rerun this step and all steps after it
     #[arg(long, value_name = "STEP")]
     from: Option<String>,
-    /// Take the newest version of the workflow, and repeat the steps that it changes
+    /// Use the latest version of the workflow, and rerun any steps that changed
     #[arg(long)]
     latest: bool,
-    /// With --latest: a step that has succeeded stays, even if the newest version changes it
+    /// With --latest, don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "latest")]
     keep_succeeded: bool,
-    /// Also continue the runs whose work could be left out or done twice
+    /// Retry runs even if work could be skipped or done twice
     #[arg(long)]
     despite_warnings: bool,
-    /// Only print what would happen to each run
+    /// Show what would happen to each run without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask first
+    /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -51,7 +52,7 @@ impl RetryRuns {
     pub(super) async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
         let has_filter = self.filter != RunFilter::default();
         if has_filter != self.ids.is_empty() {
-            return Err(Failure::Usage("give either the ids of runs, or a filter like --workflow NAME".to_owned()));
+            return Err(Failure::Usage("specify either run ids or a filter such as --workflow NAME".to_owned()));
         }
 
         self.filter.warn_of_unknown_names(client).await?;
@@ -61,7 +62,7 @@ impl RetryRuns {
             for run in &preview.runs {
                 tell!("{} {}", or_dash(run.time.as_deref().map(utc_time)), outcome(run));
             }
-            if preview.continued > 0 && !printer.confirm(&format!("continue {}?", plural(preview.continued, "run")))? {
+            if preview.continued > 0 && !printer.confirm(&format!("retry {}?", plural(preview.continued, "run")))? {
                 tell!("relais: nothing was changed");
                 return Ok(1);
             }
@@ -111,12 +112,12 @@ impl RetryRuns {
 
 fn outcome(run: &ContinuedRun) -> String {
     if let Some(refusal) = &run.refusal {
-        return format!("refused: {refusal}");
+        return format!("rejected: {refusal}");
     }
 
-    let mut parts = vec![format!("{} to do", plural(run.steps, "step"))];
+    let mut parts = vec![format!("{} to run", plural(run.steps, "step"))];
     if !run.repeated_successes.is_empty() {
-        parts.push(format!("repeats work that has succeeded: {}", run.repeated_successes.join(", ")));
+        parts.push(format!("repeats work that already succeeded: {}", run.repeated_successes.join(", ")));
     }
     parts.extend(run.warnings.iter().cloned());
     parts.join("; ")
@@ -128,22 +129,22 @@ fn report(printer: Printer, response: &Response) -> Result<u8, Failure> {
         Format::Json => printer.json(response)?,
         Format::Jsonl => printer.json_rows(response, "runs")?,
         Format::Quiet => runs.iter().filter(|run| run.refusal.is_none()).try_for_each(|run| printer.line(&run.id))?,
-        Format::Table if runs.is_empty() => printer.line("no stored run matches; nothing was changed")?,
+        Format::Table if runs.is_empty() => printer.line("no stored runs match; nothing was changed")?,
         Format::Table => {
             let mut table = Table::new(printer, &["ID", "TIME", "OUTCOME"]);
             for run in &runs {
                 table.wrapped_row([printer.id(&run.id), or_dash(run.time.as_deref().map(utc_time)), outcome(run)]);
             }
             table.print()?;
-            let done = if dry_run { "would be continued; nothing was changed" } else { "continued" };
+            let done = if dry_run { "would be retried; nothing was changed" } else { "retried" };
             printer.line(&format!("{} {done}", plural(continued, "run")))?;
         }
     }
 
     if refused > 0 {
         let has_warnings = runs.iter().any(|run| run.refusal.is_some() && !run.warnings.is_empty());
-        let advice = if has_warnings { "; --despite-warnings accepts that work is left out or done twice" } else { "" };
-        tell!("relais: {} refused{advice}", plural(refused, "run"));
+        let advice = if has_warnings { "; add --despite-warnings to retry even if work could be skipped or done twice" } else { "" };
+        tell!("relais: {} could not be retried{advice}", plural(refused, "run"));
     }
     Ok(u8::from(refused > 0))
 }

@@ -20,7 +20,8 @@ use std::path::Path;
 /// Start a run of a workflow or a schedule
 #[derive(clap::Args)]
 #[command(after_help = "\
-A file is run as a trial, without being stored. To run a single command, use `relais submit`.
+If you pass a file, its workflow runs as a trial and isn't stored. To run a single command, use
+`relais submit`.
 
 Examples:
   relais run orders -p region=us --wait
@@ -28,23 +29,23 @@ Examples:
   relais run orders.yaml --follow
   relais run orders.yaml --continue last --step load --follow")]
 pub(crate) struct Run {
-    /// The name of a workflow or a schedule, or a YAML file with a workflow
+    /// The name of a workflow or schedule, or a YAML file that defines a workflow
     #[arg(value_name = "NAME|FILE")]
     workflow: String,
     #[command(flatten)]
     params: Params,
-    /// The time for which it runs, like `2026-12-24` or `2026-12-24 02:30` in the time zone of the workflow [default: now]
+    /// The scheduled time to run for, such as `2026-12-24` or `2026-12-24 02:30`, in the workflow's time zone [default: now]
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
     #[command(flatten)]
     trial: TrialOptions,
-    /// Start no second run if this command is repeated with the same key
+    /// Set an idempotency key, so that repeating the command with the same key doesn't start a second run
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// Wait until the run has ended, and exit with 3 if it has failed
+    /// Wait for the run to finish, and exit with code 3 if it fails
     #[arg(long)]
     wait: bool,
-    /// Like --wait, and show the steps with their output
+    /// Like --wait, but also show the steps and stream their output
     #[arg(short, long, conflicts_with = "wait")]
     follow: bool,
     #[command(flatten)]
@@ -54,7 +55,7 @@ pub(crate) struct Run {
 /// The values of parameters.
 #[derive(clap::Args)]
 pub(super) struct Params {
-    /// The value of a parameter; for a list, `a,b` or JSON. Can be repeated
+    /// Set a parameter; write a list as `a,b` or as JSON. Can be repeated
     #[arg(short = 'p', long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     values: Vec<(String, String)>,
 }
@@ -113,7 +114,7 @@ fn list_of(texts: &[&str], param: &Value) -> Value {
 /// Returns the definition of a stored workflow, or `None` if a schedule has this name.
 pub(super) async fn stored(client: &Client, name: &str) -> Result<Option<Value>, Failure> {
     let name = workflow_name(name)
-        .map_err(|why| Failure::Usage(format!("`{name}` is neither a YAML file nor a name: {why}")))?;
+        .map_err(|why| Failure::Usage(format!("`{name}` is neither a YAML file nor a valid name: {why}")))?;
     let problem = match client.send(&Request::get(format!("/v1/workflows/{name}"))).await {
         Err(relais_client::Error::Refused(problem)) if [404, 409].contains(&problem.status) => problem,
         response => return Ok(Some(response?.json()?)),

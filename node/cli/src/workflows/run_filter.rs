@@ -19,22 +19,23 @@ const PAGE_MAX: usize = 200;
 /// Selects runs that match all given options.
 #[derive(Default, PartialEq, clap::Args)]
 pub(super) struct RunFilter {
-    /// Only the runs of this workflow; when listing runs, this can also be a schedule
+    /// Only runs of this workflow, or of this schedule when listing runs
     #[arg(long, visible_alias = "schedule", value_name = "NAME", value_parser = workflow_name)]
     workflow: Option<String>,
     /// Only runs in these states, separated by commas
     #[arg(long, value_name = "STATES")]
     state: Option<String>,
-    /// Only runs for this time or a later one: `30d` ago, or a date like `2026-11-23` in the workflow's time zone
+    /// Only runs scheduled at or after this time: an age such as `30d`, or a date such as `2026-11-23` in the workflow's time
+    /// zone
     #[arg(long, value_name = "TIME", value_parser = date_or_time)]
     since: Option<String>,
-    /// Only runs for a time before this one
+    /// Only runs scheduled before this time
     #[arg(long, value_name = "TIME", value_parser = date_or_time)]
     until: Option<String>,
-    /// Only runs with this value of a parameter. Can be repeated
+    /// Only runs with this parameter value. Can be repeated
     #[arg(short = 'p', long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
-    /// Only the children of this run: its whole id
+    /// Only child runs of this run, given by its full id
     #[arg(long, value_name = "RUN")]
     parent: Option<String>,
 }

@@ -23,10 +23,10 @@ use relais_workflow::StepKind;
 /// The list of runs only mentions waits of at least this length, since every run waits a little between its steps.
 const NOTABLE_WAIT_MS: u64 = 1_000;
 
-/// List, show and continue the runs of workflows
+/// List, show and retry workflow runs
 #[derive(clap::Args)]
 #[command(after_help = "\
-Without a verb, it lists the runs. `relais run NAME` starts one.
+Without a subcommand, this lists the runs. Use `relais run NAME` to start one.
 
 Examples:
   relais runs --workflow orders --state failed
@@ -45,7 +45,7 @@ pub(crate) struct Runs {
 struct List {
     #[command(flatten)]
     filter: RunFilter,
-    /// The most runs to list, newest first
+    /// The maximum number of runs to list, newest first
     #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u8).range(1..=200))]
     limit: u8,
 }
@@ -62,7 +62,7 @@ enum Command {
     /// List runs, newest first
     #[command(after_help = "Example:\n  relais runs list --workflow orders --state failed")]
     List(List),
-    /// Show a run with its steps
+    /// Show a run and its steps
     #[command(after_help = "Example:\n  relais runs show last -o json")]
     Show {
         /// The run: its id, its short id, or `last`
@@ -70,7 +70,7 @@ enum Command {
     },
     /// Show the output of a run's steps
     Logs(Logs),
-    /// Cancel runs; the steps that clean up still run
+    /// Cancel runs; cleanup steps still run
     #[command(after_help = "Example:\n  relais runs cancel last --reason 'wrong day'")]
     Cancel {
         #[command(flatten)]
@@ -80,21 +80,21 @@ enum Command {
         reason: Option<String>,
     },
     Retry(RetryRuns),
-    /// Delete ended runs with their steps and their summaries
+    /// Delete finished runs, including their steps and summaries
     #[command(after_help = "Example:\n  relais runs delete last")]
     Delete(Ids),
-    /// Approve a step of a run, so that the run goes on
+    /// Approve a step so that its run continues
     #[command(after_help = "Example:\n  relais runs approve last check --comment 'the totals are right'")]
     Approve(approve::Answer),
-    /// Reject a step of a run, so that it fails
+    /// Reject a step so that it fails
     #[command(after_help = "Example:\n  relais runs reject last check --comment 'two files are missing'")]
     Reject(approve::Answer),
     Files(kept_files::Files),
-    /// Wait until runs have ended
+    /// Wait for runs to finish
     Wait(wait::Wait),
     History(History),
     MarkDone(MarkDone),
-    /// Print the version of its workflow that a run has, as YAML
+    /// Print the workflow definition that a run uses, as YAML
     #[command(after_help = "Example:\n  relais runs source last")]
     Source {
         /// The run: its id, its short id, or `last`
@@ -200,7 +200,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     let (run, mut table) = (response.json::<WorkflowRun>()?, Table::key_values(printer));
     table.field("id", &run.id);
     table.field("workflow", &format!("{}, version {}", run.workflow, run.version));
-    table.field("trial", if run.trial { "yes, of a file that is not stored" } else { "" });
+    table.field("trial", if run.trial { "yes, run from a file without being stored" } else { "" });
     table.field("environment", run.environment.as_deref().unwrap_or_default());
     table.field("goes on from", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);

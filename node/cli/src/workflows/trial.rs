@@ -15,19 +15,19 @@ use std::path::Path;
 /// The options that only a file takes.
 #[derive(clap::Args)]
 pub(super) struct TrialOptions {
-    /// For a file: use the variables of this environment in relais.yaml
+    /// Use this environment's variables from relais.yaml (trial runs only)
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// For a file: take the time, the parameters and the successful steps of this run, which stays as it is
+    /// Reuse this run's scheduled time, parameters and successful steps, without modifying it (trial runs only)
     #[arg(long = "continue", value_name = "RUN", conflicts_with = "time")]
     continues: Option<JobRef>,
-    /// For a file: run only this step
+    /// Run only this step (trial runs only)
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
-    /// For a file: let the trial move the cursors of real runs, which then skip the data that it loads
+    /// Advance the cursors of real runs, which then skip the data that the trial loads (trial runs only)
     #[arg(long)]
     move_cursors: bool,
-    /// For a file: show each step with the values that are known, and start nothing
+    /// Show each step and its known values without starting anything (trial runs only)
     #[arg(long, conflicts_with_all = ["wait", "follow"])]
     dry_run: bool,
 }
@@ -36,12 +36,13 @@ impl TrialOptions {
     /// Refuses these options for a stored workflow, which would do all of its real work.
     pub(super) fn refuse_any(&self) -> Result<(), Failure> {
         let why = if self.env.is_some() {
-            "--env is only for a file: a stored workflow has the variables with which it was applied; use -p for parameters"
+            "--env only works with a file, because a stored workflow keeps the variables it was applied with; use -p to set \
+             parameters"
         } else if self.needs_preview() {
-            "--continue, --step and --dry-run are only for a file, so give the workflow's YAML file instead of its name. To \
-             continue a real run, use `relais retry RUN`"
+            "--continue, --step and --dry-run only work with a file, so pass the workflow's YAML file instead of its name. To \
+             retry a real run, use `relais retry RUN`"
         } else if self.move_cursors {
-            "--move-cursors is only for a file; a run of a stored workflow always moves its cursors"
+            "--move-cursors only works with a file; runs of a stored workflow always advance their cursors"
         } else {
             return Ok(());
         };
@@ -109,7 +110,8 @@ fn announce(preview: &TrialPreview) {
     }
     for cursor in &preview.cursors {
         tell!(
-            "relais: warning: this trial moves the cursor {cursor} if real runs have the same target, so they skip its data"
+            "relais: warning: if real runs use the same destination, this trial advances their cursor {cursor}, so they will \
+             skip the data that it loads"
         );
     }
 }
@@ -132,9 +134,9 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
 fn show_step(printer: Printer, step: &TrialStep) -> Result<(), Failure> {
     let name = &step.name;
     match step.action.as_str() {
-        "keep" => return printer.line(&format!("{name} is taken from the other run")),
-        "skip" => return printer.line(&format!("{name} does not run")),
-        _ => printer.line(&format!("{name} runs"))?,
+        "keep" => return printer.line(&format!("{name} is reused from the earlier run")),
+        "skip" => return printer.line(&format!("{name} would not run")),
+        _ => printer.line(&format!("{name} would run"))?,
     }
 
     for values in yaml::read(&step.values.to_string()).map_err(Failure::Local)? {

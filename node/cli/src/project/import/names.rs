@@ -75,7 +75,7 @@ impl<'a> Names<'a> {
         let mut warnings = Vec::new();
         for (name, line) in self.similar.iter().filter(|(name, _)| !self.taken.contains_key(**name)) {
             let advice = format!("if this line replaces it, use `relais schedules delete {name}`");
-            warnings.push((*line, format!("the cluster has a similar schedule, and both would run; {advice}")));
+            warnings.push((*line, format!("the cluster already has a similar schedule, and both would run; {advice}")));
         }
         warnings
     }

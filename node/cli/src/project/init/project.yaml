@@ -1,14 +1,14 @@
 # yaml-language-server: $schema=relais.schema.json
 
-# No other project of the cluster may have this name, or `relais apply --prune` deletes its workflows.
+# Must be unique in the cluster. Otherwise, `relais apply --prune` deletes the other project's workflows.
 project: "NAME"
 
-# A folder under `files` is sent without what .gitignore lists, such as `.env`.
+# When uploading a directory listed in `files`, skip anything that matches .gitignore, such as `.env`.
 gitignore: true
 
-# All YAML files of this folder can read these values.
+# Every YAML file in this project can use these variables.
 vars:
   greeting: Hello
 
-# List the YAML files of other tools here, so that `relais apply` skips them.
+# List other tools' YAML files here so that `relais apply` skips them.
 # ignore: [compose.yaml]

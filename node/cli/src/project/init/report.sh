@@ -1,7 +1,7 @@
 #!/bin/sh
 set -eu
 
-echo "measuring the disk of $(uname -n)"
+echo "checking free disk space on $(uname -n)"
 free_mb=$(df -Pm . | awk 'NR == 2 { print $4 }')
 
 # Later steps can read the JSON in this file.

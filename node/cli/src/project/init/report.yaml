@@ -1,13 +1,13 @@
 # yaml-language-server: $schema=relais.schema.json
 workflow: NAME-report
 
-# To run it each night, uncomment these lines, and run `relais apply . --prune` again.
+# To run this workflow every night, uncomment these lines and run `relais apply . --prune` again.
 # on:
 #   schedule: {cron: "30 2 * * *"}
 
 steps:
   measure:
-    # The script is sent to the node that runs the step.
+    # The script is uploaded to the node that runs the step.
     files: [report.sh]
     command: [sh, report.sh]
     retry: 2

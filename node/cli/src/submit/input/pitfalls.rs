@@ -8,10 +8,12 @@ const LINE_BYTES_MAX: usize = 2_000;
 /// So many lines of a script are checked.
 const SCRIPT_LINES_MAX: usize = 100;
 
-const TAG: &str = "in YAML, `!` before a value is a tag and not a part of it; put the whole value in quotes";
-const ANCHOR: &str = "YAML drops the word that begins with `&`, and no alias uses it; put the whole value in quotes";
-const COMMENT: &str = "YAML drops everything from `#` on; put the whole value in quotes, or a space after `#`";
-const JOINED: &str = "YAML joins the lines of this script into one command; write `run: |` to keep them apart";
+const TAG: &str = "YAML treats a leading `!` as a tag, not as part of the value; quote the whole value";
+const ANCHOR: &str = "YAML treats a word that starts with `&` as an anchor and drops it, and no alias refers to this one; \
+    quote the whole value";
+const COMMENT: &str = "YAML treats everything after `#` as a comment; quote the whole value, or add a space after `#` if it is \
+    a comment";
+const JOINED: &str = "YAML joins the lines of this script into one command; use `run: |` to keep them separate";
 
 /// What comes next in a list or a map.
 enum Next {

@@ -28,7 +28,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Rc<Node>>, String> {
 
 fn node(text: &str, value: &Spanned<DeValue<'_>>, depth: usize) -> Result<Node, String> {
     if depth > MAX_DEPTH {
-        return Err(format!("arrays and tables are nested deeper than {MAX_DEPTH} levels"));
+        return Err(format!("arrays and tables are nested more than {MAX_DEPTH} levels deep"));
     }
     let written = || text.get(value.span()).unwrap_or_default().trim().to_owned();
     Ok(match value.get_ref() {

@@ -119,7 +119,7 @@ impl Reader {
     /// Refuses a value with this many levels at the current place.
     fn check_depth(&self, depth: usize) -> Result<(), String> {
         if depth + self.open.len() > MAX_DEPTH {
-            return Err(format!("lists and maps are nested deeper than {MAX_DEPTH} levels"));
+            return Err(format!("lists and maps are nested more than {MAX_DEPTH} levels deep"));
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Reader {
     fn repeat(&mut self, bytes: usize) -> Result<(), String> {
         self.repeated_bytes += bytes;
         if self.repeated_bytes > REPEATED_BYTES_MAX {
-            return Err(format!("aliases and `<<` repeat more than {} MiB", REPEATED_BYTES_MAX >> 20));
+            return Err(format!("aliases and `<<` expand to more than {} MiB", REPEATED_BYTES_MAX >> 20));
         }
         Ok(())
     }
@@ -171,7 +171,7 @@ impl Reader {
                 None => {
                     let name = node.as_text().to_owned();
                     if !names.insert(name.clone()) {
-                        return Err(format!("the key `{name}` is there twice"));
+                        return Err(format!("duplicate key `{name}`"));
                     }
                     *key = Some(Key::Name(name));
                 }
@@ -235,10 +235,10 @@ fn is_plain(style: ScalarStyle, tag: Option<&Tag>) -> Result<bool, String> {
 
 fn unknown_tag(tag: &Tag) -> String {
     if tag.suffix == "!" {
-        return "a value that begins with `!` needs quotes".to_owned();
+        return "a value that begins with `!` must be quoted".to_owned();
     }
     let name = if tag.is_yaml_core_schema() { format!("!!{}", tag.suffix) } else { tag.to_string() };
-    format!("the tag `{name}` has no meaning in a job; write the value itself, in quotes if it begins with `!`")
+    format!("the tag `{name}` is not supported; remove it, or quote the value if it is meant to begin with `!`")
 }
 
 /// Returns the JSON value of an unquoted scalar. What looks different as a JSON number stays text, such as `0123`.
