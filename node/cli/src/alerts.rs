@@ -24,8 +24,8 @@ const TARGETS: [&str; 5] = ["workflow", "schedule", "service", "queue", "node"];
 /// List, dismiss and silence alerts
 #[derive(clap::Args)]
 #[command(after_help = "\
-An alert stays until its work is fixed or somebody dismisses it. Single jobs have alerts only if
-they have a channel; see `relais channels`.
+An alert stays open until the problem is fixed or someone dismisses it. Standalone jobs raise
+alerts only if they have a channel; see `relais channels`.
 
 Examples:
   relais alerts
@@ -40,7 +40,7 @@ pub(crate) struct Alerts {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the open alerts, and the messages that their channels have not taken
+    /// List the open alerts and any undelivered messages
     ///
     /// `-o quiet` prints their summaries.
     #[command(after_help = "Example:\n  relais alerts list --queue etl")]
@@ -52,36 +52,36 @@ enum Command {
         #[arg(long)]
         dismissed: bool,
     },
-    /// Show an alert, with the command that continues its work
+    /// Show an alert and the suggested next step
     #[command(after_help = "Example:\n  relais alerts show 5f0c2a9be1d47a36")]
     Show {
-        /// The id of the alert
+        /// The alert id
         #[arg(value_parser = alert_id)]
         id: String,
     },
-    /// Close alerts whose work nobody is going to fix
+    /// Close alerts without fixing the problem
     #[command(after_help = "Example:\n  relais alerts dismiss --workflow orders --note 'loaded by hand'")]
     #[command(group(ArgGroup::new("which").args(TARGETS).arg("ids").required(true)))]
     Dismiss {
-        /// The ids of the alerts
+        /// The alert ids
         #[arg(value_name = "ID", value_parser = alert_id)]
         ids: Vec<String>,
         #[command(flatten)]
         target: Target,
-        /// Why; the channels and the audit trail get this
+        /// A reason, which is sent to the channels and recorded in the audit trail
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
-    /// Hold back messages for a time; what is still wrong afterwards is told then
+    /// Mute notifications temporarily; alerts that are still open afterwards are sent then
     #[command(after_help = "Example:\n  relais alerts silence --node n2 --for 2h --note 'new disk'")]
     #[command(group(ArgGroup::new("which").args(TARGETS).required(true)))]
     Silence {
         #[command(flatten)]
         target: Target,
-        /// How long, at most 30d
+        /// How long the silence lasts (at most 30d)
         #[arg(long = "for", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
         duration: String,
-        /// Why
+        /// A reason for the silence
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
@@ -99,19 +99,19 @@ enum Command {
 
 #[derive(Default, clap::Args)]
 struct Target {
-    /// The alerts of this workflow
+    /// Select this workflow's alerts
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     workflow: Option<String>,
-    /// The alerts of this schedule
+    /// Select this schedule's alerts
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     schedule: Option<String>,
-    /// The alerts of this service
+    /// Select this service's alerts
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     service: Option<String>,
-    /// The alerts of all work in this queue, also of its workflows, schedules and services
+    /// Select the alerts for everything in this queue, including its workflows, schedules and services
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     queue: Option<String>,
-    /// The alerts of this node, and of the work that has failed on it
+    /// Select the alerts for this node and for work that failed on it
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     node: Option<String>,
 }
@@ -126,7 +126,7 @@ impl Target {
 
 fn alert_id(text: &str) -> Result<String, String> {
     if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err("the id of an alert has 16 hex digits; `relais alerts` lists them".to_owned());
+        return Err("an alert id is 16 hex digits; run `relais alerts` to list them".to_owned());
     }
     Ok(text.to_ascii_lowercase())
 }
@@ -164,7 +164,7 @@ impl Command {
                 match printer.format {
                     Format::Json | Format::Jsonl => printer.json(&response),
                     Format::Quiet => dismissed.iter().try_for_each(|id| printer.line(id)),
-                    Format::Table if dismissed.is_empty() => printer.line("no such alert is open"),
+                    Format::Table if dismissed.is_empty() => printer.line("no matching open alerts"),
                     Format::Table => printer.line(&format!("dismissed {}", plural(dismissed.len(), "alert"))),
                 }
             }
@@ -178,7 +178,7 @@ impl Command {
                 let key = target.key().unwrap_or_default();
                 let response =
                     client.send(&Request::post("/v1/silences:lift", json!({"target": key}).to_string())).await?;
-                printer.changed(&response, &key, &format!("{key} has no silence now"))
+                printer.changed(&response, &key, &format!("{key} is no longer silenced"))
             }
             Self::Silences => show::silences(printer, &client.send(&Request::get("/v1/silences")).await?),
         }

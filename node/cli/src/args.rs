@@ -36,25 +36,23 @@ pub(crate) struct ClientOptions<F = Format>
 where
     F: ValueEnum + Default + Send + Sync + 'static,
 {
-    /// Addresses of nodes of the cluster, separated by commas; if one does not respond, the next is tried [default:
-    /// those in RELAIS_ADDR, or of the context in use, or 127.0.0.1:7700]
+    /// Comma-separated node addresses; if one isn't responding, the next is tried [default: RELAIS_ADDR, then the current
+    /// context, then 127.0.0.1:7700]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', global = true)]
     pub(crate) addr: Vec<Address>,
-    /// Use the address, the API token and the certificate authority that `relais login` has stored under this name [default:
-    /// the name in RELAIS_CONTEXT]
+    /// Use the address, API token and CA that `relais login` saved under this name [default: RELAIS_CONTEXT]
     #[arg(long, value_name = "NAME", global = true)]
     pub(crate) context: Option<String>,
-    /// File with the API token [default: the token in RELAIS_TOKEN, or of the context in use]
+    /// Read the API token from this file [default: the token in RELAIS_TOKEN or the current context]
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// File with the certificate authority of https:// addresses (PEM) [default: that of the context, or those that this
-    /// machine trusts]
+    /// Verify https:// addresses with this CA certificate (PEM) [default: the context's CA, or the system's trusted CAs]
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) ca: Option<PathBuf>,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t, global = true)]
     pub(crate) output: F,
-    /// How long to retry while no node responds or the cluster has no dispatcher
+    /// How long to keep retrying if no node responds or the cluster has no dispatcher
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration, global = true)]
     pub(crate) retry_for: Duration,
 }
@@ -137,8 +135,8 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
 
 fn warn_of_old_data(node: &Address) {
     tell!(
-        "warning: {node} reaches no dispatcher and answers from old data; what it shows as running or healthy may \
-         have ended. `relais cluster status` shows the reason"
+        "warning: {node} can't reach a dispatcher, so its data may be stale; anything shown as running or healthy may have \
+         stopped. See `relais cluster status` for the reason"
     );
 }
 
@@ -169,7 +167,7 @@ fn default_addresses() -> Result<Vec<Address>, Failure> {
 pub(crate) fn read_token(file: &Path) -> Result<String, Failure> {
     let unreadable = |error: &dyn Display| {
         let file = file.display();
-        Failure::Usage(format!("can't read the token file {file}: {error}; give --token-file a readable file"))
+        Failure::Usage(format!("can't read the token file {file}: {error}; pass a readable file to --token-file"))
     };
     let bytes = std::fs::read(file).map_err(|error| unreadable(&error))?;
     let text = relais_protocol::text::decode(&bytes).map_err(|error| unreadable(&error))?;
@@ -213,13 +211,13 @@ pub(crate) fn past_time(text: &str) -> Result<String, String> {
         return Ok(UnixMs(now.0.saturating_sub(ms)).rfc3339());
     }
     let time = parse_local(text, &TimeZone::system(), now, Day::Last);
-    time.map(UnixMs::rfc3339).map_err(|reason| format!("{reason}, or how long ago it was, such as 1h"))
+    time.map(UnixMs::rfc3339).map_err(|reason| format!("{reason}, or a relative time, such as 1h for an hour ago"))
 }
 
 /// Parses `KEY=VALUE` or `KEY:VALUE`.
 pub(crate) fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once(['=', ':']) {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("not a valid label; write KEY=VALUE".to_owned()),
+        _ => Err("not a valid label; use KEY=VALUE".to_owned()),
     }
 }

@@ -21,9 +21,10 @@ const CSV_COLUMNS: [&str; 9] = ["time", "token", "token_id", "address", "action"
 /// Show who changed what, newest first
 #[derive(clap::Args)]
 #[command(after_help = "\
-There is an entry for each request that changed something: tokens, settings, nodes, queues,
-schedules, cancelled, retried and deleted jobs. Jobs themselves show who submitted them. Requests
-that a token does not allow are `refused`. An action has the name of its operation in /v1/docs.
+The audit trail records every request that changed something, such as a token, setting, node, queue
+or schedule, or that cancelled, retried or deleted a job. Submissions are recorded on the job
+itself. Requests that the token doesn't permit have the result `refused`. Actions are named after
+the API operations in /v1/docs.
 
 Examples:
   relais audit --since 1d
@@ -37,13 +38,13 @@ pub(crate) struct Audit {
     /// Only entries whose target contains this text, such as a name or an id
     #[arg(long, value_name = "TEXT")]
     target: Option<String>,
-    /// Only entries of the token with this name
+    /// Only entries for the token with this name
     #[arg(long, value_name = "NAME")]
     token: Option<String>,
     /// Only entries with this result
     #[arg(long, value_parser = ["done", "refused"])]
     result: Option<String>,
-    /// Only entries of this time or later: `1h` ago, or like `2026-11-23 02:00` in local time
+    /// Only entries at or after this time: either relative (`1h` means an hour ago) or local (`2026-11-23 02:00`)
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     since: Option<String>,
     /// Only entries before this time
@@ -59,7 +60,7 @@ pub(crate) struct Audit {
 /// The format of the list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum AuditFormat {
-    /// A table for people
+    /// A human-readable table
     #[default]
     Table,
     /// One JSON object with all entries
@@ -160,7 +161,7 @@ fn fields(entry: &types::AuditEntry) -> [String; 9] {
 
 fn print(printer: Printer, entries: &[Box<RawValue>], now: Option<UnixMs>, has_more: bool) -> Result<(), Failure> {
     if entries.is_empty() {
-        printer.note("no entries; nobody has changed anything, or the filter leaves out all changes");
+        printer.note("no entries; nothing has been changed yet, or no changes match the filter");
         return Ok(());
     }
     let mut table = Table::new(printer, &["TIME", "TOKEN", "ADDRESS", "ACTION", "TARGET", "RESULT", "COUNT"]);
@@ -178,7 +179,7 @@ fn print(printer: Printer, entries: &[Box<RawValue>], now: Option<UnixMs>, has_m
     }
     table.print()?;
     if has_more {
-        printer.note("there are older entries; use --limit, or -o csv for all of them");
+        printer.note("older entries are not shown; raise --limit, or use -o csv to get all of them");
     }
     Ok(())
 }

@@ -27,17 +27,17 @@ const QUEUED_PARTS: usize = 4;
 /// Save the whole cluster to an encrypted file
 #[derive(clap::Args)]
 #[command(after_help = "\
-The backup has all jobs, schedules, queues, settings and tokens, and the cluster's certificates and
-keys, but no output of jobs. The cluster continues to work meanwhile. Without the passphrase nobody
-can read the backup, so keep a copy of the passphrase elsewhere.
+The backup contains all jobs, schedules, queues, settings and tokens, plus the cluster's
+certificates and keys. It doesn't include job output. The cluster keeps running during the backup.
+The backup can't be read without the passphrase, so keep a copy of the passphrase somewhere else.
 
 Examples:
   relais backup cluster.backup --passphrase-file /etc/relais/passphrase
   relais backup /mnt/backup/relais.backup --passphrase-file passphrase --addr 10.0.0.5:7700")]
 pub(crate) struct Backup {
-    /// The file to write; it may replace an older backup
+    /// The file to write; an existing backup is overwritten
     file: PathBuf,
-    /// A file with the passphrase
+    /// Read the passphrase from this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: PathBuf,
     #[command(flatten)]
@@ -94,7 +94,7 @@ impl Backup {
 /// Reads the passphrase from its file.
 pub(crate) fn passphrase(file: &Path) -> Result<Vec<u8>, Failure> {
     read_passphrase(file).map_err(|error| {
-        let next = "give --passphrase-file a file with a passphrase, such as one from `openssl rand -base64 24`";
+        let next = "point --passphrase-file at a file that contains one; you can generate it with `openssl rand -base64 24`";
         Failure::Usage(format!("can't read a passphrase from {}: {error}; {next}", file.display()))
     })
 }

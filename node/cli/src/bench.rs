@@ -32,27 +32,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// If no job ends for this long, the benchmark fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Measure the speed of a running cluster with jobs that do nothing
+/// Benchmark a running cluster with no-op jobs
 #[derive(clap::Args)]
 #[command(after_help = "\
-The results include the network between this machine and the nodes. The jobs have a queue of their
-own, and each takes a slot for a moment.
+The results include network latency between this machine and the nodes. The jobs run in a dedicated
+queue, and each one briefly uses a slot.
 
 Examples:
   relais bench
   relais bench --jobs 100000 --clients 8
   relais bench --jobs 1000 -o json")]
 pub(crate) struct Bench {
-    /// The number of jobs to submit in batches; a tenth of that is also submitted with one request per job
+    /// The number of jobs to submit in batches; an extra 10% are submitted one per request
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     jobs: u32,
     /// The number of jobs per batch
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
-    /// The number of jobs to submit one at a time, each after the previous one has ended
+    /// The number of jobs to run one at a time, each after the previous one finishes
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     one_at_a_time: u32,
-    /// The number of clients that submit at the same time
+    /// The number of concurrent clients
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
     #[command(flatten)]
@@ -65,8 +65,7 @@ impl Bench {
         let before = running_cluster(&client).await?;
         if unfinished_jobs(&client).await? > 0 {
             return Err(Failure::Local(format!(
-                "queue {QUEUE} is in use by another bench; wait until it has ended, or stop it with `relais cancel \
-                 --queue {QUEUE}`"
+                "another benchmark is using queue {QUEUE}; wait for it to finish, or stop it with `relais cancel --queue {QUEUE}`"
             )));
         }
         let mut signals = StopSignals::listen()?;
@@ -75,7 +74,7 @@ impl Bench {
         let clients = LoadClients::new(&peers, self.options.retry_for, self.clients)?;
         let measurements = tokio::select! {
             measurements = self.measure(printer, &client, &clients) => measurements,
-            () = signals.recv() => Err(Failure::Local("interrupted; the remaining jobs are cancelled".to_owned())),
+            () = signals.recv() => Err(Failure::Local("interrupted; the remaining jobs were cancelled".to_owned())),
         };
         let cancelled = cancel_remaining(&client, clients.label()).await;
         let report = match measurements {
@@ -155,8 +154,7 @@ async fn until_finished(client: &Client) -> Result<(), Failure> {
         }
         if last_progress.elapsed() > STALL_TIMEOUT {
             return Err(Failure::Local(format!(
-                "{unfinished} jobs make no progress; list them with `relais jobs --queue {QUEUE}`, and see the reason \
-                 with `relais explain ID`"
+                "{unfinished} jobs are stuck; list them with `relais jobs --queue {QUEUE}`, and run `relais explain ID` to see why"
             )));
         }
         sleep(POLL_INTERVAL).await;
@@ -171,7 +169,7 @@ async fn online_nodes(client: &Client) -> Result<Vec<types::Node>, Failure> {
 /// Cancels the jobs of this run that have not ended. Returns their number.
 async fn cancel_remaining(client: &Client, label: &str) -> Result<u64, Failure> {
     let path = format!("/v1/jobs:cancel?queue={QUEUE}&label=bench:{label}");
-    let body = json!({"reason": "the benchmark has ended"}).to_string();
+    let body = json!({"reason": "the benchmark finished"}).to_string();
     let result: serde_json::Value = client.send(&Request::post(path, body)).await?.json()?;
     Ok(result["changed"].as_u64().unwrap_or(0))
 }

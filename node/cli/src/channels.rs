@@ -12,7 +12,7 @@ use relais_protocol::document::DocumentKind::Channel;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// Name the places where alerts go: Slack, Teams, mail, PagerDuty or a webhook
+/// Manage alert destinations: Slack, Teams, email, PagerDuty or a webhook
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -32,10 +32,10 @@ enum Command {
     /// List the channels
     #[command(after_help = "Example:\n  relais channels list")]
     List,
-    /// Show the settings of a channel
+    /// Show a channel's settings
     #[command(after_help = "Example:\n  relais channels show ops")]
     Show(Name),
-    /// Create a channel, or replace its settings; it keeps its queues unless you give others
+    /// Create a channel or replace its settings; its queues are kept unless you specify new ones
     #[command(after_help = "\
 Examples:
   relais channels set ops slack --secret url=slack-url
@@ -43,21 +43,21 @@ Examples:
   relais channels set tickets webhook url=https://tickets.example.org/relais
   relais channels set mail email host=smtp.example.org from=relais@example.org to=ops@example.org")]
     Set(Set),
-    /// Delete channels that no rule names
+    /// Delete channels that no alert rule uses
     #[command(after_help = "Example:\n  relais channels delete ops")]
     Delete {
-        /// The names of the channels
+        /// The channel names
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
     },
-    /// Send a message to a channel
+    /// Send a test message to a channel
     #[command(after_help = "Example:\n  relais channels test ops")]
     Test(Name),
 }
 
 #[derive(clap::Args)]
 struct Name {
-    /// The name of the channel: letters, digits, and . _ -
+    /// The channel name (letters, digits, `.`, `_` and `-`)
     #[arg(value_parser = definitions::name)]
     name: String,
 }
@@ -66,19 +66,19 @@ struct Name {
 struct Set {
     #[command(flatten)]
     name: Name,
-    /// The type
+    /// The channel type
     #[arg(value_name = "TYPE", value_parser = ["slack", "teams", "email", "webhook", "pagerduty"])]
     kind: String,
-    /// The settings of the type. For email: host, port, tls, from, to, user
+    /// Settings for this channel type. For email: host, port, tls, from, to, user
     #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
     settings: Vec<(String, Value)>,
-    /// A field whose value is a secret from `relais secrets`: url, password, routing_key, or the secret that signs a webhook
+    /// Set a field from a stored secret (see `relais secrets`): url, password, routing_key, or secret (for signing webhooks)
     #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
-    /// File with the certificate authority of the mail server, or with its self-signed certificate (PEM)
+    /// Trust this CA certificate or self-signed certificate for the mail server (PEM)
     #[arg(long, value_name = "FILE")]
     server_ca: Option<PathBuf>,
-    /// Only for work in this queue, or in queues like `etl-*`. Can be repeated [default: as before, or all]
+    /// Restrict the channel to this queue, or to a pattern like `etl-*`. Can be repeated [default: unchanged, or all queues]
     #[arg(long)]
     queue: Vec<String>,
 }
@@ -123,7 +123,7 @@ async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/channels")).await?;
     let channels: Vec<Value> = response.rows("channels")?;
     if channels.is_empty() {
-        printer.note("no channels; `relais channels set` creates one");
+        printer.note("no channels; create one with `relais channels set`");
         return Ok(());
     }
     let text = |value: &Value| match value {
@@ -156,9 +156,9 @@ async fn test(printer: Printer, client: &Client, name: &str) -> Result<u8, Failu
     let ChannelTest { delivered, error } = response.json()?;
     match (printer.format, error) {
         (Format::Json | Format::Jsonl, _) => printer.json(&response)?,
-        (_, Some(error)) => return Err(Failure::Local(format!("the message has not reached {name}: {error}"))),
+        (_, Some(error)) => return Err(Failure::Local(format!("can't deliver the test message to `{name}`: {error}"))),
         (Format::Quiet, None) => {}
-        (Format::Table, None) => printer.line(&format!("{name} has taken the message"))?,
+        (Format::Table, None) => printer.line(&format!("test message delivered to `{name}`"))?,
     }
     Ok(u8::from(!delivered))
 }

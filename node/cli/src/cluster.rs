@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Show the status, the dispatcher, and which losses the cluster would survive
+    /// Show the cluster's status, its dispatcher, and which failures it can survive
     #[command(after_help = "Example:\n  relais cluster status -o json")]
     Status,
     /// Move the dispatcher role to another node without interruption
@@ -47,7 +47,7 @@ enum Command {
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// List the changes of the dispatcher, and how long submits were not possible
+    /// List dispatcher changes, and how long each one blocked job submission
     #[command(after_help = "Example:\n  relais cluster failovers -o jsonl")]
     Failovers,
     /// Change cluster settings, or show them if none are given
@@ -62,7 +62,7 @@ Examples:
         #[arg(value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// Print the certificate of the cluster's authority, with which clients verify the nodes (PEM)
+    /// Print the cluster's CA certificate (PEM), which clients use to verify the nodes
     #[command(after_help = "\
 With -o quiet, it prints the SHA-256 fingerprint.
 
@@ -71,21 +71,21 @@ Examples:
   curl --cacert ca.pem https://10.0.0.5:7700/v1/cluster
   relais cluster ca -o quiet")]
     Ca,
-    /// Recover the cluster after a majority of its voters is lost for good
+    /// Recover the cluster after permanently losing a majority of its voters
     #[command(after_help = "\
-The command shows which data the remaining nodes have, and asks before it changes anything.
+The command shows what data the remaining nodes have, and asks before changing anything.
 
-Use --data-dir for a single node that lost its journal. A node moves a damaged journal aside when
-it starts, and gets a copy from the other nodes. If no other node has a copy, stop the node and run
-this command. It restores the journal that was moved aside if it is readable. Otherwise it prepares
-the node to start a new cluster.
+Use --data-dir for a single node that lost its journal. On startup, a node moves a damaged journal
+aside and fetches a copy from the other nodes. If no other node has a copy, stop the node and run
+this command. It restores the journal that was moved aside, if that is readable. Otherwise, it
+prepares the node to start a new cluster.
 
 Examples:
   relais cluster recover --lost n2
   relais cluster recover --lost n2,n3 --yes
   relais cluster recover --data-dir /var/lib/relais")]
     Recover {
-        /// The voters that are lost for good, separated by commas
+        /// The permanently lost voters, separated by commas
         #[arg(long, value_name = "NODE", value_delimiter = ',', required_unless_present = "data_dir")]
         lost: Vec<String>,
         /// The data directory of a stopped node whose journal is damaged
@@ -95,21 +95,21 @@ Examples:
         #[arg(long)]
         yes: bool,
     },
-    /// Replace the certificate authority
+    /// Rotate the cluster's certificate authority (CA)
     #[command(after_help = "\
-Replace it when its key may be known to others, for example after a voter was stolen, and before it
-expires. The nodes first learn to trust the new authority, then they get certificates of it, and at
-last they no longer trust the old one. Jobs and connections continue. Join tokens that were created
-before are out of date afterwards.
+Rotate the CA before it expires, or if its key may be compromised, for example because a voter was
+stolen. The nodes first add the new CA to those they trust, then receive certificates signed by it,
+and finally stop trusting the old CA. Jobs and connections aren't interrupted. Existing join tokens
+stop working.
 
-Every node has to take part: start those that are off, or remove them. If a replacement is under way
-already, the command waits for its end. Ctrl-C ends only the command.
+Every node must take part, so start or remove any that are offline. If a rotation is already in
+progress, the command waits for it to finish. Ctrl-C stops the command, but not the rotation.
 
 Examples:
   relais cluster rotate-ca
   relais cluster rotate-ca --no-wait")]
     RotateCa {
-        /// Do not wait until all nodes use the new authority
+        /// Do not wait for all nodes to switch to the new CA
         #[arg(long)]
         no_wait: bool,
     },
@@ -186,7 +186,7 @@ async fn status(printer: Printer, client: &Client) -> Result<(), Failure> {
 async fn authority(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/cluster/ca")).await?;
     let authority = Authority::parse(&String::from_utf8_lossy(&response.body))
-        .map_err(|error| Failure::Local(format!("the node sent no certificate authority: {error}; see its log")))?;
+        .map_err(|error| Failure::Local(format!("the node didn't send a valid CA certificate: {error}; check its log")))?;
     let fingerprints = authority.fingerprints();
     match printer.format {
         Format::Json | Format::Jsonl => {
@@ -216,6 +216,6 @@ async fn handover(printer: Printer, client: &Client, to: Option<String>) -> Resu
     match dispatcher {
         dispatcher if printer.format == Format::Quiet => printer.line(dispatcher.as_deref().unwrap_or("nobody yet")),
         Some(name) => printer.line(&format!("the dispatcher is {name}, epoch {}", cluster.epoch)),
-        None => printer.line("no dispatcher is elected yet; see `relais cluster status`"),
+        None => printer.line("no dispatcher has been elected yet; see `relais cluster status`"),
     }
 }

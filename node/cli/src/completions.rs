@@ -25,7 +25,7 @@ Examples:
   relais man | man -l -
   relais man --dir /usr/local/share/man/man1")]
 pub(crate) struct Man {
-    /// Write relais.1, relais-submit.1 and so on into this folder
+    /// Write relais.1, relais-submit.1 and so on to this directory
     #[arg(long, value_name = "FOLDER")]
     dir: Option<PathBuf>,
 }
@@ -48,7 +48,7 @@ impl Man {
             return Ok(0);
         };
         let failed = |error: io::Error| {
-            Failure::Local(format!("can't write to {}: {error}; choose another folder with --dir", dir.display()))
+            Failure::Local(format!("can't write to {}: {error}; choose another directory with --dir", dir.display()))
         };
         std::fs::create_dir_all(dir).map_err(failed)?;
         let count = write_pages(dir).map_err(failed)?;

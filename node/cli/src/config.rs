@@ -27,10 +27,10 @@ enum Command {
     /// Show all settings
     #[command(after_help = "Example:\n  relais config show --origin --config /etc/relais.toml")]
     Show {
-        /// Show the origin of each setting: a line of the file, a variable, or the default
+        /// Show where each setting comes from: a line in the file, an environment variable, or the default
         #[arg(long)]
         origin: bool,
-        /// A TOML file with settings
+        /// Read settings from this TOML file
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
         /// Output format

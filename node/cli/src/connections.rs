@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 /// How long a test waits for a free slot on a node, in ms.
 const TEST_WAIT_MS: u64 = 30_000;
 
-/// Name the folders, buckets and servers that `relais copy` reads and writes
+/// Manage connections to directories, buckets, servers and databases
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,10 +35,10 @@ enum Command {
     /// List the connections
     #[command(after_help = "Example:\n  relais connections list")]
     List,
-    /// Show the settings of a connection
+    /// Show a connection's settings
     #[command(after_help = "Example:\n  relais connections show share")]
     Show(Name),
-    /// Create a connection, or replace its settings; it keeps its queues and nodes unless you give others
+    /// Create a connection or replace its settings; its queues and nodes are kept unless you specify new ones
     #[command(after_help = "\
 Examples:
   relais connections set share file path=/srv/export bandwidth=20MiB/s
@@ -48,16 +48,16 @@ Examples:
     /// Delete connections
     #[command(after_help = "Example:\n  relais connections delete share")]
     Delete {
-        /// The names of the connections
+        /// The connection names
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
     },
-    /// Try a connection on each node that should see it
+    /// Test a connection from every node that should be able to reach it
     #[command(after_help = "Example:\n  relais connections test share")]
     Test {
         #[command(flatten)]
         name: Name,
-        /// The queue of the jobs that try it [default: one that may use it]
+        /// Run the test jobs in this queue [default: a queue that can use the connection]
         #[arg(long)]
         queue: Option<String>,
     },
@@ -65,7 +65,7 @@ Examples:
 
 #[derive(clap::Args)]
 struct Name {
-    /// The name of the connection: letters, digits, and . _ -
+    /// The connection name (letters, digits, `.`, `_` and `-`)
     #[arg(value_parser = definitions::name)]
     name: String,
 }
@@ -77,19 +77,19 @@ struct Set {
     /// The type: file, s3, azure, gcs, sftp, http, postgres, mysql, mssql or sqlite
     #[arg(value_name = "TYPE")]
     kind: String,
-    /// The settings of the type. A value that begins with `[` is JSON
+    /// Settings for this connection type. A value that starts with `[` is parsed as JSON
     #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
     settings: Vec<(String, Value)>,
-    /// A field whose value is a secret from `relais secrets`. Can be repeated
+    /// Set a field from a stored secret (see `relais secrets`). Can be repeated
     #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
-    /// Only nodes with this label see the store. Can be repeated [default: as before, or all]
+    /// Restrict the connection to nodes with this label. Can be repeated [default: unchanged, or all nodes]
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     node: Vec<(String, String)>,
-    /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated [default: as before, or all]
+    /// Restrict the connection to this queue, or to a pattern like `etl-*`. Can be repeated [default: unchanged, or all queues]
     #[arg(long)]
     queue: Vec<String>,
-    /// Drop the queues and labels to which the connection was limited
+    /// Remove the connection's existing queue and node restrictions
     #[arg(long)]
     reset_scope: bool,
 }
@@ -174,7 +174,7 @@ async fn test(printer: Printer, client: &Client, name: &str, queue: Option<Strin
     for id in ids {
         let (_, job) = until_ended(client, &id).await?;
         let error = match job.state.as_str() {
-            "expired" => Some("a node is down, drained or without a free slot; see `relais nodes`".to_owned()),
+            "expired" => Some("a node is down, is drained or has no free slot; see `relais nodes`".to_owned()),
             _ => job.error.map(|error| error.message),
         };
         let warning = job.result["warning"].as_str();

@@ -28,16 +28,16 @@ enum Command {
     /// List the contexts, without their tokens
     #[command(after_help = "Example:\n  relais context list -o json")]
     List,
-    /// Use a context for all commands without --context, RELAIS_CONTEXT or RELAIS_ADDR
+    /// Set the default context, which applies unless --context, RELAIS_CONTEXT or RELAIS_ADDR is set
     #[command(after_help = "Example:\n  relais context use prod")]
     Use {
-        /// The name of the context
+        /// The context name
         name: String,
     },
-    /// Remove contexts with their tokens; the tokens stay valid
+    /// Remove contexts and their saved tokens; the tokens aren't revoked
     #[command(after_help = "Example:\n  relais context delete prod")]
     Delete {
-        /// The names of the contexts
+        /// The context names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -78,7 +78,7 @@ fn list(printer: Printer, contexts: &Contexts) -> Result<(), Failure> {
         Format::Jsonl => rows.try_for_each(|row| printer.line(&to_json(row).to_string())),
         Format::Quiet => rows.try_for_each(|(name, _)| printer.line(name)),
         Format::Table if contexts.contexts.is_empty() => {
-            printer.note("no contexts; `relais login ADDR` makes one");
+            printer.note("no contexts; create one with `relais login ADDR`");
             Ok(())
         }
         Format::Table => {
@@ -91,7 +91,7 @@ fn list(printer: Printer, contexts: &Contexts) -> Result<(), Failure> {
                     name,
                     &context.addr.join(","),
                     if context.token.is_some() { "yes" } else { "no" },
-                    authority.as_deref().unwrap_or("known to this machine"),
+                    authority.as_deref().unwrap_or("system CAs"),
                 ]);
             }
             table.print()

@@ -28,7 +28,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 pub(crate) fn name_in_variable() -> Result<Option<String>, Failure> {
     match (variable(CONTEXT_VARIABLE), variable(ADDRESS_VARIABLE)) {
         (Some(name), Some(address)) => Err(Failure::Usage(format!(
-            "{CONTEXT_VARIABLE} is `{name}`, and {ADDRESS_VARIABLE} is {address}; unset one of them, or add --context"
+            "both {CONTEXT_VARIABLE} (`{name}`) and {ADDRESS_VARIABLE} ({address}) are set; unset one of them, or pass --context"
         ))),
         (name, _) => Ok(name),
     }
@@ -62,7 +62,7 @@ impl Contexts {
         let Ok(file) = file() else { return Ok(Self::default()) };
         let unusable = |error: &dyn std::fmt::Display| {
             let file = file.display();
-            Failure::Usage(format!("can't read the contexts in {file}: {error}; correct or remove the file"))
+            Failure::Usage(format!("can't read the contexts in {file}: {error}; fix or remove the file"))
         };
         match fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unusable(&error)),
@@ -92,8 +92,8 @@ impl Contexts {
     pub(crate) fn find(&self, name: &str) -> Result<Context, Failure> {
         self.contexts.get(name).cloned().ok_or_else(|| {
             Failure::Usage(format!(
-                "there is no context `{name}`; `relais context list` lists them, and `relais login ADDR --context {name}` \
-                 makes it"
+                "there is no context `{name}`; list contexts with `relais context list`, or create it with `relais login \
+                 ADDR --context {name}`"
             ))
         })
     }
@@ -103,7 +103,7 @@ impl Contexts {
     /// # Errors
     /// If there is neither.
     pub(crate) fn name_or_in_use(&self, given: Option<String>) -> Result<String, Failure> {
-        let none = || Failure::Usage("no context is in use; `relais login HOST:PORT` makes one".to_owned());
+        let none = || Failure::Usage("no context is in use; create one with `relais login HOST:PORT`".to_owned());
         given.or_else(|| variable(CONTEXT_VARIABLE)).or_else(|| self.in_use.clone()).ok_or_else(none)
     }
 
@@ -190,7 +190,7 @@ pub(crate) fn read_authority(file: &Path) -> Result<Authority, Failure> {
     let text = fs::read_to_string(file).map_err(|error| error.to_string());
     text.and_then(|text| Authority::parse(&text)).map_err(|error| {
         Failure::Usage(format!(
-            "can't use {}: {error}; give --ca the certificate of the authority, as `relais cluster ca` prints it",
+            "can't use {}: {error}; --ca requires a CA certificate, as printed by `relais cluster ca`",
             file.display()
         ))
     })

@@ -19,11 +19,12 @@ use relais_client::{Client, Request, types};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Copy files between folders, buckets and servers; verified, and resumed after the loss of a node
+/// Copy files or tables between directories, buckets, servers and databases; copies are verified, and resume if a node fails
 #[derive(clap::Args)]
 #[command(after_help = "\
-An end is CONNECTION:PATH (see `relais connections`), a path on the node that runs the job, or, as
-the source, an http or https URL. A database is CONNECTION: with --table, --query or --into.
+The source and target can each be CONNECTION:PATH (see `relais connections`) or a path on the node
+that runs the job. The source can also be an http or https URL. For a database, use CONNECTION:
+with --table, --query or --into.
 
 Examples:
   relais copy share:export/ lake:orders/ --include '**/*.csv'
@@ -34,61 +35,61 @@ Examples:
   relais copy share:prices.csv erp: --into prices --upsert sku
   relais copy erp: warehouse: --table orders --into orders --create --replace")]
 pub(crate) struct CopyData {
-    /// Where the files come from
+    /// Where to copy from
     #[arg(value_parser = end)]
     source: Value,
-    /// Where they go
+    /// Where to copy to
     #[arg(value_parser = end)]
     target: Value,
-    /// Also delete the files of the target that the source does not have
+    /// Also delete target files that don't exist in the source
     #[arg(long, group = "mode")]
     sync: bool,
-    /// Delete each file of the source when its copy is verified
+    /// Delete each source file once its copy is verified
     #[arg(long, group = "mode")]
     r#move: bool,
     /// Only compare the files, and fail if they differ
     #[arg(long, group = "mode")]
     check: bool,
-    /// Only say what would be done
+    /// Show what would be done, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Only files that match this pattern. Can be repeated
+    /// Copy only files that match this pattern. Can be repeated
     #[arg(long, value_name = "PATTERN")]
     include: Vec<String>,
-    /// Leave out files that match this pattern. Can be repeated
+    /// Skip files that match this pattern. Can be repeated
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Only files that were modified since this time, or, in a schedule, since `last_success`
+    /// Copy only files modified since this time; a schedule can also use `last_success`
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only files that were modified before this time, or that are older than this, like 10m
+    /// Copy only files modified before this time, or older than a duration such as 10m
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only the files or rows that are new since the last copy with this cursor; see `relais cursors`
+    /// Copy only files or rows that are new since the last copy with this cursor; see `relais cursors`
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     cursor: Option<String>,
     /// How each file is verified [default: checksum]
     #[arg(long, value_parser = ["checksum", "read_back", "size"])]
     verify: Option<String>,
-    /// What to do if the target has a file already [default: update]
+    /// What to do if a file already exists in the target [default: update]
     #[arg(long, value_parser = ["update", "skip", "overwrite", "refuse"])]
     existing: Option<String>,
-    /// The most files that --sync may delete: a number, or a share like 20%
+    /// The maximum number of files that --sync can delete, or a percentage such as 20%
     #[arg(long, value_name = "AMOUNT", requires = "sync")]
     max_delete: Option<String>,
-    /// The most data in a second, like 20MiB/s
+    /// Limit the transfer rate, for example to 20MiB/s
     #[arg(long, value_name = "RATE")]
     bandwidth: Option<String>,
-    /// Spread the files over this number of jobs
+    /// Split the files across this many jobs
     #[arg(long, value_name = "NUMBER")]
     shards: Option<u32>,
-    /// Do not copy now, but at the times of this cron expression
+    /// Run the copy on this cron schedule instead of now
     #[arg(long, value_name = "CRON", requires = "name")]
     schedule: Option<String>,
     /// The time zone of the cron expression [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "schedule")]
     time_zone: Option<String>,
-    /// The name of the job, and of its schedule
+    /// The name of the job and, with --schedule, of the schedule
     #[arg(long)]
     name: Option<String>,
     /// The queue [default: default]
@@ -97,10 +98,10 @@ pub(crate) struct CopyData {
     /// Run the job only on nodes with this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     require: Vec<(String, String)>,
-    /// How often a failed copy is continued
+    /// How many times to retry a failed copy
     #[arg(long, value_name = "NUMBER", default_value_t = 2)]
     retries: u16,
-    /// Print the id of the job, and do not wait for its end
+    /// Print the job id and exit without waiting
     #[arg(long, conflicts_with = "schedule")]
     no_wait: bool,
     #[command(flatten)]
@@ -118,10 +119,10 @@ fn end(text: &str) -> Result<Value, String> {
         Some((name, path)) if !path.starts_with("//") && definitions::name(name).is_ok() => {
             Ok(json!({ "connection": name, "path": path }))
         }
-        Some(_) => Err("give the server a name with `relais connections set`, then write NAME:PATH".to_owned()),
+        Some(_) => Err("create a connection to the server with `relais connections set`, then use NAME:PATH".to_owned()),
         None => {
             let path = std::path::absolute(text).map_err(|error| error.to_string())?;
-            Ok(json!({ "path": path.to_str().ok_or("the name of the current folder is not UTF-8")? }))
+            Ok(json!({ "path": path.to_str().ok_or("the current directory's path is not valid UTF-8")? }))
         }
     }
 }
@@ -158,7 +159,7 @@ impl CopyData {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
-            tell!("relais: a plain path is on whichever node runs the job; --require or a connection chooses the node");
+            tell!("relais: a plain path refers to whichever node runs the job; use --require or a connection to choose the node");
         }
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {
             return self.set_schedule(printer, &client, cron, name).await.map(|()| 0);
@@ -185,7 +186,7 @@ impl CopyData {
             printer.line(&one_line(&figures::result(&results)))?;
             match results[0]["create_table"].as_str() {
                 Some(statement) => printer.line(&one_line(statement))?,
-                None if figures::has_files(&results) => printer.note("`relais logs last` has a line for each file"),
+                None if figures::has_files(&results) => printer.note("run `relais logs last` for per-file details"),
                 None => {}
             }
         }

@@ -14,7 +14,7 @@ use serde_json::json;
 /// List, set and reset the cursors of incremental copies
 #[derive(clap::Args)]
 #[command(after_help = "\
-A cursor says how far an incremental copy has come. It appears with the first run of its copy.
+A cursor records how far an incremental copy has read. It is created the first time the copy runs.
 
 Examples:
   relais cursors
@@ -31,10 +31,10 @@ pub(crate) struct Cursors {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the cursors with their values
+    /// List the cursors and their values
     #[command(after_help = "Example:\n  relais cursors list -o json")]
     List(Filter),
-    /// Show a cursor and its copy
+    /// Show a cursor and the copy that uses it
     #[command(after_help = "Example:\n  relais cursors show orders")]
     Show(Selector),
     /// Move a cursor back to copy data again, or forward to skip data
@@ -44,14 +44,14 @@ enum Command {
     Set {
         #[command(flatten)]
         target: Target,
-        /// A value of its column; for files, a time, which is in UTC unless it has an offset
+        /// The new position: a column value or, for files, a time (UTC unless it includes an offset)
         #[arg(allow_negative_numbers = true)]
         value: String,
     },
-    /// Move a cursor back to its start, so that the next copy takes everything
+    /// Reset a cursor, so that the next copy starts from the beginning
     #[command(after_help = "Example:\n  relais cursors reset orders")]
     Reset(Target),
-    /// Delete a named cursor that no copy needs any more
+    /// Delete a named cursor that is no longer needed
     #[command(after_help = "Example:\n  relais cursors delete orders")]
     Delete(Target),
 }
@@ -65,7 +65,7 @@ struct Filter {
 
 #[derive(clap::Args)]
 struct Selector {
-    /// The name of the cursor
+    /// The cursor name
     #[arg(value_parser = definitions::name)]
     name: String,
     /// The queue that owns the cursor, if several queues have one with this name
@@ -105,7 +105,7 @@ impl Cursors {
         let workflow = self.filter.workflow;
         match self.command.unwrap_or(Command::List(Filter { workflow: None })) {
             Command::List(filter) => list(printer, &client, filter.workflow.or(workflow)).await.map(|()| 0),
-            _ if workflow.is_some() => Err(Failure::Usage("--workflow only filters the list; remove it".to_owned())),
+            _ if workflow.is_some() => Err(Failure::Usage("--workflow only applies when listing cursors; remove it".to_owned())),
             Command::Show(selector) => show(printer, &client, &selector).await.map(|()| 0),
             Command::Set { target, value } => Change::Set(value).make(printer, &client, target).await,
             Command::Reset(target) => Change::Reset.make(printer, &client, target).await,
@@ -143,7 +143,7 @@ async fn list(printer: Printer, client: &Client, workflow: Option<String>) -> Re
 
     let print_table = |cursors: &[Cursor]| {
         if cursors.is_empty() {
-            printer.note("no cursors; a cursor appears with the first run of an incremental copy");
+            printer.note("no cursors; a cursor is created the first time an incremental copy runs");
             return Ok(());
         }
 
@@ -210,13 +210,13 @@ impl Change {
     fn effect(&self, cursor: &Cursor) -> String {
         let taken = match (self, &cursor.column) {
             (Self::Set(value), Some(column)) => {
-                format!("skips the rows with `{column}` up to {value}, and takes all above")
+                format!("will skip rows with `{column}` up to {value} and include all later rows")
             }
-            (Self::Set(time), None) => format!("skips the files from before {time}, and takes all others"),
-            (Self::Reset | Self::Delete, Some(_)) => "takes all rows".to_owned(),
-            (Self::Reset | Self::Delete, None) => "takes all files".to_owned(),
+            (Self::Set(time), None) => format!("will skip files from before {time} and include all other files"),
+            (Self::Reset | Self::Delete, Some(_)) => "will include all rows".to_owned(),
+            (Self::Reset | Self::Delete, None) => "will include all files".to_owned(),
         };
-        format!("its next copy {taken}, also those that it has copied to {} before", cursor.target)
+        format!("the next copy {taken}, even those already copied to {}", cursor.target)
     }
 
     async fn make(self, printer: Printer, client: &Client, target: Target) -> Result<u8, Failure> {
@@ -243,7 +243,7 @@ impl Change {
             Self::Set(_) | Self::Reset => format!("at {}", position(&response.json::<Cursor>()?)),
             Self::Delete => "deleted".to_owned(),
         };
-        printer.changed(&response, name, &one_line(&format!("{name} was at {old}, and is now {new}; {effect}")))?;
+        printer.changed(&response, name, &one_line(&format!("{name} was at {old} and is now {new}; {effect}")))?;
         Ok(0)
     }
 }

@@ -46,17 +46,17 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
 pub(crate) fn secret_for(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, secret)) if !key.is_empty() => Ok((key.to_owned(), name(secret)?)),
-        _ => Err("write KEY=SECRET, with the name of a secret from `relais secrets list`".to_owned()),
+        _ => Err("use KEY=SECRET, where SECRET is a name from `relais secrets list`".to_owned()),
     }
 }
 
 /// Parses `FIELD=VALUE`.
 pub(crate) fn setting(text: &str) -> Result<(String, Value), String> {
-    let (field, value) = text.split_once('=').ok_or("not a setting; write FIELD=VALUE, like path=/srv/export")?;
+    let (field, value) = text.split_once('=').ok_or("not a valid setting; use FIELD=VALUE, such as path=/srv/export")?;
     let value = match value.starts_with('[') {
         true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
         false if ["in_place", "sql"].contains(&field) => {
-            value.parse::<bool>().map_err(|_| "write true or false")?.into()
+            value.parse::<bool>().map_err(|_| "must be true or false")?.into()
         }
         false => value.into(),
     };
@@ -73,7 +73,7 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
         Format::Jsonl => return printer.json_rows(&response, &plural),
         Format::Quiet => return rows.iter().try_for_each(|row| printer.line(&row.name)),
         Format::Table if rows.is_empty() => {
-            printer.note(&format!("no {plural}; `relais {plural} set` creates one"));
+            printer.note(&format!("no {plural}; create one with `relais {plural} set`"));
             return Ok(());
         }
         Format::Table => {}
@@ -146,7 +146,7 @@ pub(crate) fn print_changed(printer: Printer, response: &Response, name: &str) -
             printer.line(&format!("{name} is set, version {}", definition.version))
         }
         Format::Table => printer.line(&format!(
-            "{name} is set, version {}, for {}",
+            "{name} is set, version {}, restricted to {}",
             definition.version,
             definition.queues.join(", ")
         )),
@@ -166,13 +166,14 @@ pub(crate) async fn delete(
     for name in names {
         client.send(&Request::delete(format!("/v1/{plural}/{name}"))).await?;
         if let Some(users) = stored.iter().find(|one| one.name == *name).and_then(|one| users_of(one, usize::MAX)) {
-            tell!("relais: warning: {name} is still used by {users}; change that, or use `relais {plural} set {name}`");
+            tell!("relais: warning: {name} is still used by {users}; remove those references, or recreate it with `relais \
+                {plural} set {name}`");
         }
         match printer.format {
             Format::Json | Format::Jsonl => {}
             Format::Quiet => printer.line(name)?,
-            Format::Table if kind == DocumentKind::Channel => printer.line(&format!("{name} is deleted"))?,
-            Format::Table => printer.line(&format!("{name} is deleted; attempts that need it will fail"))?,
+            Format::Table if kind == DocumentKind::Channel => printer.line(&format!("deleted {name}"))?,
+            Format::Table => printer.line(&format!("deleted {name}; jobs that need it will fail"))?,
         }
     }
     Ok(())

@@ -31,10 +31,12 @@ use supervisor::{Status, Supervisor};
 /// Run a cluster on this machine, for development and tests
 #[derive(clap::Args)]
 #[command(after_help = "\
-The nodes are called n1, n2, …; each is a process. Their HTTP ports count up from --http, their
-QUIC ports from --listen. The data directory keeps the cluster: the next `relais dev` continues it.
-Ctrl-C stops all nodes. They print only warnings and errors, unless you set RELAIS_LOG=info.
-A node that is killed starts again after a second. To keep one away, use `kill -STOP`.
+The nodes are named n1, n2, …, and each runs as a separate process. Their HTTP ports count up from
+--http, and their QUIC ports from --listen. The cluster's state is saved in the data directory, so
+the next `relais dev` picks up where you left off.
+
+Ctrl-C stops all nodes. They log only warnings and errors unless you set RELAIS_LOG=info. A killed
+node restarts after one second. To keep a node down, use `kill -STOP`.
 
 Examples:
   relais dev
@@ -42,10 +44,10 @@ Examples:
   relais dev --nodes 1 --slots 8
   relais dev --http 127.0.0.1:8700 --listen 127.0.0.1:8800 --data-dir /tmp/other")]
 pub(crate) struct Dev {
-    /// Fill the cluster with example work. Its files are in the folder `demo` of the data directory
+    /// Load example workflows and jobs. Their files are written to `demo` in the data directory
     #[arg(long)]
     demo: bool,
-    /// The number of nodes [default: 3, or as many as the data directory has]
+    /// The number of nodes [default: 3, or the number already in the data directory]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: Option<u16>,
     /// The HTTP address of the first node
@@ -54,13 +56,13 @@ pub(crate) struct Dev {
     /// The QUIC address of the first node
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7800")]
     listen: SocketAddr,
-    /// The folder for the data of all nodes
+    /// The directory where the nodes store their data
     #[arg(long, value_name = "FOLDER", default_value = "./relais-data")]
     data_dir: PathBuf,
-    /// How many jobs may run on each node at once [default: one per core]
+    /// How many jobs each node can run at once [default: one per core]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(0..=100_000))]
     slots: Option<u32>,
-    /// File with the API token, if the cluster requires one [default: the token in RELAIS_TOKEN]
+    /// Read the API token from this file, if the cluster requires one [default: the token in RELAIS_TOKEN]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
 }
@@ -68,7 +70,7 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let program = std::env::current_exe().map_err(|error| {
-            Failure::Local(format!("can't find the path of this program: {error}; start it by its full path"))
+            Failure::Local(format!("can't find the path of this binary: {error}; run it using its full path"))
         })?;
         let plan = Plan::new(self.nodes, self.http, self.listen, &self.data_dir, self.slots)?;
         plan.check_ports()?;
@@ -119,7 +121,7 @@ async fn run_cluster(
             status = supervisor.next() => match status? {
                 Status::Running => {}
                 Status::AllEnded => {
-                    return Err(Failure::Local("all nodes have ended; see the reason in their last lines".to_owned()));
+                    return Err(Failure::Local("all nodes exited; see their output above for the reason".to_owned()));
                 }
             },
             token = async { join_token.as_mut().expect("guarded").await }, if join_token.is_some() => {

@@ -29,11 +29,11 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// Check this machine and the cluster for problems
 #[derive(clap::Args)]
 #[command(after_help = "\
-Checks the settings and limits of this machine, the disk of the data directory, each address in
-RELAIS_ADDR, the API token, the status of the cluster, the health, version and clock of each node,
-the network between the nodes, the queues, the alerts, and the failovers of the last day. It lists
-each check that it could not make as `skipped`. It changes nothing. The exit code is 1 if something
-does not work, and 0 otherwise.
+Checks this machine's settings and limits, the data directory's disk, each address in RELAIS_ADDR,
+the API token, the cluster's status, each node's health, version and clock, the network between the
+nodes, queues, alerts, and failovers in the last 24 hours. Checks that can't be run are listed as
+`skipped`. Nothing is changed. The exit code is 1 if a check finds a problem, and 0 otherwise;
+warnings don't affect it.
 
 Examples:
   relais doctor
@@ -43,8 +43,8 @@ pub(crate) struct Doctor {
     /// The data directory of the node on this machine, if there is one
     #[arg(long, value_name = "FOLDER", default_value = "./relais-data", env = "RELAIS_DATA_DIR")]
     data_dir: PathBuf,
-    /// Also write the findings, the status of the cluster and the log of this machine's node to this new file. It has no
-    /// jobs, secrets or tokens
+    /// Also write a support bundle to this new file, with the findings, the cluster's status and the local node's log. It
+    /// contains no jobs, secrets or tokens
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
@@ -102,7 +102,7 @@ impl Finding {
     /// Old data can show a problem, but not that there is none.
     fn unconfirmed(self) -> Self {
         match self.level {
-            Level::Good => Self::skipped(self.subject, "the data is old", ""),
+            Level::Good => Self::skipped(self.subject, "the data is stale", ""),
             _ => self,
         }
     }
@@ -111,9 +111,9 @@ impl Finding {
     fn unanswered(subject: impl Into<String>, failure: impl Into<Failure>) -> Self {
         match failure.into() {
             failure @ Failure::Refused(_) => {
-                Self::skipped(subject, failure, "use an admin token, and a node of the same version as this program")
+                Self::skipped(subject, failure, "use an admin token, and connect to a node that runs the same version as this CLI")
             }
-            failure => Self::skipped(subject, failure, "try again when the cluster runs"),
+            failure => Self::skipped(subject, failure, "try again once the cluster is running"),
         }
     }
 

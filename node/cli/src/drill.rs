@@ -33,11 +33,11 @@ pub(crate) enum FaultKind {
     Cut,
     /// Hand the dispatcher role over to another node
     Handover,
-    /// Restart all nodes gracefully, one after the other
+    /// Restart all nodes gracefully, one at a time
     Rolling,
 }
 
-/// Test a failover: inject faults while clients submit jobs, and report what they saw
+/// Test failover by injecting faults while clients submit jobs, and report the impact
 #[derive(clap::Args)]
 #[command(after_help = "\
 The cluster must allow drills: `relais cluster set drill=on`.
@@ -57,13 +57,13 @@ pub(crate) struct Drill {
     /// How long each fault lasts
     #[arg(long = "for", value_name = "DURATION", default_value = "5s", value_parser = args::duration)]
     duration: Duration,
-    /// How often to inject the fault
+    /// How many times to inject the fault
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// The number of clients that submit jobs
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
-    /// The drill fails if no submit succeeds for longer than this
+    /// Fail the drill if no job can be submitted for longer than this
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = args::duration)]
     max_gap: Duration,
     /// Do not ask for confirmation
@@ -82,7 +82,7 @@ impl Drill {
         let client = self.options.client_without_warning()?;
         let cluster = check_cluster(&client).await?;
         if !self.yes && !printer.confirm(&format!("cluster {}: {}; continue?", cluster.id, self.description()))? {
-            return Err(Failure::Usage("nothing was done; give --yes to start without confirmation".to_owned()));
+            return Err(Failure::Usage("nothing was done; pass --yes to start without confirmation".to_owned()));
         }
         let injector = FaultInjector::new(&client, self.kind, self.node.clone(), self.duration, printer);
         let peers = Peers::of(&self.options, &client, &injector.nodes().await?).await?;
@@ -127,7 +127,7 @@ async fn check_cluster(client: &Client) -> Result<types::Cluster, Failure> {
     if cluster.status != "running" {
         let reason = &cluster.reason;
         return Err(Failure::Local(format!(
-            "the cluster is `{}` ({reason}), but a drill needs a healthy one; see `relais cluster status`",
+            "the cluster is `{}` ({reason}), but a drill requires a healthy cluster; see `relais cluster status`",
             cluster.status
         )));
     }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
-/// Show recent events of the cluster, or follow them
+/// Show or follow recent cluster events
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -23,13 +23,13 @@ Examples:
   relais events -f --types node,cluster
   relais events -f --job 019abf3c-7d0a-7cc2-b0a4-2f1f1f0b9a11 -o jsonl")]
 pub(crate) struct Events {
-    /// Print new events as they come, until Ctrl-C
+    /// Print new events as they happen, until you press Ctrl-C
     #[arg(short, long)]
     follow: bool,
     /// Only events of these types, separated by commas
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = ["job", "node", "schedule", "service", "cluster"])]
     types: Vec<String>,
-    /// Only events of this job
+    /// Only events for this job
     #[arg(long, value_name = "ID")]
     job: Option<String>,
     #[command(flatten)]

@@ -19,7 +19,7 @@ const LINES_PER_PAGE: u64 = 1_000;
 /// So many attempts are named for each reason why output was not searched.
 const ATTEMPTS_NAMED: usize = 3;
 
-/// Search the output of jobs, newest job first
+/// Search job output, newest job first
 #[derive(clap::Args)]
 #[command(after_help = "\
 Each match is printed as JOB:NAME:ATTEMPT:STREAM:LINE:TEXT.
@@ -32,28 +32,28 @@ Examples:
 pub(crate) struct Grep {
     /// A regular expression, as for `grep -E`
     pattern: String,
-    /// Upper and lower case are the same
+    /// Ignore case when matching
     #[arg(short, long)]
     ignore_case: bool,
-    /// The pattern is plain text
+    /// Treat the pattern as plain text, not as a regular expression
     #[arg(short = 'F', long, alias = "fixed-strings")]
     fixed: bool,
-    /// Print only the ids of the jobs with a match
+    /// Print only the ids of matching jobs
     #[arg(short = 'l', long)]
     jobs_with_matches: bool,
-    /// Print no line, and exit with 0 at the first match
+    /// Print nothing, and exit with 0 at the first match
     #[arg(short, long)]
     quiet: bool,
     /// Stop after this many lines [default: no limit]
     #[arg(short = 'm', long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue a search: the cursor that the previous call printed
+    /// Continue from the cursor that a previous search printed
     #[arg(long)]
     cursor: Option<String>,
-    /// Only the steps of this run: its id, its short id, or `last`
+    /// Search only this run's steps: a run id, a short id, or `last`
     #[arg(long, value_name = "ID")]
     run: Option<JobRef>,
-    /// Only the steps of this workflow's runs
+    /// Search only the steps of this workflow's runs
     #[arg(long, value_name = "NAME")]
     workflow: Option<String>,
     #[command(flatten)]
@@ -213,12 +213,12 @@ impl Findings {
     /// Says what was not searched, and returns the exit code.
     fn conclude(&self, printer: Printer) -> u8 {
         for (reason, Skipped { first, others }) in &self.skipped {
-            let more = if *others > 0 { format!(" and {others} more, which `-o json` lists") } else { String::new() };
-            tell!("relais: not searched in full: job {}{more}: {}", first.join(", "), one_line(reason));
+            let more = if *others > 0 { format!(" and {others} more (listed by `-o json`)") } else { String::new() };
+            tell!("relais: not fully searched: job {}{more}: {}", first.join(", "), one_line(reason));
         }
         if let Some(cursor) = &self.pages.next_cursor {
             tell!(
-                "relais: the limit is reached, and the rest was not searched; `--cursor {}` goes on",
+                "relais: stopped searching at the limit; continue with `--cursor {}`",
                 one_line(cursor)
             );
         }
@@ -233,11 +233,11 @@ impl Findings {
         match self.pages.searched_jobs {
             0 => {
                 tell!(
-                    "relais: there was nothing to search: no started job passes the filters. Retention may have deleted the \
-                     jobs, and --since and --until mean the time at which a job was created"
+                    "relais: nothing to search: no started jobs match the filters. Retention may have deleted them. Note \
+                     that --since and --until apply to a job's creation time"
                 );
             }
-            jobs => printer.note(&format!("no line matches in the jobs that are still stored; jobs searched: {jobs}")),
+            jobs => printer.note(&format!("no matches in the jobs that are still stored ({jobs} searched)")),
         }
         EXIT_NO_MATCH
     }

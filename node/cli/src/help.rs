@@ -13,7 +13,7 @@ const NOUN_DESCRIPTIONS: [&str; NOUNS.len()] = [
     "Programs that Relais keeps running",
     "Failures and late work that need attention",
     "Limits and priorities for groups of jobs",
-    "The positions of incremental copies",
+    "Saved positions of incremental copies",
     "Passwords and keys, stored encrypted",
     "Databases, file stores and servers that jobs use",
     "Destinations for alerts and messages, such as email or Slack",
@@ -59,12 +59,12 @@ const JOB_OPTIONS: [(&str, &str); 7] = [
         "Retries",
         "retries initial-interval backoff-coefficient maximum-interval jitter non-retryable on-lost max-lost on-disconnect",
     ),
-    ("The process", "env secret secret-file stdin image mount shm-size cwd user umask background"),
+    ("Process", "env secret secret-file stdin image mount shm-size cwd user umask background"),
     (
-        "Jobs that must not run together",
+        "Concurrency and deduplication",
         "concurrency unique unique-for unique-scope on-conflict share debounce debounce-delay debounce-max-wait",
     ),
-    ("Where it runs", "require node slots cpu memory resource placement"),
+    ("Placement and resources", "require node slots cpu memory resource placement"),
     ("Notifications", "notify alert late"),
     ("Arrays", "array inputs max-failures"),
 ];
@@ -94,7 +94,7 @@ pub(crate) fn with_overview(program: Command) -> Command {
         let _ = writeln!(text, "  {name:12} {purpose}");
     }
 
-    let _ = writeln!(text, "\n{bold}More commands.{bold:#} Each one has a --help:");
+    let _ = writeln!(text, "\n{bold}More commands{bold:#} (use --help for details):");
     for (heading, names) in OTHERS {
         let _ = writeln!(text, "  {heading:12} {}", names.replace(' ', ", "));
     }
@@ -112,7 +112,7 @@ pub(crate) fn under_heading(option: Arg) -> Arg {
 /// Returns a sentence that names the verbs of a command.
 pub(crate) fn verbs_of(noun: &Command) -> String {
     let verbs: Vec<&str> = noun.get_subcommands().map(Command::get_name).collect();
-    format!("The verbs of `relais {}` are: {}", noun.get_name(), verbs.join(", "))
+    format!("Subcommands of `relais {}`: {}", noun.get_name(), verbs.join(", "))
 }
 
 /// Prints the help or the error of the parser, and ends the process. `verbs` is said if the verb is unknown.

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 /// Cancel jobs
 #[derive(clap::Args)]
 #[command(after_help = "\
-Jobs that have not started are cancelled at once. Running jobs get SIGTERM, and SIGKILL after a
-grace period. A filter leaves out the instances of services, and the scans of watched folders.
+Jobs that haven't started are cancelled immediately. Running jobs receive SIGTERM, then SIGKILL
+after a grace period. Filters don't match service instances or scans of watched folders.
 
 Examples:
   relais cancel last
@@ -29,24 +29,24 @@ Examples:
   relais cancel --name nightly-report
   relais cancel --queue reports --state queued --dry-run")]
 pub(crate) struct Cancel {
-    /// Jobs: an id, a short id, `last`, or RUN/STEP. Groups: the whole id
+    /// The jobs: an id, a short id, `last`, or RUN/STEP. For a group, use its full id
     #[arg(value_name = "ID")]
     ids: Vec<JobRef>,
     #[command(flatten)]
     bulk: BulkSelection,
-    /// The reason, stored with the job
+    /// A reason to store with the job
     #[arg(long)]
     reason: Option<String>,
     #[command(flatten)]
     options: ClientOptions,
 }
 
-/// Run jobs again that did not succeed
+/// Retry jobs or runs that did not succeed
 #[derive(clap::Args)]
 #[command(after_help = "\
-Jobs that were cancelled because they depend on these are retried with them. The run of a workflow
-continues at the steps and items that have failed. A filter leaves out runs, their steps and services;
-`relais runs retry` continues many runs.
+Jobs that were cancelled because they depend on a retried job are retried too. A workflow run
+resumes from its failed steps and items. Filters don't match runs, their steps or services; to
+retry many runs, use `relais runs retry`.
 
 Examples:
   relais retry last
@@ -54,51 +54,51 @@ Examples:
   relais retry last --from load
   relais retry --state failed --queue reports --dry-run")]
 pub(crate) struct Retry {
-    /// Jobs: an id, a short id, `last`, or RUN/STEP. Groups: the whole id
+    /// The jobs: an id, a short id, `last`, or RUN/STEP. For a group, use its full id
     #[arg(value_name = "ID")]
     ids: Vec<JobRef>,
     #[command(flatten)]
     bulk: BulkSelection,
-    /// Only the jobs of this group of `relais failures`
+    /// Only jobs in this group from `relais failures`
     #[arg(long, value_name = "ID", conflicts_with = "ids")]
     failure: Option<String>,
-    /// Forget the checkpoints of the jobs
+    /// Discard the jobs' checkpoints and start from the beginning
     #[arg(long)]
     from_start: bool,
-    /// For a run: also repeat this step, and all steps after it
+    /// For a run: also rerun this step and all steps after it
     #[arg(long, value_name = "STEP", requires = "ids", conflicts_with = "from_start")]
     from: Option<String>,
-    /// For a run: take the newest version of its workflow, and repeat the steps that it changes
+    /// For a run: switch to the latest version of the workflow, and rerun the steps that changed
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     latest: bool,
-    /// With --latest: a step that has succeeded stays, even if the newest version changes it
+    /// With --latest: don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     keep_succeeded: bool,
-    /// Don't ask if work could be left out or done twice
+    /// Do not ask for confirmation, even if work could be skipped or done twice
     #[arg(long, requires = "ids")]
     despite_warnings: bool,
-    /// Show the output until the job or run has ended, and exit as `relais wait` does
+    /// Show the output until the job or run finishes, and exit with the same code as `relais wait`
     #[arg(short, long, requires = "ids", conflicts_with = "dry_run")]
     follow: bool,
-    /// The same, without the output
+    /// Like --follow, but without showing the output
     #[arg(long, requires = "ids", conflicts_with_all = ["dry_run", "follow"])]
     wait: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
 
-/// Delete ended jobs with their output
+/// Delete finished jobs and their output
 #[derive(clap::Args)]
 #[command(after_help = "\
-A filter without --state selects the ended jobs, and leaves out runs and their steps. A run that is
-given by its id is deleted with its steps and its summary.
+Without --state, a filter selects finished jobs. Filters don't match runs or their steps. To delete
+a run with its steps and summary, pass its id.
 
 Examples:
   relais delete last
   relais delete --queue reports --state cancelled --dry-run
   relais delete --name nightly-report --until 30d")]
 pub(crate) struct Delete {
-    /// Jobs: an id, a short id, or `last`
+    /// The jobs: an id, a short id, or `last`
     #[arg(value_name = "ID")]
     ids: Vec<JobRef>,
     #[command(flatten)]
@@ -118,10 +118,10 @@ struct BulkSelection {
     /// Select all jobs
     #[arg(long)]
     all: bool,
-    /// Only print how many jobs would be changed; for the retry of a run, which steps would run
+    /// Only show how many jobs would be affected or, when retrying a run, which steps would run
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before many jobs are changed, or before work may be done twice
+    /// Do not ask for confirmation before changing many jobs or repeating work
     #[arg(long)]
     yes: bool,
 }
@@ -144,7 +144,7 @@ fn cancel_body(reason: Option<String>) -> Value {
 pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Option<String>) -> Result<u8, Failure> {
     for_each_id(options, ids, "cancel", &cancel_body(reason), Consent::Given, |response, job| {
         if response.status == 202 && !job.is_terminal() {
-            format!("{} is being stopped; `relais wait {}` waits until it has ended", job.id, job.id)
+            format!("{} is being stopped; run `relais wait {}` to wait for it", job.id, job.id)
         } else {
             format!("{} is {}", job.id, job.state)
         }
@@ -203,7 +203,7 @@ impl Retry {
     /// Replaces the only reference by an id. A step stands for its run, which goes on from that step.
     async fn resolve_single(&mut self) -> Result<(), Failure> {
         let [reference] = &self.ids[..] else {
-            return Err(Failure::Usage("with --wait, --follow or RUN/STEP, give only one job or run".to_owned()));
+            return Err(Failure::Usage("--wait, --follow and RUN/STEP accept only one job or run".to_owned()));
         };
         let client = self.options.client()?;
 
@@ -315,7 +315,7 @@ async fn post_action(
     }
     if consent == Consent::DryRun {
         let why = format!(
-            "{id} is no run of a workflow, or its node is too old for a preview; for jobs, --dry-run needs a filter"
+            "{id} is not a workflow run, or the node is too old to preview a retry; for jobs, --dry-run requires a filter"
         );
         return Err(Failure::Usage(why));
     }
@@ -348,12 +348,12 @@ impl BulkSelection {
             (false, false) => Ok(false),
             (true, true) => Ok(true),
             (true, false) => {
-                Err(Failure::Usage("no jobs given; give their ids, or a filter like --state failed".to_owned()))
+                Err(Failure::Usage("no jobs specified; pass job ids, or a filter such as --state failed".to_owned()))
             }
             (false, true) if self.dry_run => {
-                Err(Failure::Usage("--dry-run counts the jobs that match a filter, so it takes no ids".to_owned()))
+                Err(Failure::Usage("--dry-run counts the jobs that match a filter, so it doesn't accept ids".to_owned()))
             }
-            (false, true) => Err(Failure::Usage("ids and filters can't be combined; give only one of them".to_owned())),
+            (false, true) => Err(Failure::Usage("ids and filters can't be combined; use one or the other".to_owned())),
         }
     }
 
@@ -374,8 +374,8 @@ impl BulkSelection {
         result.map_err(|error| match error.into() {
             Failure::Refused(problem) if problem.status == 400 && problem.to_string().contains(EXACT_NAME) => {
                 Failure::Local(format!(
-                    "this node can't select jobs by their exact name ({problem}); nothing was changed; give the jobs' ids, or \
-                     update the node"
+                    "this node can't select jobs by exact name ({problem}); nothing was changed; pass job ids instead, or \
+                     upgrade the node"
                 ))
             }
             failure => failure,
@@ -410,7 +410,7 @@ impl BulkSelection {
             Format::Table => {
                 printer.line(&summary(action, self.dry_run, &result))?;
                 for part in left_out {
-                    printer.line(&format!("left out {}: {}", plural(part.count, &part.role), part.reason))?;
+                    printer.line(&format!("skipped {}: {}", plural(part.count, &part.role), part.reason))?;
                 }
             }
         }
@@ -423,7 +423,7 @@ impl BulkSelection {
 }
 
 fn with_dependents(count: Option<u64>) -> String {
-    count.map_or_else(String::new, |count| format!(", with {} that depended on that", plural(count, "cancelled job")))
+    count.map_or_else(String::new, |count| format!(", along with {} downstream", plural(count, "cancelled job")))
 }
 
 fn summary(action: &str, dry_run: bool, result: &BulkResult) -> String {
@@ -439,7 +439,7 @@ fn summary(action: &str, dry_run: bool, result: &BulkResult) -> String {
     match result.refused {
         0 => format!("{} {done}", plural(result.changed, "job")),
         refused => format!(
-            "{} {done}, {refused} refused; `relais {action} ID` shows the reason for a single job",
+            "{} {done}, {refused} rejected; run `relais {action} ID` on a single job to see why",
             plural(result.changed, "job")
         ),
     }

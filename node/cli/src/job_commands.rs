@@ -7,7 +7,8 @@ use crate::{grep, help, job_actions, logs, submit};
 /// List, show, change and delete jobs
 #[derive(clap::Args)]
 #[command(after_help = format!("\
-Without a verb, it lists the jobs. `relais cancel` is short for `relais jobs cancel`, and so on.
+Without a subcommand, it lists the jobs. `relais cancel` is short for `relais jobs cancel`, and
+so on.
 
 Examples:
   relais jobs --state failed --queue reports
@@ -46,7 +47,7 @@ impl Jobs {
         let Some(command) = self.command else { return self.list.run().await };
         // If these filters were ignored, a verb would change more jobs than were meant.
         if self.list.has_filter() {
-            let why = "put the filters after the verb, as in `relais jobs cancel --queue NAME`";
+            let why = "put filters after the subcommand, as in `relais jobs cancel --queue NAME`";
             return Err(Failure::Usage(why.to_owned()));
         }
 

@@ -28,7 +28,7 @@ pub(crate) struct Journal {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Check the whole journal: log entries, checksums, vote, and the rows and hash of the ledger
+    /// Check the entire journal: log entries, checksums, the vote, and the ledger's rows and hash
     #[command(after_help = "\
 The exit code is 1 if the journal is damaged.
 
@@ -41,11 +41,12 @@ Example:
         #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
         output: Format,
     },
-    /// Export the log entries and the ledger as lines of JSON
+    /// Export the log entries and the ledger as JSON Lines
     #[command(after_help = "\
-The lines are {\"entry\": …} in the order of the log, then {\"table\": …, \"row\": …} with the
-ledger as of the last checkpoint. Hashes of tokens and keys are removed. So are the values of the
-environment variables and headers of jobs, unless you give --with-values. Secrets stay encrypted.
+The export contains {\"entry\": …} lines in log order, followed by {\"table\": …, \"row\": …} lines
+for the ledger as of the last checkpoint. Token and key hashes are removed. The values of jobs'
+environment variables and headers are also removed, unless you pass --with-values. Secrets stay
+encrypted.
 
 Example:
   relais journal export --data-dir ./relais-data --file journal.jsonl")]
@@ -55,7 +56,7 @@ Example:
         /// Write to this new file instead of standard output
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Include the values of environment variables and headers of jobs
+        /// Include the values of jobs' environment variables and headers
         #[arg(long)]
         with_values: bool,
     },
@@ -110,8 +111,8 @@ async fn verify(data_dir: &Path, printer: Printer) -> Result<u8, Failure> {
                 Format::Table => {}
             }
             Err(Failure::Local(format!(
-                "the journal is damaged: {reason}; when the node starts again, it moves this journal aside and gets a \
-                 copy from the other voters"
+                "the journal is damaged: {reason}; the next time the node starts, it will move this journal aside and fetch \
+                 a copy from the other voters"
             )))
         }
         Err(error) => Err(Failure::Local(error.to_string())),
@@ -134,7 +135,7 @@ fn print_report(printer: Printer, report: &Report) -> Result<(), Failure> {
     let none = || "none".to_owned();
     let mut table = Table::key_values(printer);
     table.field("journal", &report.id.to_string());
-    table.field("result", "whole: all entries, checksums and rows are valid");
+    table.field("result", "intact: all entries, checksums and rows are valid");
     let span = report.span.map_or_else(none, |(first, last)| format!("{first} to {last}"));
     table.field("entries", &format!("{} ({span}), {} bytes", report.entries, report.bytes));
     table.field("committed", &report.committed.map_or_else(none, |index| index.to_string()));
@@ -179,7 +180,7 @@ async fn export(data_dir: &Path, file: Option<&Path>, with_values: bool) -> Resu
     let out: Box<dyn Write> = match file {
         Some(path) => {
             let file = std::fs::File::create_new(path).map_err(|error| {
-                failed(&format!("can't create {}: {error}; give --file the name of a new file", path.display()))
+                failed(&format!("can't create {}: {error}; --file requires the name of a new file", path.display()))
             })?;
             Box::new(file)
         }

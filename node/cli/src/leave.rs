@@ -14,23 +14,24 @@ use tokio::time::{Instant, sleep};
 const END_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Take the node on this machine out of the cluster for good
+/// Permanently remove this machine's node from the cluster
 #[derive(clap::Args)]
 #[command(after_help = "\
-The node takes no new jobs and finishes those that run. Then it hands over the dispatcher role and
-its vote, the cluster removes it, and its process ends. Other machines can have its name then.
+The node stops accepting jobs and finishes the ones it is running. It then hands over its
+dispatcher role and its vote, is removed from the cluster, and exits. Another machine can then
+reuse its name.
 
-To stop a node for a while, send SIGTERM to it instead. If the machine is gone already, run
-`relais node delete NAME` on another one.
+To stop a node temporarily, send it SIGTERM instead. If the machine is already gone, run `relais
+node delete NAME` from another machine.
 
 Examples:
   relais leave
   relais leave --purge --yes")]
 pub(crate) struct Leave {
-    /// Also delete the data directory of the node
+    /// Also delete the node's data directory
     #[arg(long)]
     purge: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -48,8 +49,8 @@ impl Leave {
         // What prevents it is reported now, and not after the last job.
         Removal { force: true, dry_run: true, ..removal }.send(&client).await?;
         if !self.yes && printer.can_ask() {
-            let data = if self.purge { "Its data is deleted." } else { "Its data is kept." };
-            if !printer.confirm(&format!("Take {name} out of the cluster for good? {data}"))? {
+            let data = if self.purge { "Its data will be deleted." } else { "Its data will be kept." };
+            if !printer.confirm(&format!("Permanently remove {name} from the cluster? {data}"))? {
                 tell!("relais: nothing was changed");
                 return Ok(1);
             }
@@ -59,8 +60,8 @@ impl Leave {
         let removed: types::NodeRemoved = response.json()?;
         let data_dir = removed.data_dir.unwrap_or_default();
         wait_for_end(Path::new(&data_dir), self.purge).await?;
-        let data = if self.purge { "is deleted" } else { "is kept" };
-        let sentence = one_line(&format!("{name} has left the cluster; its data in {data_dir} {data}"));
+        let data = if self.purge { "was deleted" } else { "was kept" };
+        let sentence = one_line(&format!("{name} left the cluster; its data in {data_dir} {data}"));
         printer.changed(&response, &name, &sentence)?;
         Ok(0)
     }
@@ -95,7 +96,7 @@ async fn wait_for_end(data_dir: &Path, purged: bool) -> Result<(), Failure> {
         }
         if Instant::now() >= deadline {
             return Err(Failure::Local(format!(
-                "the node has left the cluster, but its process still uses {}; see its log",
+                "the node left the cluster, but its process is still using {}; check its log",
                 data_dir.display()
             )));
         }

@@ -119,10 +119,10 @@ enum Command {
     Runs(Box<workflows::runs::Runs>),
     Files(workflows::kept_files::Files),
     Backfill(workflows::backfill::Backfill),
-    /// Approve a step of a run, so that the run goes on
+    /// Approve a step so that its run can continue
     #[command(after_help = "Example:\n  relais approve 01963a0c..456789ab --comment 'the totals are right'")]
     Approve(workflows::approve::Answer),
-    /// Reject a step of a run, so that it fails
+    /// Reject a step, which makes it fail
     #[command(after_help = "Example:\n  relais reject 01963a0c..456789ab check --comment 'two files are missing'")]
     Reject(workflows::approve::Answer),
     Alerts(alerts::Alerts),

@@ -18,50 +18,50 @@ use std::time::Duration;
 /// How long to wait for an answer of the node.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sign in to a cluster or give its API token, and store how to reach it
+/// Log in to a cluster with single sign-on or an API token, and save the connection details
 #[derive(clap::Args)]
 #[command(after_help = "\
-The address is used with HTTPS unless it begins with http://. If this machine does not know the
-certificate authority of the cluster, the command shows its fingerprint and asks. Compare it with
-that of `relais cluster ca` on a node.
+The command uses HTTPS unless the address starts with http://. If this machine doesn't trust the
+cluster's certificate authority (CA), the command shows the CA's fingerprint and asks you to
+confirm it. Compare it with the output of `relais cluster ca` on a node.
 
-If the cluster has sign-on, the command opens your browser. On a machine without a screen, it shows
-an address and a code instead. Without sign-on, it reads an API token from the terminal. A token on
-standard input is always used. The token is stored in ~/.config/relais/contexts.json, which only
-you can read.
+If the cluster uses single sign-on, the command opens your browser. On a headless machine, it
+prints a URL and a code instead. Without single sign-on, it prompts for an API token. A token on
+standard input always takes precedence. The token is saved in ~/.config/relais/contexts.json, which
+only you can read.
 
 Examples:
   relais login 10.0.0.5:7700
   relais login 10.0.0.5:7700,10.0.0.6:7700 --context prod
   relais login 10.0.0.5:7700 --ca ca.pem < token.txt
-  relais login                             # again, when a login has expired
+  relais login                             # log in again after a session expires
   relais --context prod jobs")]
 pub(crate) struct Login {
-    /// Addresses of nodes of the cluster, separated by commas [default: those of the context]
+    /// Comma-separated node addresses [default: the context's addresses]
     #[arg(value_name = "HOST:PORT", value_delimiter = ',',  value_parser = encrypted_address)]
     addr: Vec<Address>,
-    /// The name of the context [default: the host of the address]
+    /// The name of the context [default: the address's host name]
     #[arg(long, value_name = "NAME", alias = "name", value_parser = context_name)]
     context: Option<String>,
-    /// File with the certificate authority of the cluster (PEM), from `relais cluster ca`
+    /// Trust the CA certificate in this file (PEM), from `relais cluster ca`
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// The SHA-256 fingerprint of the certificate authority, from `relais cluster ca -o quiet`
+    /// Trust the CA with this SHA-256 fingerprint, from `relais cluster ca -o quiet`
     #[arg(long, value_name = "HEX", conflicts_with = "ca")]
     ca_fingerprint: Option<String>,
-    /// File with the API token
+    /// Read the API token from this file
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Ask for an API token, although the cluster has sign-on
+    /// Prompt for an API token, even if the cluster uses single sign-on
     #[arg(long)]
     with_token: bool,
-    /// Sign in with the browser, without looking for a token on standard input
+    /// Use single sign-on, without checking standard input for a token
     #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
     sign_on: bool,
-    /// Like --sign-on, but never with a code. The variable BROWSER names the program to open
+    /// Like --sign-on, but always use the browser instead of a code. Set BROWSER to choose the program
     #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
     browser: bool,
-    /// Like --sign-on, but always with a code, which you confirm on any machine
+    /// Like --sign-on, but always use a code, which you can confirm on any device
     #[arg(long, conflicts_with_all = ["with_token", "token_file", "browser"])]
     device: bool,
 }
@@ -89,7 +89,7 @@ impl Login {
         contexts.contexts.insert(name.clone(), context);
         contexts.in_use = Some(name.clone());
         contexts.save()?;
-        printer.line(&format!("logged in to {}; commands use the context `{name}` from now on", self.addr[0]))?;
+        printer.line(&format!("logged in to {}; now using the context `{name}`", self.addr[0]))?;
         contexts.warn_if_overridden();
         Ok(0)
     }
@@ -114,7 +114,7 @@ impl Login {
         let name = self.addr[0].host();
         match contexts.contexts.get(&name) {
             Some(other) if !other.addr.contains(&self.addr[0].to_string()) => Err(Failure::Usage(format!(
-                "there is a context `{name}` for {}; choose another name with --context",
+                "the context `{name}` already exists for {}; choose another name with --context",
                 other.addr.join(",")
             ))),
             _ => Ok(name),
@@ -144,13 +144,13 @@ impl Login {
             other => other,
         })?;
         let found = Authority::parse(&String::from_utf8_lossy(&response.body))
-            .map_err(|error| Failure::Local(format!("{address} did not send its certificate authority: {error}")))?;
+            .map_err(|error| Failure::Local(format!("{address} did not send a valid CA certificate: {error}")))?;
         let authority = match &self.ca_fingerprint {
             Some(wanted) => found.only(wanted).ok_or_else(|| {
                 let found = found.fingerprints().join(" and ");
                 Failure::Usage(format!(
-                    "the certificate authority of {address} has the fingerprint {found}, and not the given one; do not \
-                     trust it before you know why"
+                    "the CA of {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; don't trust it \
+                     until you know why"
                 ))
             })?,
             None => found,
@@ -158,8 +158,8 @@ impl Login {
         let trust = Trust::Authority(authority.clone());
         self.responds(&trust).await.map_err(|failure| {
             Failure::Local(format!(
-                "the certificate of {address} is not valid for its cluster's authority ({failure}); if the node has a \
-                 certificate of your own, name its authority with --ca"
+                "the certificate of {address} can't be verified with the cluster's CA ({failure}); if the node uses a custom \
+                 certificate, pass its CA with --ca"
             ))
         })?;
         if self.ca_fingerprint.is_none() {
@@ -247,14 +247,15 @@ fn confirm(printer: Printer, address: &Address, authority: &Authority) -> Result
     let fingerprints = authority.fingerprints();
     if !printer.can_ask() {
         return Err(Failure::Usage(format!(
-            "this machine does not know the certificate authority of {address}; compare its fingerprint with that of \
-             `relais cluster ca` on a node, then add --ca-fingerprint {}",
+            "this machine doesn't trust the CA of {address}; compare its fingerprint with the output of `relais cluster ca` \
+             on a node, then add --ca-fingerprint {}",
             fingerprints.join(" or ")
         )));
     }
-    tell!("This machine does not know the certificate authority of {address}. Its SHA-256 fingerprint is");
+    tell!("This machine doesn't trust the certificate authority of {address} yet. Its SHA-256 fingerprint is");
     fingerprints.iter().for_each(|fingerprint| tell!("  {fingerprint}"));
-    tell!("`relais cluster ca` on a node must print the same one. If it differs, someone may read this connection.");
+    tell!("Check that `relais cluster ca` on a node prints the same fingerprint. If not, someone may be intercepting this \
+        connection.");
     if printer.confirm("Trust it?")? { Ok(()) } else { Err(Failure::Usage("nothing was stored".to_owned())) }
 }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 /// Long enough for a failover.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-/// End your login, and remove the token from the context
+/// Log out, and remove the token from the context
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  relais logout\n  relais logout --context prod")]
 pub(crate) struct Logout {
-    /// The name of the context [default: the one in use]
+    /// The name of the context [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
 }
@@ -34,10 +34,10 @@ impl Logout {
         let token = bearer_token(&token, "the context")?;
         let client = Client::new(context.addresses()?, Some(token), &context.trust()?, RETRY_FOR)?;
         let outcome = match client.send(&Request::delete("/v1/login")).await {
-            Ok(_) => "the login has ended",
+            Ok(_) => "the session is no longer valid",
             Err(Error::Refused(problem)) if problem.status == 401 => "its token was no longer valid",
             Err(Error::Refused(problem)) if [404, 409].contains(&problem.status) => {
-                "its API token stays valid until `relais token revoke`"
+                "its API token stays valid until you run `relais token revoke`"
             }
             Err(error) => return Err(error.into()),
         };

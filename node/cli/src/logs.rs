@@ -30,12 +30,12 @@ Examples:
   relais logs -f 01963a0c..456789ab
   relais logs 01963a0c..456789ab --stream stderr --attempt 1 > errors.txt")]
 pub(crate) struct Logs {
-    /// The job: its id, its short id, `last`, RUN/STEP, or the name of a workflow or schedule for its latest run
+    /// The job: its id, its short id, `last` or RUN/STEP. A workflow or schedule name selects its latest run
     id: JobRef,
-    /// Print new output as it comes, until the job has ended
+    /// Print new output as it arrives, until the job finishes
     #[arg(short, long)]
     follow: bool,
-    /// Only the last lines; for a run, those of each step
+    /// Show only this many lines from the end; for a run, this applies to each step
     #[arg(short = 'n', long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
     lines: Option<usize>,
     #[command(flatten)]
@@ -47,19 +47,19 @@ pub(crate) struct Logs {
 /// Selects a part of a job's output.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Selection {
-    /// Only this stream [default: both]
+    /// Show only this stream [default: both]
     #[arg(long, value_parser = ["stdout", "stderr"])]
     stream: Option<String>,
-    /// The output of this attempt [default: the latest]
+    /// Show the output of this attempt [default: the latest]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     attempt: Option<u32>,
-    /// Skip this many bytes, of both streams together
+    /// Skip this many bytes, counting both streams
     #[arg(long, value_name = "BYTES")]
     offset: Option<u64>,
-    /// Only the last bytes
+    /// Show only this many bytes from the end
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
-    /// Begin each line with the time at which it was written, in UTC
+    /// Prefix each line with the time it was written, in UTC
     #[arg(short, long)]
     timestamps: bool,
     /// Marks each line, where the output of several jobs is mixed.
@@ -75,7 +75,7 @@ impl Logs {
 
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.follow && self.lines.is_some() && matches!(self.options.output, Format::Json | Format::Jsonl) {
-            return Err(Failure::Usage("--follow prints no lines as JSON; use --tail in place of --lines".to_owned()));
+            return Err(Failure::Usage("--lines can't be combined with --follow and JSON output; use --tail instead".to_owned()));
         }
         let client = self.options.client()?;
         let found = match self.follow {
@@ -144,13 +144,13 @@ impl Logs {
     fn why_empty(&self, id: &str, job: &Explanation) -> String {
         let what = match &self.selection {
             Selection { attempt: None, offset: None, tail: None, stream: None, .. } => "output",
-            _ => "such output",
+            _ => "matching output",
         };
         let (state, why) = (&job.state, &job.why);
         if job.is_terminal() {
-            return format!("there is no {what}; job {id} is {state}: {why}");
+            return format!("there is no {what}; job {id} {state}: {why}");
         }
-        format!("there is no {what} yet; job {id} is {state}: {why}; `relais logs -f {id}` waits for its output")
+        format!("there is no {what} yet; job {id} is {state}: {why}; run `relais logs -f {id}` to wait for output")
     }
 }
 

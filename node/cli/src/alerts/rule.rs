@@ -7,11 +7,11 @@ use serde_json::{Map, Value, json};
 /// Who hears of trouble.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(crate) struct AlertOptions {
-    /// Tell these channels when it fails, is late, and has recovered; `none` for nobody [default: those of the queue or of
-    /// the cluster]
+    /// Notify these channels on failure, lateness and recovery, or `none` to notify nobody [default: the queue's or the cluster's
+    /// channels]
     #[arg(long, value_name = "CHANNEL", value_delimiter = ',', value_parser = definitions::name)]
     alert: Vec<String>,
-    /// It is late if it has not succeeded so long after its time
+    /// Raise a late alert if the job hasn't succeeded this long after it was due
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
     late: Option<String>,
 }

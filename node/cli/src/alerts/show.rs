@@ -44,7 +44,7 @@ pub(super) fn list(printer: Printer, response: &Response, are_dismissed: bool) -
     let print = if are_dismissed { print_dismissed } else { print_open };
     printer.list(response, "alerts", summary, |alerts| print(printer, alerts, response.date))?;
     if left_out(&page) > 0 {
-        tell!("relais: {} more are not listed; `relais alerts list --help` has the filters", left_out(&page));
+        tell!("relais: {} more not shown; see `relais alerts list --help` for filters", left_out(&page));
     }
     if printer.format != Format::Table || page.undelivered.is_empty() {
         return Ok(());

@@ -68,7 +68,7 @@ impl LoadClients {
                 (Some(id), None) => self.acknowledged.borrow_mut().push(id),
                 (_, problem) => {
                     let problem = problem.unwrap_or_default();
-                    return Err(Failure::Local(format!("a job of a batch was refused: {problem}")));
+                    return Err(Failure::Local(format!("a job in a batch was rejected: {problem}")));
                 }
             }
         }
@@ -97,7 +97,7 @@ impl LoadClients {
             if job.state != "succeeded" {
                 let (id, state) = (job.id, job.state);
                 return Err(Failure::Local(format!(
-                    "job {id} is still {state} after 10 s; see the reason with `relais explain {id}`"
+                    "job {id} is still {state} after 10 s; run `relais explain {id}` to see why"
                 )));
             }
             latencies.push(latency);

@@ -25,7 +25,7 @@ pub(super) async fn run(printer: Printer, client: &Client, lost: &[String], yes:
         return Err(Failure::Local(format!("refused: {reason}")));
     }
     let question = format!(
-        "continue without {}, in a new generation? Data stored only on these nodes is unavailable until they return.",
+        "continue without {} and start a new generation? Data stored only on those nodes will be unavailable until they return.",
         lost.join(", ")
     );
     if !yes && !confirmed(&question)? {
@@ -52,7 +52,7 @@ fn print_plan(printer: Printer, plan: &RecoveryPlan) -> Result<(), Failure> {
     }
     table.print()?;
     printer.line(&format!("entries that may not have been committed: {} (they are kept)", plan.uncommitted_entries))?;
-    printer.line(&format!("jobs that ran on the lost nodes, with unknown result: {}", plan.jobs_in_doubt_total))?;
+    printer.line(&format!("jobs that were running on the lost nodes (result unknown): {}", plan.jobs_in_doubt_total))?;
     for job in &plan.jobs_in_doubt {
         printer.line(&format!("  {} attempt {} on {}", job.id, job.attempt, one_line(&job.node)))?;
     }
@@ -66,7 +66,7 @@ fn print_plan(printer: Printer, plan: &RecoveryPlan) -> Result<(), Failure> {
 pub(super) fn confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage(
-            "can't ask for confirmation without a terminal; check the plan, then repeat with --yes".to_owned(),
+            "can't ask for confirmation without a terminal; review the plan, then run the command again with --yes".to_owned(),
         ));
     }
     crate::terminal::write_error(&format!("{question} [y/N] "));
@@ -87,10 +87,10 @@ fn print_result(printer: Printer, response: &Response) -> Result<(), Failure> {
         return printer.line(dispatcher.as_deref().unwrap_or("nobody yet"));
     }
     let Some(dispatcher) = dispatcher else {
-        return printer.line("recovered, but no dispatcher is elected yet; see `relais cluster status`");
+        return printer.line("recovered, but no dispatcher has been elected yet; see `relais cluster status`");
     };
     printer.line(&format!(
-        "recovered; the dispatcher is {dispatcher}, which runs alone for now; add new nodes, or start the other nodes \
-         again: they rejoin by themselves"
+        "recovered; {dispatcher} is the dispatcher and is running alone for now; add new nodes, or restart the others and \
+         they will rejoin automatically"
     ))
 }

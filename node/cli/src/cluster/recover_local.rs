@@ -66,9 +66,9 @@ pub(super) async fn run(printer: Printer, data_dir: &Path, lost: &[String], yes:
     given.map_err(failed)?;
 
     let (done, message) = match &journal {
-        DamagedJournal::Readable { .. } => ("restored", "the journal is restored; start the node"),
+        DamagedJournal::Readable { .. } => ("restored", "the journal was restored; start the node"),
         DamagedJournal::Unreadable(_) => {
-            ("begun_anew", "start the node: it starts a new cluster and prints the command with which other nodes join")
+            ("begun_anew", "start the node; it will create a new cluster and print the join command for other nodes")
         }
     };
     match printer.format {
@@ -99,15 +99,15 @@ async fn read(locked: &LockedDataDir, journal: &Path) -> Result<(Report, u64), I
 fn check_others_are_lost(node: &NodeFile, lost: &[String]) -> Result<(), Failure> {
     let peers: Vec<&str> = node.peers.iter().map(|peer| peer.name.as_str()).collect();
     if let Some(name) = lost.iter().find(|name| !peers.contains(&name.as_str())) {
-        return Err(Failure::Usage(format!("unknown node `{name}`; this node knows: {}", peers.join(", "))));
+        return Err(Failure::Usage(format!("unknown node `{name}`; known nodes: {}", peers.join(", "))));
     }
     let others: Vec<&str> = peers.iter().copied().filter(|name| !lost.iter().any(|lost| lost == name)).collect();
     if others.is_empty() {
         return Ok(());
     }
     Err(failed(format!(
-        "refused: {} may have a copy of the journal; start both nodes, and this one gets the copy by itself; if the \
-         others are lost for good, name all of them: --lost {}",
+        "refused: {} may have a copy of the journal; start the nodes, and this one will fetch the copy automatically; if the \
+         others are permanently lost, list them all: --lost {}",
         others.join(" and "),
         peers.join(",")
     )))
@@ -121,10 +121,10 @@ async fn check_journal_is_empty(locked: &LockedDataDir) -> Result<(), Failure> {
     }
     match read(locked, &current).await {
         Ok((report, _)) if report.entries == 0 && report.checkpoint.is_none() => Ok(()),
-        Ok(_) => Err(failed("refused: the journal of this node is intact, so nothing needs recovery; start the node")),
+        Ok(_) => Err(failed("refused: this node's journal is intact, so there is nothing to recover; start the node")),
         Err(InspectError::Damaged(reason)) => Err(failed(format!(
-            "refused: the journal is damaged ({reason}), but was not moved aside yet; start the node, which does that, \
-             then stop it and run this command again"
+            "refused: the journal is damaged ({reason}), but hasn't been moved aside yet; start the node so that it moves \
+             the journal, then stop it and run this command again"
         ))),
         Err(error) => Err(failed(error)),
     }
@@ -153,7 +153,7 @@ fn print_plan(printer: Printer, damaged_dir: &Path, journal: &DamagedJournal, lo
     }
     table.wrapped_row([
         "lost nodes",
-        &if lost.is_empty() { "none: this node knows no others".to_owned() } else { lost.join(", ") },
+        &if lost.is_empty() { "none (this node has no known peers)".to_owned() } else { lost.join(", ") },
     ]);
     table.print()
 }

@@ -29,8 +29,7 @@ pub(super) async fn run(printer: Printer, client: &Client, no_wait: bool) -> Res
     let text = match &certificates.rotation {
         Some(rotation) => describe(rotation),
         None => format!(
-            "all nodes use the new certificate authority, which is valid until {}; join tokens from before are out of \
-             date",
+            "all nodes now use the new CA, which is valid until {}; existing join tokens no longer work",
             certificates.authority.expires_at
         ),
     };
@@ -40,8 +39,8 @@ pub(super) async fn run(printer: Printer, client: &Client, no_wait: bool) -> Res
 /// Describes the current step, and what it waits for.
 pub(crate) fn describe(rotation: &types::AuthorityRotation) -> String {
     let step = match rotation.step.as_str() {
-        "distribute" => "the nodes learn to trust the new certificate authority",
-        _ => "the nodes get certificates of the new authority",
+        "distribute" => "distributing the new CA to the nodes",
+        _ => "issuing node certificates from the new CA",
     };
     match rotation.waiting_for.as_slice() {
         [] => step.to_owned(),

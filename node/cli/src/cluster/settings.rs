@@ -48,16 +48,16 @@ fn merge_patch(given: &[String]) -> Result<Map<String, Value>, Failure> {
     let mut patch = Map::new();
     for text in given {
         let (key, value) = text.split_once('=').ok_or_else(|| {
-            Failure::Usage(format!("`{text}` is not KEY=VALUE; `relais cluster settings` lists the settings"))
+            Failure::Usage(format!("`{text}` is not KEY=VALUE; run `relais cluster settings` to list the settings"))
         })?;
         let key = key.trim();
         // The value is checked by the node, which may have another version.
         if Settings::default().text(key).is_none() {
             let known = Settings::KEYS.join(", ");
-            return Err(Failure::Usage(format!("unknown setting `{key}`; the settings are {known}")));
+            return Err(Failure::Usage(format!("unknown setting `{key}`; valid settings are {known}")));
         }
         if patch.insert(key.to_owned(), Value::from(value)).is_some() {
-            return Err(Failure::Usage(format!("`{key}` is given twice; give it once")));
+            return Err(Failure::Usage(format!("`{key}` is specified twice; remove one")));
         }
     }
     Ok(patch)
@@ -93,39 +93,39 @@ fn description(key: &str) -> &'static str {
     match key {
         "name" => "the name of the cluster",
         "takeover" => "when the remaining node of a pair takes over: available, off, tiebreak:HOST:PORT, fence:COMMAND",
-        "takeover_after" => "how long the other node must be unreachable before that",
-        "lease" => "how long jobs continue without contact to the dispatcher",
-        "pair_lease" => "the same for a cluster of two nodes",
+        "takeover_after" => "how long the other node must be unreachable before a takeover",
+        "lease" => "how long jobs keep running without contact with the dispatcher",
+        "pair_lease" => "the same as `lease`, for a two-node cluster",
         "reassign_after" => "how long a node can be silent before its jobs are reassigned",
-        "max_lease" => "how long a job can stay paused, and the longest wait for a long job",
-        "retry_elsewhere" => "the longest that a retry waits for a node on which its job has not failed",
+        "max_lease" => "how long a job can stay paused, and the maximum wait before a long job is reassigned",
+        "retry_elsewhere" => "how long a retry can wait for a node where the job hasn't already failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "ephemeral_timeout" => "how long an ephemeral node must be lost before it is removed",
-        "priority_aging" => "how long a job can be overtaken, for each point of priority below 100",
-        "retention" => "how long ended jobs and their output are kept",
-        "retention_count" => "the maximum number of ended jobs to keep",
-        "retention_runs" => "the last runs of each schedule and workflow that stay beyond those limits",
-        "summary_retention" => "how long those runs and the summaries of all runs are kept",
-        "summary_retention_count" => "the maximum number of summaries of runs",
+        "priority_aging" => "how long a job can be overtaken by newer jobs, per priority point below 100",
+        "retention" => "how long finished jobs and their output are kept",
+        "retention_count" => "the maximum number of finished jobs to keep",
+        "retention_runs" => "how many recent runs of each schedule and workflow are kept despite the retention limits",
+        "summary_retention" => "how long run summaries and the runs covered by `retention_runs` are kept",
+        "summary_retention_count" => "the maximum number of run summaries to keep",
         "plain_http" => "whether other machines may use unencrypted HTTP: allow, refuse",
         "idempotency_retention" => "how long a new idempotency key prevents a duplicate",
-        "audit_retention" => "how long `relais audit` shows who changed what",
-        "audit_retention_count" => "the maximum number of entries of `relais audit`",
-        "backup_folder" => "the folder for scheduled backups, or none",
+        "audit_retention" => "how long audit entries are kept",
+        "audit_retention_count" => "the maximum number of audit entries to keep",
+        "backup_folder" => "the directory for scheduled backups, or none",
         "backup_every" => "the interval between scheduled backups",
         "backup_keep" => "the number of scheduled backups to keep",
-        "backup_passphrase_file" => "the file on each voter with the passphrase for scheduled backups",
-        "output_copies" => "number of nodes that keep the output of an ended job: 1 to 5",
-        "alert_to" => "the channels for the trouble of the cluster, and of work that names none",
-        "alert_late" => "when work without a rule of its own is late, or none",
-        "heartbeat_url" => "the URL that is called each minute, for a monitor outside, or none",
-        "isolation" => "whether the queues of limited tokens run only on isolated nodes: optional, required",
-        "service_slots" => "the most slots for the services of each queue without a limit of its own, or none",
-        "keep_in" => "where workflows keep files beyond 16 MiB: CONNECTION, CONNECTION:PATH, or none",
-        "page_url" => "the address of the web page for the links in alerts, or none",
-        "resources" => "the counted resources that all nodes share",
-        "paused" => "whether the cluster starts no job, fires no schedule and sends nothing",
+        "backup_passphrase_file" => "the file on each voter that contains the passphrase for scheduled backups",
+        "output_copies" => "number of nodes that keep a finished job's output: 1 to 5",
+        "alert_to" => "the channels for cluster alerts, and the default for all other alerts",
+        "alert_late" => "the default delay before work counts as late, or none",
+        "heartbeat_url" => "a URL to call every minute, for external monitoring, or none",
+        "isolation" => "whether queues used by restricted tokens run only on isolated nodes: optional, required",
+        "service_slots" => "the default limit on slots used by each queue's services, or none",
+        "keep_in" => "where workflows store artifacts larger than 16 MiB: CONNECTION, CONNECTION:PATH, or none",
+        "page_url" => "the web UI's address, used for links in alerts, or none",
+        "resources" => "the counted resources shared by all nodes",
+        "paused" => "whether the cluster is paused: no jobs start, no schedules fire and nothing is sent",
         "drill" => "whether `relais drill` may inject faults into this cluster",
         _ => "",
     }

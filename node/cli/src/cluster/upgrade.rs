@@ -16,31 +16,31 @@ use relais_protocol::time::parse_duration_ms;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Replace the program of all nodes, one after the other
+/// Upgrade the binary on every node, one node at a time
 #[derive(clap::Args)]
 #[command(after_help = "\
-Each node finishes its jobs, gets the new program in place of its own, and starts again in the same
-process. The old program stays beside it as NAME.previous. The command stops at the first node that
-is not well. Run it again to continue, or with the old program to go back.
+Each node finishes its jobs, has its binary replaced, and restarts in the same process. The old
+binary is kept next to the new one as NAME.previous. The command stops at the first unhealthy node.
+Run it again to continue, or run it with the old binary to roll back.
 
-The cluster can go back until the upgrade is finished. That happens when all nodes have run the new
-version for an hour, or with --finish. New features wait until then.
+You can roll back until the upgrade is finished, which happens once all nodes have run the new
+version for an hour, or when you pass --finish. New features are disabled until then.
 
 Examples:
   relais cluster upgrade --binary ./relais
   relais cluster upgrade --binary ./relais --ssh 'ssh root@{node}'
   relais cluster upgrade --finish")]
 pub(super) struct Upgrade {
-    /// The new program
+    /// The new binary
     #[arg(long, value_name = "FILE", required_unless_present = "finish")]
     binary: Option<PathBuf>,
-    /// The command that reaches the machine of a node; {node} is its name [default: all nodes run here]
+    /// The command for connecting to a node's machine; {node} is replaced with the node's name [default: all nodes are local]
     #[arg(long, value_name = "COMMAND", requires = "binary")]
     ssh: Option<String>,
-    /// How long a node may take to stop, and to be well again
+    /// How long to wait for a node to stop, and for it to become healthy again
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration_ms)]
     node_timeout: u64,
-    /// Use the features of the new version now; the cluster can't go back afterwards
+    /// Enable the new version's features now; you can't roll back afterwards
     #[arg(long)]
     finish: bool,
 }
@@ -73,15 +73,15 @@ impl Upgrade {
         for (node, machine) in nodes.iter().zip(machines) {
             health::check_all(client, &nodes).await?;
             let Some(version) = machine.copy(binary).await? else {
-                tell(format!("{} runs this program already", node.name))?;
+                tell(format!("{} is already running this binary", node.name))?;
                 continue;
             };
             let replaced = self.replace(printer, client, node, &machine, &version).await;
             machine.clean_up().await;
             replaced?;
-            tell(format!("{} runs version {version}", node.name))?;
+            tell(format!("{} is now running version {version}", node.name))?;
         }
-        absent.iter().try_for_each(|node| tell(format!("{} does not run; replace its program by hand", node.name)))
+        absent.iter().try_for_each(|node| tell(format!("{} isn't running; replace its binary manually", node.name)))
     }
 
     /// Restarts a node with the program that was copied to its machine.
@@ -107,8 +107,8 @@ impl Upgrade {
         };
         restarted.await.map_err(|failure| {
             Failure::Local(format!(
-                "the upgrade stopped at {name}: {failure}. See its log; a program that was replaced is kept as {}.previous. \
-                 When the node is well, run `relais node undrain {name}` and this command again",
+                "the upgrade stopped at {name}: {failure}. Check the node's log; if its binary was replaced, the old one is \
+                 at {}.previous. Once the node is healthy, run `relais node undrain {name}`, then run this command again",
                 machine.program()
             ))
         })?;
@@ -126,8 +126,8 @@ async fn check_running_versions(client: &Client) -> Result<(), Failure> {
     nodes.iter().find(is_old).map_or(Ok(()), |node| {
         let version = &node.version;
         Err(Failure::Local(format!(
-            "{} runs version {version}, which can't work in one cluster with this version; stop all nodes and start them with \
-             the new program, or first upgrade with the program of version {}",
+            "{} is running version {version}, which can't share a cluster with this version; stop all nodes and restart them \
+             with the new binary, or upgrade to version {} first",
             node.name,
             version_of(OLDEST_PEER_RULES)
         )))
@@ -138,12 +138,12 @@ async fn check_running_versions(client: &Client) -> Result<(), Failure> {
 async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
     match client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade {
         upgrade if rules_of(version) < rules_of(&upgrade.oldest_version) => Err(Failure::Local(format!(
-            "the cluster can't go back to version {version}, because it has data of a newer one; use {} or later",
+            "the cluster can't roll back to version {version}, because it contains data from a newer version; use {} or later",
             upgrade.oldest_version
         ))),
         upgrade if rules_of(version) > rules_of(&upgrade.oldest_version) + 1 => Err(Failure::Local(format!(
-            "the upgrade from version {} is not finished; remove the nodes that still have that version, and run `relais \
-             cluster upgrade --finish`. Or stop all nodes and start them with the new program",
+            "the upgrade from version {} is not finished; remove the nodes that are still on that version, then run `relais \
+             cluster upgrade --finish`. Alternatively, stop all nodes and restart them with the new binary",
             upgrade.oldest_version
         ))),
         _ => Ok(()),
@@ -157,9 +157,9 @@ pub(super) fn describe(upgrade: &types::Upgrade) -> String {
     }
     let when = upgrade.finishes_at.as_ref().map(|at| format!("at {}", utc_time(at)));
     format!(
-        "not finished: the cluster can go back to {}, and new features wait. It finishes {}, or with `relais cluster \
-         upgrade --finish`",
+        "not finished: you can still roll back to {}, and new features are disabled. It finishes automatically {}, or you \
+         can run `relais cluster upgrade --finish`",
         upgrade.oldest_version,
-        when.as_deref().unwrap_or("when all nodes have run the new version for an hour")
+        when.as_deref().unwrap_or("once all nodes have run the new version for an hour")
     )
 }

@@ -14,7 +14,7 @@ fn bytes(shards: &[Value], pointer: &str) -> String {
 
 pub(super) fn progress(shards: &[Value]) -> String {
     if shards.is_empty() {
-        return "waiting; `relais explain last` says why".to_owned();
+        return "waiting; run `relais explain last` to see why".to_owned();
     }
     let left = shards.iter().filter_map(|shard| shard["seconds_left"].as_u64()).max();
     let left =
@@ -55,7 +55,7 @@ pub(super) fn has_files(shards: &[Value]) -> bool {
 
 pub(super) fn result(shards: &[Value]) -> String {
     let is_dry = shards.iter().any(|shard| shard["dry_run"] == true);
-    let mut text = if is_dry { "; a dry run, nothing was changed".to_owned() } else { String::new() };
+    let mut text = if is_dry { "; dry run, nothing was changed".to_owned() } else { String::new() };
     if has_files(shards) {
         text += &format!("; files: {} copied ({})", sum(shards, "/files/copied"), bytes(shards, "/bytes"));
     }

@@ -5,61 +5,62 @@ use serde_json::{Value, json};
 #[derive(clap::Args)]
 #[command(next_help_heading = "Tables")]
 pub(super) struct TableOptions {
-    /// Export this table of the source
+    /// Export this table from the source
     #[arg(long, value_name = "NAME", group = "export")]
     table: Option<String>,
-    /// Export the rows of this query
+    /// Export the results of this query
     #[arg(long, value_name = "SQL", group = "export")]
     query: Option<String>,
-    /// Load the rows into this table of the target
+    /// Load the rows into this target table
     #[arg(long, value_name = "TABLE")]
     into: Option<String>,
-    /// Create that table if it is missing
+    /// Create the target table if it doesn't exist
     #[arg(long, requires = "into")]
     create: bool,
-    /// Delete the rows of the table, in the transaction of the load
+    /// Delete the table's existing rows in the same transaction as the load
     #[arg(long, requires = "into")]
     replace: bool,
-    /// Update the rows that have the same values in these columns, and insert the others
+    /// Update rows that match on these columns, and insert the rest
     #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "into", conflicts_with = "replace")]
     upsert: Vec<String>,
-    /// Load a column of the source into one with another name. Can be repeated
+    /// Load a source column into a column with a different name. Can be repeated
     #[arg(long, value_name = "OLD=NEW", requires = "into", value_parser = renaming)]
     rename_column: Vec<(String, String)>,
-    /// Leave out this column of the source. Can be repeated
+    /// Skip this source column. Can be repeated
     #[arg(long, value_name = "NAME", requires = "into")]
     skip_column: Vec<String>,
-    /// csv, ndjson, parquet or xlsx, or a setting like `sheet=Prices`. Can be repeated [default: by the extension]
+    /// The file format (csv, ndjson, parquet or xlsx), or a format option such as `sheet=Prices`. Can be repeated [default: based
+    /// on the file extension]
     #[arg(long, value_name = "TYPE|FIELD=VALUE")]
     format: Vec<String>,
-    /// Read ranges of this column in parallel
+    /// Split the export into ranges of this column, and read them in parallel
     #[arg(long, value_name = "COLUMN", requires = "export")]
     split: Option<String>,
     /// The number of ranges [default: 4]
     #[arg(long, value_name = "NUMBER", requires = "split")]
     parts: Option<u32>,
-    /// Only rows in which this column is higher than in the last copy of the schedule or the cursor
+    /// Copy only rows where this column is greater than the last value that the schedule or cursor copied
     #[arg(long, value_name = "COLUMN", requires = "export")]
     since_column: Option<String>,
-    /// The value of that column after which the first run begins
+    /// On the first run, start after this value of --since-column
     #[arg(long, value_name = "VALUE", requires = "since_column")]
     after: Option<String>,
-    /// Begin this far below the cursor, for rows that commit late: a time like 10m, or a number
+    /// Start this far before the cursor, to catch rows that commit late: a duration such as 10m, or a number
     #[arg(long, value_name = "AMOUNT", requires = "since_column")]
     lookback: Option<String>,
-    /// Put the rows that can't be copied into this folder, in the store of the files or else on the node
+    /// Write rows that can't be copied to this directory, on the files' connection if there is one, otherwise on the node
     #[arg(long, value_name = "PATH")]
     bad_rows: Option<String>,
     /// Fail if there are more bad rows than this
     #[arg(long, value_name = "NUMBER", requires = "bad_rows")]
     max_bad_rows: Option<u32>,
-    /// Write the types that Parquet lacks as text, and let a table round values
+    /// Write types that Parquet doesn't support as text, and allow the target table to round values
     #[arg(long)]
     allow_inexact: bool,
 }
 
 fn renaming(text: &str) -> Result<(String, String), &'static str> {
-    let (old, new) = text.rsplit_once('=').ok_or("write the name in the files, =, and the name in the table")?;
+    let (old, new) = text.rsplit_once('=').ok_or("use OLD=NEW, where OLD is the source column and NEW is the target column")?;
     Ok((old.to_owned(), new.to_owned()))
 }
 

@@ -65,7 +65,7 @@ impl Demo {
 
         Ok(format!(
             "\nThe demo is running. Its files are in {folder}.\n  \
-             payments   fails on a bad line of a file. Open its alert, and see book.sh for the fix\n  \
+             payments   fails on a bad line in a file. Open its alert, and see book.sh for the fix\n  \
              prices     waits for your approval\n  \
              orders     has a week of runs, with SQL rows, CSV files and a chart\n  \
              stock      starts a child run for each shop"
@@ -82,7 +82,7 @@ impl Demo {
 
         let said = one_line(String::from_utf8_lossy(&output.stderr).trim());
         Err(Failure::Local(format!(
-            "the demo is not complete, because `relais {}` has failed: {said}",
+            "demo setup is incomplete because `relais {}` failed: {said}",
             words.join(" ")
         )))
     }

@@ -56,8 +56,8 @@ impl Plan {
         for (flag, address) in [("--http", http), ("--listen", quic)] {
             if !address.ip().is_loopback() || address.port() == 0 {
                 return Err(Failure::Usage(format!(
-                    "{flag} {address} is not a loopback address with a port; `relais dev` only serves this machine, \
-                     use `relais start` to serve others"
+                    "{flag} {address} is not a loopback address with a port; `relais dev` only accepts local connections, so \
+                     use `relais start` for remote access"
                 )));
             }
         }
@@ -117,7 +117,7 @@ fn node_folder(folder: &Path, n: u16) -> PathBuf {
 
 fn nth_address(first: SocketAddr, n: u16, flag: &str) -> Result<SocketAddr, Failure> {
     let port = first.port().checked_add(n - 1).ok_or_else(|| {
-        Failure::Usage(format!("{flag} {first} leaves no port for n{n}, since 65535 is the last; choose a lower port"))
+        Failure::Usage(format!("{flag} {first} leaves no port for n{n}, because the highest port is 65535; choose a lower port"))
     })?;
     Ok(SocketAddr::new(first.ip(), port))
 }

@@ -170,12 +170,12 @@ impl Exit {
     /// Describes the exit: `ended with exit code 1`.
     pub(super) fn describe(&self) -> String {
         match (self.status.code(), self.status.signal()) {
-            (Some(code), _) => format!("ended with exit code {code}"),
+            (Some(code), _) => format!("exited with code {code}"),
             (None, Some(number)) => match Signal::try_from(number) {
                 Ok(signal) => format!("was killed by signal {number} ({signal})"),
                 Err(_) => format!("was killed by signal {number}"),
             },
-            (None, None) => "ended".to_owned(),
+            (None, None) => "exited".to_owned(),
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) async fn join_token(options: ClientOptions, needed: bool) -> Result<O
     match (token.join, token.token) {
         (Some(address), Some(secret)) => Ok(Some(JoinToken { address, secret })),
         _ => {
-            Err(Failure::Local("the first node returned no join token; check that its version is this one".to_owned()))
+            Err(Failure::Local("the first node didn't return a join token; check that its version matches".to_owned()))
         }
     }
 }
@@ -58,7 +58,7 @@ pub(super) async fn join_token(options: ClientOptions, needed: bool) -> Result<O
 pub(super) async fn until_complete(options: ClientOptions, count: usize) -> Result<StartedCluster, Failure> {
     match poll(options, count).await {
         Err(failure) if failure.exit_code() == EXIT_DENIED => {
-            let summary = "The nodes run. They require an API token: set RELAIS_TOKEN, then see `relais nodes`.";
+            let summary = "The nodes are running, but require an API token. Set RELAIS_TOKEN, then run `relais nodes`.";
             Ok(StartedCluster { summary: summary.to_owned(), nodes: Vec::new() })
         }
         result => result,
@@ -81,7 +81,7 @@ async fn poll(options: ClientOptions, count: usize) -> Result<StartedCluster, Fa
     let nodes = client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?;
     let summary = match problem {
         None => format!("The cluster is {}: {count} of {count} nodes on this machine.", cluster.status),
-        Some(problem) => format!("The cluster is not complete after {} s: {problem}.", TIMEOUT.as_secs()),
+        Some(problem) => format!("The cluster is still not ready after {} s: {problem}.", TIMEOUT.as_secs()),
     };
     Ok(StartedCluster { summary: one_line(&summary), nodes })
 }
@@ -96,13 +96,13 @@ async fn find_problem(clients: &[Client], count: usize) -> Result<Option<String>
             Err(relais_client::Error::Refused(problem)) if [401, 403].contains(&problem.status) => {
                 return Err(Failure::Refused(problem));
             }
-            Err(_) => return Ok(Some(format!("{name} does not respond"))),
+            Err(_) => return Ok(Some(format!("{name} isn't responding"))),
         };
         if let Some(problem) = cluster_problem(&cluster, count) {
             return Ok(Some(format!("{name} reports: {problem}")));
         }
         if dispatcher.is_some() && dispatcher != cluster.dispatcher {
-            return Ok(Some(format!("{name} reports another dispatcher than the other nodes")));
+            return Ok(Some(format!("{name} reports a different dispatcher from the other nodes")));
         }
         dispatcher = cluster.dispatcher;
     }

@@ -116,7 +116,7 @@ impl Supervisor {
         let command = self.command(index);
         let prefix = line_prefix(self.printer, index, &self.plan.nodes[index].name);
         let process = NodeProcess::start(command, index, &prefix, self.exit_sender.clone()).map_err(|error| {
-            Failure::Local(format!("can't start {}: {error}; check that the program exists", self.program.display()))
+            Failure::Local(format!("can't start {}: {error}; check that the binary exists", self.program.display()))
         })?;
         let node = &mut self.nodes[index];
         node.process = Some(process);
@@ -191,25 +191,23 @@ impl Supervisor {
         let description = format!("{name} (pid {}) {}", exit.pid, exit.describe());
         let code = exit.status.code();
         if let (Some(code), false) = (code, self.started) {
-            let reason = exit.last_lines.last().map_or("it printed no reason", String::as_str);
+            let reason = exit.last_lines.last().map_or("no error was logged", String::as_str);
             return Err(Failure::Local(format!(
-                "{name} ended with exit code {code} before the cluster had started: {reason}; correct this and try \
-                 again"
+                "{name} exited with code {code} before the cluster started: {reason}; fix this and try again"
             )));
         }
         if code == Some(0) {
-            tell!("dev: {description}; it was told to stop, so it is not restarted");
+            tell!("dev: {description}; it was asked to stop, so it won't be restarted");
         } else if code == Some(i32::from(EXIT_REMOVED)) {
-            tell!("dev: {description}; it was removed from the cluster, so it is not restarted");
+            tell!("dev: {description}; it was removed from the cluster, so it won't be restarted");
         } else if node.immediate_failures >= MAX_IMMEDIATE_FAILURES {
             tell!(
-                "dev: {description}; it failed {MAX_IMMEDIATE_FAILURES} times in a row, so it is not restarted; its \
-                 last lines:"
+                "dev: {description}; it failed {MAX_IMMEDIATE_FAILURES} times in a row, so it won't be restarted; last output:"
             );
             print_last_lines(exit);
         } else {
-            let last_lines = if exit.last_lines.is_empty() { "" } else { "; its last lines:" };
-            tell!("dev: {description}; it is restarted in {} s{last_lines}", RESTART_DELAY.as_secs());
+            let last_lines = if exit.last_lines.is_empty() { "" } else { "; last output:" };
+            tell!("dev: {description}; restarting it in {} s{last_lines}", RESTART_DELAY.as_secs());
             print_last_lines(exit);
             node.restart_at = Some(Instant::now() + RESTART_DELAY);
         }

@@ -34,12 +34,12 @@ fn warning(alert: &Alert) -> Finding {
     let subject = subject_of(alert);
     let mut detail = headline(alert);
     if alert.channels.is_empty() {
-        detail += ", and no channel hears of it";
+        detail += ", and no channel is notified";
     }
 
     if alert.group_total > 1 {
         let next = format!("see `relais alerts list --{subject}`");
-        return Finding::warning(subject, format!("{} open alerts, such as: {detail}", alert.group_total), next);
+        return Finding::warning(subject, format!("{} open alerts, including: {detail}", alert.group_total), next);
     }
     Finding::warning(subject, detail, format!("see `relais alerts show {}`", alert.id))
 }
@@ -53,8 +53,8 @@ pub(super) async fn check_heartbeat(client: &Client) -> Option<Finding> {
         Ok(settings) if settings["heartbeat_url"].as_str().is_some_and(|url| url != "none") => None,
         Ok(_) => Some(Finding::warning(
             "heartbeat",
-            "while the whole cluster is down, no channel hears of it",
-            "let a monitor outside expect a call each minute: `relais cluster set heartbeat_url=URL`",
+            "if the whole cluster goes down, nobody will be notified",
+            "set up an external monitor that expects a request every minute, then run `relais cluster set heartbeat_url=URL`",
         )),
     }
 }

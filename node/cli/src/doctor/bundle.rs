@@ -42,7 +42,7 @@ pub(super) async fn write(file: &Path, findings: Vec<Value>, options: &ClientOpt
     bundle.extend(own.map(|(name, part)| (name.to_owned(), part)));
     let created = std::fs::File::options().write(true).create_new(true).mode(0o600).open(file);
     created.and_then(|mut out| writeln!(out, "{:#}", Value::Object(bundle))).map_err(|error| {
-        Failure::Local(format!("can't create {}: {error}; give --bundle the name of a new file", file.display()))
+        Failure::Local(format!("can't create {}: {error}; --bundle requires the name of a new file", file.display()))
     })
 }
 
@@ -53,7 +53,8 @@ async fn log() -> Value {
         Ok(output) if !output.stdout.is_empty() => lines(&output.stdout),
         _ => {
             tell!(
-                "relais: the bundle has no log, because `journalctl -u relais` shows none; add the node's log yourself"
+                "relais: the bundle doesn't include a log, because `journalctl -u relais` returned nothing; attach the \
+                 node's log manually"
             );
             Value::Null
         }

@@ -39,15 +39,15 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
         findings.push(check_address(address, version.map_err(Failure::from)));
     }
     if responding == 0 {
-        findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "no node responds", ""));
+        findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "no node is responding", ""));
         return Ok(findings);
     }
 
     let client = options.client_without_warning()?;
     let of_cluster = check_cluster(options, &client, data_dir).await?;
     if client.has_seen_outdated() {
-        let detail = "is old, because the node reaches no dispatcher";
-        findings.push(Finding::bad("data", detail, "`relais cluster status` shows the reason"));
+        let detail = "is stale, because the node can't reach a dispatcher";
+        findings.push(Finding::bad("data", detail, "see `relais cluster status` for the reason"));
         findings.extend(of_cluster.into_iter().map(Finding::unconfirmed));
     } else {
         findings.extend(of_cluster);
@@ -70,8 +70,8 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
             cluster.warnings
         }
         Err(failure) => {
-            findings.push(Finding::bad("cluster", failure.to_string(), "fix this first: the other checks need it"));
-            findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "the status of the cluster can't be read", ""));
+            findings.push(Finding::bad("cluster", failure.to_string(), "fix this first, because the other checks depend on it"));
+            findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "can't read the cluster's status", ""));
             return Ok(findings);
         }
     };
@@ -97,7 +97,7 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
             if has_sign_on && has_no_token {
                 findings.push(Finding::warning(
                     "tokens",
-                    "there is no admin token for a time when the provider of sign-on is down",
+                    "there is no admin token to fall back on if the single sign-on provider goes down",
                     "create one with `relais token create --role admin`",
                 ));
             } else {
@@ -119,7 +119,7 @@ fn check_address(address: &Address, response: Result<Response, Failure>) -> Find
         Ok(response) if response.status == 401 || response.status == 403 => Finding::bad(
             subject,
             "requires an API token",
-            "set one in RELAIS_TOKEN; create it on a node with `relais token create --role read`",
+            "create one on a node with `relais token create --role read`, and put it in RELAIS_TOKEN",
         ),
         Ok(response) if response.status == 503 => {
             let problem = response.json::<types::Problem>().unwrap_or_default();
@@ -132,7 +132,7 @@ fn check_address(address: &Address, response: Result<Response, Failure>) -> Find
         ),
         Ok(_) => Finding::good(subject, "responds"),
         Err(failure) => {
-            Finding::bad(subject, failure.to_string(), "check that the node runs and that the address is right")
+            Finding::bad(subject, failure.to_string(), "check that the node is running and that the address is correct")
         }
     }
 }
@@ -154,7 +154,7 @@ async fn check_rows<T: DeserializeOwned>(
     };
     match rows {
         Ok((rows, now)) => check(&rows, now),
-        Err(failure) => vec![Finding::bad(key, failure.to_string(), "try again when the cluster runs")],
+        Err(failure) => vec![Finding::bad(key, failure.to_string(), "try again once the cluster is running")],
     }
 }
 
@@ -166,27 +166,27 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
         "running (limited)" => Finding::warning(
             "cluster",
             detail,
-            "start the missing nodes, and mend the unfit ones; `relais nodes` lists them",
+            "start the missing nodes and fix the unhealthy ones; see `relais nodes`",
         ),
         _ => {
-            Finding::bad("cluster", detail, "start nodes until a majority of the voters is online; see `relais nodes`")
+            Finding::bad("cluster", detail, "start nodes until a majority of the voters are online; see `relais nodes`")
         }
     };
     let survives = cluster.survives.clone();
     let availability = if cluster.high_availability && !cluster.on_one_machine {
         Finding::good("high availability", survives)
     } else {
-        Finding::warning("high availability", survives, "run three nodes on three machines that can dial each other")
+        Finding::warning("high availability", survives, "run three nodes on three separate machines that can connect to each other")
     };
     let dispatcher = match &cluster.dispatcher {
         Some(name) => Finding::good("dispatcher", format!("{name}, epoch {}", cluster.epoch)),
-        None => Finding::bad("dispatcher", "none", "`relais cluster status` shows the reason"),
+        None => Finding::bad("dispatcher", "none", "see `relais cluster status` for the reason"),
     };
     let pair = (cluster.mode == "pair").then(|| {
         Finding::warning(
             "voters",
-            "only two nodes vote: if the network between them fails, both may continue, and a job can run twice",
-            "add a third node, or a small one that only votes: `relais start --witness --join …`",
+            "there are only two voters: if the network between them fails, both may keep going and a job can run twice",
+            "add a third node, or a lightweight witness that only votes: `relais start --witness --join …`",
         )
     });
     let warnings = cluster.warnings.iter().map(|warning| Finding::warning("cluster", warning.clone(), ""));
@@ -197,7 +197,7 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
 fn check_backups(backups: &types::ScheduledBackups, now: Option<UnixMs>) -> Option<Finding> {
     let last = relative_time(backups.last_at.as_deref(), now);
     (backups.enabled && !backups.overdue)
-        .then(|| Finding::good("backups", format!("the last scheduled one was written {last}")))
+        .then(|| Finding::good("backups", format!("the last scheduled backup was written {last}")))
 }
 
 fn check_queues(queues: &[types::Queue], _: Option<UnixMs>) -> Vec<Finding> {
@@ -207,16 +207,16 @@ fn check_queues(queues: &[types::Queue], _: Option<UnixMs>) -> Vec<Finding> {
         let oldest = queue.oldest_age_ms.unwrap_or(0);
         let waiting = format!("{} waiting, the oldest for {}", jobs_are(queue.queued), format_ms(oldest, false));
         if let Some(stuck) = &queue.unschedulable {
-            let detail = format!("{} waiting in vain: {}", jobs_are(stuck.jobs), stuck.reason);
+            let detail = format!("{} waiting with no node to run on: {}", jobs_are(stuck.jobs), stuck.reason);
             let list = format!("relais jobs --queue {} --state queued", queue.name);
-            let next = format!("start a node that has what they need, or cancel them; `{list}` lists the waiting jobs");
+            let next = format!("start a node that meets their requirements, or cancel them; list the waiting jobs with `{list}`");
             findings.push(Finding::warning(&subject, detail, next));
         }
         if queue.paused {
             let next = format!("resume it with `relais queues resume {}`", queue.name);
             findings.push(Finding::warning(subject, format!("paused, and {waiting}"), next));
         } else if oldest > LONG_WAIT_MS && queue.unschedulable.as_ref().is_none_or(|stuck| stuck.jobs < queue.queued) {
-            findings.push(Finding::warning(subject, waiting, "`relais explain ID` shows why a job waits"));
+            findings.push(Finding::warning(subject, waiting, "run `relais explain ID` to see why a job is waiting"));
         }
     }
     if findings.is_empty() {
@@ -239,9 +239,9 @@ fn check_failovers(failovers: &[types::Failover], now: Option<UnixMs>) -> Vec<Fi
     });
     let causes: Vec<&str> = recent.map(|failover| failover.cause.as_str()).collect();
     let unplanned = causes.iter().filter(|cause| !PLANNED_CAUSES.contains(cause)).count();
-    let detail = format!("{} in the last day", causes.len());
+    let detail = format!("{} in the last 24 hours", causes.len());
     let level = if unplanned >= MANY_FAILOVERS { Level::Warning } else { Level::Good };
-    let next = if level == Level::Good { "" } else { "`relais cluster failovers` shows the causes" };
+    let next = if level == Level::Good { "" } else { "see `relais cluster failovers` for the causes" };
     vec![Finding { level, subject: "failovers".to_owned(), detail, next: next.to_owned() }]
 }
 

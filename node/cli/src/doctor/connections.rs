@@ -21,8 +21,8 @@ pub(super) async fn check(client: &Client, data_dir: &Path) -> Vec<Finding> {
         (is_local && device(Path::new(path))? == journal).then(|| {
             Finding::warning(
                 format!("connection {name}"),
-                format!("{path} shares a disk with the journal, so copies can slow submits and fill that disk"),
-                "move one of them to another disk, or give the connection a `bandwidth`",
+                format!("{path} is on the same disk as the journal, so copies can slow down job submission and fill the disk"),
+                "move one of them to another disk, or set a `bandwidth` limit on the connection",
             )
         })
     };

@@ -20,8 +20,8 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
     if tokens.iter().all(|token| token.kind == "join") {
         return Finding::good(
             "tokens",
-            "there is no API token: everyone on the nodes' machines may do everything; create one before you put a \
-             proxy in front of a node",
+            "there are no API tokens, so anyone on a node's machine has full access; create one before you put a proxy in \
+             front of a node",
         );
     }
 
@@ -33,7 +33,7 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
         return Finding::warning(
             "tokens",
             "there is no valid admin token for the whole cluster",
-            "create one on the machine of a node: `relais token create --role admin`",
+            "create one on a node's machine with `relais token create --role admin`",
         );
     }
     check_ends_of_tokens(tokens, now)
@@ -48,7 +48,7 @@ pub(super) fn check_ends_of_tokens(tokens: &[types::Token], now: Option<UnixMs>)
     };
     let end = |token: &&types::Token| {
         let (name, at) = (token.name.as_deref().unwrap_or(&token.id), token.expires_at.as_deref());
-        format!("`{name}` ends at {}", at.unwrap_or_default())
+        format!("`{name}` expires at {}", at.unwrap_or_default())
     };
     let ending: Vec<String> = valid.iter().filter(ends_soon).map(end).collect();
     if ending.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn check_ends_of_tokens(tokens: &[types::Token], now: Option<UnixMs>)
     Finding::warning(
         "tokens",
         ending.join(", "),
-        "create new ones with `relais token create --role ROLE`, and give them to the clients before that",
+        "create replacements with `relais token create --role ROLE`, and update your clients before then",
     )
 }
 
@@ -68,8 +68,8 @@ pub(super) fn check_open_nodes(nodes: &[types::Node], _: Option<UnixMs>) -> Vec<
         Some(Finding::warning(
             format!("node {}", node.name),
             format!(
-                "advertises {address}, but the cluster has no API token: through a proxy or with --insecure-http, \
-                 everyone who reaches that address may be able to run commands"
+                "advertises {address}, but the cluster has no API tokens: behind a proxy or with --insecure-http, anyone who \
+                 can reach that address may be able to run commands"
             ),
             "create a token: `relais token create --role admin`",
         ))
@@ -90,7 +90,7 @@ pub(super) fn check_certificates(certificates: &types::Certificates, now: Option
             Finding::warning(
                 format!("node {}", node.name),
                 format!("can't renew its certificate, which expires at {}", end.as_deref().unwrap_or_default()),
-                "its log says why: it must reach a voter, and the clocks must be right",
+                "check the node's log; to renew, it must be able to reach a voter, and the clocks must be correct",
             )
         }));
     }
@@ -100,11 +100,11 @@ pub(super) fn check_certificates(certificates: &types::Certificates, now: Option
         findings.push(Finding::warning("certificates", detail, "replace it with `relais cluster rotate-ca`"));
     }
     if let Some(rotation) = &certificates.rotation {
-        let next = "start the nodes that are off, or remove them; until then, the old authority is trusted, too";
+        let next = "start or remove the offline nodes; until then, the old CA is still trusted";
         findings.push(Finding::warning("certificates", describe_rotation(rotation), next));
     }
     if findings.is_empty() {
-        findings.push(Finding::good("certificates", "valid, and renewed in time"));
+        findings.push(Finding::good("certificates", "valid, and not close to expiry"));
     }
     findings
 }

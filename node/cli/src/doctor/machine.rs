@@ -32,8 +32,8 @@ fn damaged_journal(data_dir: &Path, damaged: &Path) -> Finding {
         "journal",
         format!("a damaged journal was moved aside to {}", damaged.display()),
         format!(
-            "if this node is online again, it got a copy from the cluster, and you can delete that folder; if it still \
-             waits for a copy, stop it and run `relais cluster recover --data-dir {}`",
+            "if this node is back online, it received a copy from the cluster and you can delete that directory; if it is \
+             still waiting for a copy, stop it and run `relais cluster recover --data-dir {}`",
             data_dir.display()
         ),
     )
@@ -44,7 +44,7 @@ fn check_settings() -> Finding {
     match StartConfig::effective_settings(None, environment(), &host.to_string_lossy()) {
         Ok(_) => Finding::good("settings", "the RELAIS_* environment variables are valid"),
         Err(error) => {
-            Finding::bad("settings", error.to_string(), "correct it; `relais config show --origin` shows all settings")
+            Finding::bad("settings", error.to_string(), "fix the setting; `relais config show --origin` shows all settings")
         }
     }
 }
@@ -61,14 +61,14 @@ fn check_open_files(limits: Option<&str>) -> Finding {
         ),
         Some(Ok(limit)) => Finding::good("open files", format!("the limit is {limit}")),
         Some(Err(_)) => Finding::good("open files", "there is no limit"),
-        None => Finding::warning("open files", "the limit can't be read", "check it with `ulimit -n`"),
+        None => Finding::warning("open files", "can't read the limit", "check it with `ulimit -n`"),
     }
 }
 
 fn check_disk(data_dir: &Path) -> Option<Finding> {
     if !data_dir.exists() {
         let why = format!("there is no data directory at {}", data_dir.display());
-        return Some(Finding::skipped("disk and journal", why, "if a node runs on this machine, give its --data-dir"));
+        return Some(Finding::skipped("disk and journal", why, "if a node runs on this machine, pass its --data-dir"));
     }
     let subject = format!("disk of {}", data_dir.display());
     let stat = match statvfs(data_dir) {
@@ -77,7 +77,7 @@ fn check_disk(data_dir: &Path) -> Option<Finding> {
             return Some(Finding::bad(
                 subject,
                 format!("can't read its free space: {error}"),
-                "check that the folder is accessible",
+                "check that the directory is accessible",
             ));
         }
     };
@@ -90,13 +90,13 @@ fn check_free_space(subject: String, free: u64, total: u64) -> Finding {
     let percent = free * 100 / total.max(1);
     let detail = format!("{} free of {} ({percent}%)", format_bytes(free as f64), format_bytes(total as f64));
     if free < MIN_FREE_BYTES {
-        return Finding::bad(subject, detail, "free disk space: below --min-free, the node takes no new work");
+        return Finding::bad(subject, detail, "free up disk space; below --min-free, the node stops accepting work");
     }
     if percent < MIN_FREE_PERCENT {
         return Finding::warning(
             subject,
             detail,
-            "free disk space, or keep ended jobs for a shorter time: `relais cluster set retention=DURATION`",
+            "free up disk space, or keep finished jobs for less time: `relais cluster set retention=DURATION`",
         );
     }
     Finding::good(subject, detail)

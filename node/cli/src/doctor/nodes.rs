@@ -43,8 +43,8 @@ pub(super) async fn check_nodes(
     let uncompared: Vec<&str> = probes.iter().filter(|(.., ms)| ms.is_none()).map(|(name, ..)| name.as_str()).collect();
     let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
         let subject = format!("clock of {}", uncompared.join(", "));
-        let next = "the nodes compare their clocks, too: `relais nodes` names a wrong one";
-        Finding::skipped(subject, "this machine can't ask for the time there", next)
+        let next = "the nodes also compare clocks with each other, and `relais nodes` reports any that are off";
+        Finding::skipped(subject, "can't query the time from this machine", next)
     });
 
     let is_new = |finding: &Finding| !known.contains(&finding.detail);
@@ -58,7 +58,7 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
     let name = &node.name;
     let finding = |suspension: &types::NodeSuspension| {
         let detail = format!("suspended {}", describe_suspension(suspension));
-        let next = format!("mend the node; it returns by itself, or at once with `relais node undrain {name}`");
+        let next = format!("fix the node; it resumes automatically, or you can resume it now with `relais node undrain {name}`");
         Finding::warning(format!("node {name}"), detail, next)
     };
     node.suspended.iter().map(finding).collect()
@@ -72,7 +72,7 @@ fn check_worker_limits(node: &types::Node) -> Option<Finding> {
             format!("node {}", node.name),
             "is a remote worker that can receive any job, along with that job's secrets",
             format!(
-                "run `relais node delete {}`, and let it join again with a token from `relais token create --worker-only \
+                "run `relais node delete {}`, then rejoin it with a token from `relais token create --worker-only \
                  --reserved`; use `--queue '*'` instead if it is meant to run everything",
                 node.name
             ),
@@ -90,11 +90,11 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
         "online" | "joining" | "left" => None,
         "suspect" | "offline" if node.ephemeral => None,
         "draining" => {
-            Some(Finding::warning(subject, detail, format!("end it with `relais node undrain {}`", node.name)))
+            Some(Finding::warning(subject, detail, format!("to stop draining it, run `relais node undrain {}`", node.name)))
         }
         "limited" | "suspect" => Some(Finding::warning(subject, detail, "check the node's log, disk and network")),
         _ => {
-            let next = format!("start it again; if it is gone for good, run `relais node delete {}`", node.name);
+            let next = format!("restart it; if it is permanently gone, run `relais node delete {}`", node.name);
             Some(Finding::bad(subject, detail, next))
         }
     }
@@ -109,11 +109,11 @@ async fn check_node(
     let subject = format!("node {}", node.name);
     let Some(address) = client.address_of(node) else {
         let finding = match &node.http {
-            url if !url.is_empty() => Finding::warning(subject, "serves no HTTPS", "upgrade it"),
+            url if !url.is_empty() => Finding::warning(subject, "doesn't serve HTTPS", "upgrade it"),
             _ => Finding::warning(
                 subject,
-                "has joined, but never connected to the cluster",
-                "if it has just started, try again soon; otherwise its log names the address that does not answer",
+                "joined the cluster, but has never connected",
+                "if it just started, try again shortly; otherwise, check its log for the address that isn't responding",
             ),
         };
         return (node.name.clone(), vec![finding], None);
@@ -137,8 +137,8 @@ async fn check_node(
             };
             vec![Finding::warning(
                 &subject,
-                format!("does not respond to requests from this machine: {why}"),
-                "clients need it to fail over; check --advertise-http and the firewall",
+                format!("isn't responding to requests from this machine: {why}"),
+                "clients must be able to reach it for failover to work; check --advertise-http and the firewall",
             )]
         }
     };
@@ -155,13 +155,13 @@ fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Respon
     let why = match responder {
         Some(name) if name == node.name => return None,
         _ if is_elsewhere => format!("its API listens only on its own machine, at {address}"),
-        Some(name) => format!("node {name} responds at the address that it advertises, {address}"),
+        Some(name) => format!("its advertised address, {address}, reaches node {name} instead"),
         None if node.worker_only && response.is_err() => {
-            format!("it is worker-only, and does not respond at {address}")
+            format!("it is worker-only and isn't responding at {address}")
         }
         None => return None,
     };
-    let next = "run `relais doctor` on its machine, or give it an address of its own with --http or --advertise-http";
+    let next = "run `relais doctor` on its machine, or give it a unique address with --http or --advertise-http";
     Some(Finding::skipped(format!("node {}", node.name), why, next))
 }
 
@@ -175,9 +175,9 @@ fn check_readiness(subject: &str, readiness: types::Fitness) -> Vec<Finding> {
     let unhealthy = readiness.parts.iter().filter(|part| !part.healthy);
     let unhealthy: Vec<String> = unhealthy.map(|part| format!("{}: {}", part.name, part.detail)).collect();
     let health = if readiness.ready && unhealthy.is_empty() {
-        Finding::good(subject, format!("ready, all {} parts are healthy", readiness.parts.len()))
+        Finding::good(subject, format!("ready, all {} components are healthy", readiness.parts.len()))
     } else {
-        Finding::bad(subject, format!("not ready: {}", unhealthy.join("; ")), "see the cause in its log")
+        Finding::bad(subject, format!("not ready: {}", unhealthy.join("; ")), "check the node's log for the cause")
     };
     std::iter::once(health).chain(warnings).collect()
 }
@@ -214,12 +214,12 @@ fn check_limits(nodes: &[types::Node]) -> Finding {
     let lacking = lacking.iter().filter(|(_, names)| !names.is_empty());
     let detail: Vec<String> = lacking.map(|(what, names)| format!("{what} on {names}")).collect();
     if detail.is_empty() {
-        return Finding::good("job limits", "no job can use more memory or cores than it has reserved");
+        return Finding::good("job limits", "jobs can't use more memory or cores than they reserve");
     }
     Finding::warning(
         "job limits",
-        format!("not enforced: jobs can use more than they have reserved: {}", detail.join("; ")),
-        "run these nodes as systemd services with `Delegate=yes`; their logs say why they can't limit jobs",
+        format!("not enforced, so jobs can use more than they reserve: {}", detail.join("; ")),
+        "run these nodes as systemd services with `Delegate=yes`; their logs explain why they can't enforce limits",
     )
 }
 
@@ -227,27 +227,27 @@ fn check_clocks(differences: &[(String, u64)]) -> Finding {
     if differences.is_empty() {
         return Finding::warning(
             "clocks",
-            "not checked, because no node has responded at the address that it advertises",
-            "follow the steps for the nodes, then run `relais doctor` again",
+            "not checked, because no node responded at its advertised address",
+            "fix the node problems above, then run `relais doctor` again",
         );
     }
     let wrong = differences.iter().filter(|(_, ms)| *ms > MAX_CLOCK_DIFFERENCE_MS);
     let wrong: Vec<String> = wrong.map(|(name, ms)| format!("{name} by {}", format_ms(*ms, false))).collect();
     if wrong.is_empty() {
         let nodes = plural(differences.len(), "node");
-        return Finding::good("clocks", format!("this machine's clock agrees with that of {nodes}"));
+        return Finding::good("clocks", format!("this machine's clock is in sync with {nodes}"));
     }
     if wrong.len() > 1 && wrong.len() == differences.len() {
         return Finding::warning(
             "clocks",
-            format!("this machine's clock differs from that of every node: {}", wrong.join(", ")),
-            "the clock of this machine is probably wrong; run NTP here",
+            format!("this machine's clock is out of sync with every node: {}", wrong.join(", ")),
+            "this machine's clock is probably wrong; enable NTP on it",
         );
     }
     Finding::warning(
         "clocks",
-        format!("different from this machine's clock: {}", wrong.join(", ")),
-        "run NTP on all machines; if the dispatcher's clock is 2 s off, schedules do not run",
+        format!("out of sync with this machine's clock: {}", wrong.join(", ")),
+        "enable NTP on all machines; schedules don't run if the dispatcher's clock is off by 2 s",
     )
 }
 

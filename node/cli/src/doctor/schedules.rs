@@ -59,7 +59,7 @@ async fn read<T: DeserializeOwned>(client: &Client, path: &str, key: &str) -> Re
 
 fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
     let warning = |schedule: &Schedule| {
-        let unheard = if schedule.channels.is_empty() { ", and no channel hears of it" } else { "" };
+        let unheard = if schedule.channels.is_empty() { ", and no channel is notified" } else { "" };
         let (name, why) = (&schedule.name, trouble(schedule)?);
         Some(Finding::warning(
             format!("schedule {name}"),
@@ -110,6 +110,6 @@ fn next_step(lacks: &[String], command: &str) -> String {
     if lacks.is_empty() {
         format!("see `relais {command}`")
     } else {
-        "set what it lacks with `relais secrets set`, `connections set` or `channels set`".to_owned()
+        "create what is missing with `relais secrets set`, `connections set` or `channels set`".to_owned()
     }
 }

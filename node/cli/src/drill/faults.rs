@@ -78,7 +78,7 @@ impl<'a> FaultInjector<'a> {
     pub(super) async fn nodes(&self) -> Result<Vec<types::Node>, Failure> {
         let nodes: Vec<types::Node> = self.client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?;
         if let Some(name) = self.node.as_ref().filter(|name| !nodes.iter().any(|node| node.name == **name)) {
-            return Err(Failure::Usage(format!("there is no node `{name}`; `relais nodes` lists them")));
+            return Err(Failure::Usage(format!("there is no node `{name}`; run `relais nodes` to list the nodes")));
         }
         Ok(nodes)
     }

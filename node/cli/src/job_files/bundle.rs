@@ -68,8 +68,8 @@ impl LocalFile {
         let is_program = names_program && self.file.mode & 0o100 != 0;
 
         (is_for_shell || is_program).then_some(
-            "this script has Windows line ends (CRLF), which Linux takes for a part of each command; save it with LF, and \
-             put `* text=auto eol=lf` into .gitattributes",
+            "this script has Windows line endings (CRLF), which Linux treats as part of each command; save it with LF \
+             endings, and add `* text=auto eol=lf` to .gitattributes",
         )
     }
 }
@@ -116,7 +116,7 @@ pub(crate) fn excess(sizes: &[(&str, u64)]) -> Option<String> {
     let is_too_many = sizes.len() > SET_FILES_MAX;
     if !is_too_many && bytes <= SET_BYTES_MAX {
         let (path, size) = sizes.iter().find(|(_, size)| *size > FILES_BYTES_MAX)?;
-        return Some(format!("`{path}` has {}, but a file can have 16 MiB", format_bytes(*size as f64)));
+        return Some(format!("`{path}` is {}, but the limit is 16 MiB per file", format_bytes(*size as f64)));
     }
 
     // To name a folder that has all of the files would not help.
@@ -138,7 +138,7 @@ pub(crate) fn excess(sizes: &[(&str, u64)]) -> Option<String> {
         .take(LARGEST_SHOWN)
         .map(|(name, (count, bytes))| format!("{name}/ ({})", amount(*count, *bytes)));
     Some(format!(
-        "these are {}, but the limit is 20,000 files and 128 MiB. The largest folders are {}",
+        "the upload is too large ({}); the limit is 20,000 files and 128 MiB. The largest directories are {}",
         amount(sizes.len() as u64, bytes),
         shown.collect::<Vec<_>>().join(", ")
     ))

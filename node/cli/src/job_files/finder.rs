@@ -53,7 +53,7 @@ impl Finder {
     /// Returns the file or folder `local`, which a job gets at `remote`. `excluded` are patterns for paths in the job's folder.
     pub(crate) fn find(&mut self, local: &Path, remote: &str, excluded: &[String]) -> Result<Rc<Bundle>, String> {
         let whole = fs::canonicalize(local)
-            .map_err(|error| unreadable(local, format!("{error}; its path begins at the folder of this file")))?;
+            .map_err(|error| unreadable(local, format!("{error}; paths are relative to this file's directory")))?;
         let key = (whole.clone(), remote.to_owned(), excluded.to_vec());
         if let Some(known) = self.bundles.get(&key) {
             return known.clone();
@@ -84,11 +84,11 @@ impl Finder {
         }
 
         if walk.found.is_empty() {
-            return Err(format!("{} has no file, or only excluded ones", local.display()));
+            return Err(format!("{} contains no files, or only excluded ones", local.display()));
         }
         let sizes: Vec<_> = walk.found.iter().map(|found| (found.remote.as_str(), found.metadata.len())).collect();
         if let Some(why) = excess(&sizes) {
-            return Err(format!("{why}; leave some out, with an entry like \"!target/\""));
+            return Err(format!("{why}; exclude some files with an entry like \"!target/\""));
         }
 
         let mut warnings = Vec::from_iter(walk.warning(local));
@@ -166,7 +166,7 @@ impl Walk {
         }
 
         if !metadata.is_file() {
-            return Err(unreadable(local, "it is neither a file nor a folder"));
+            return Err(unreadable(local, "it is not a regular file or directory"));
         }
         if let Some(wrong) = path_error(remote) {
             return Err(unreadable(local, format!("its path in the job {wrong}")));
@@ -193,11 +193,11 @@ impl Walk {
         if is_folder && local.is_symlink() {
             return Err(unreadable(
                 local,
-                format!("it is a link to a folder; leave it out with \"!{}\"", remote.display()),
+                format!("it is a symlink to a directory; exclude it with \"!{}\"", remote.display()),
             ));
         }
 
-        let remote = remote.to_str().ok_or_else(|| unreadable(local, "its name is not UTF-8 text"))?;
+        let remote = remote.to_str().ok_or_else(|| unreadable(local, "its name is not valid UTF-8"))?;
         let found_before = self.found.len();
         let named_before = self.ignored_but_sent.len();
         self.add(local, remote)?;
@@ -240,8 +240,8 @@ impl Walk {
             paths.push("…".to_owned());
         }
         Some(format!(
-            "{}: warning: `files` sends what .gitignore lists: {}; in relais.yaml, set `gitignore: true` to leave that out, \
-             or `gitignore: false` to send it",
+            "{}: warning: `files` includes paths listed in .gitignore: {}; in relais.yaml, set `gitignore: true` to exclude \
+             them, or `gitignore: false` to send them",
             local.display(),
             paths.join(", ")
         ))

@@ -102,7 +102,7 @@ pub(crate) async fn upload(
         }
         send(client, printer, missing.iter().filter_map(|hash| contents.get(hash).copied()).collect()).await?;
     }
-    Err(Failure::Local("the cluster still lacks files that were sent to it; nothing was changed; try again".to_owned()))
+    Err(Failure::Local("the cluster is still missing some of the uploaded files; nothing was changed; try again".to_owned()))
 }
 
 async fn send(client: &Client, printer: Printer, files: Vec<&LocalFile>) -> Result<(), Failure> {
@@ -170,7 +170,7 @@ pub(crate) async fn download(client: &Client, files: &[JobFile]) -> Result<BTree
         for (hash, text) in contents {
             let content = STANDARD
                 .decode(text)
-                .map_err(|error| Failure::Local(format!("the node has sent no base64: {error}")))?;
+                .map_err(|error| Failure::Local(format!("the node sent invalid base64: {error}")))?;
             found.insert(hash, content.into());
         }
     }
@@ -179,7 +179,7 @@ pub(crate) async fn download(client: &Client, files: &[JobFile]) -> Result<BTree
 
 /// Returns the files of a set, from its list.
 pub(crate) fn members(list: &[u8]) -> Result<Vec<JobFile>, Failure> {
-    file_set::read(list).map_err(|error| Failure::Local(format!("the list of a set of files can't be read: {error}")))
+    file_set::read(list).map_err(|error| Failure::Local(format!("can't read the manifest of a file set: {error}")))
 }
 
 #[cfg(test)]

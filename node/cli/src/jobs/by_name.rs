@@ -49,7 +49,7 @@ pub(crate) async fn latest(client: &Client, name: &str) -> Result<Option<types::
         }
         None => return latest_job(client, &format!("{EXACT_NAME}={name}")).await,
     };
-    let no_run = || Failure::Local(format!("`{name}` has no stored run; `relais run {name}` starts one"));
+    let no_run = || Failure::Local(format!("`{name}` has no stored runs; start one with `relais run {name}`"));
     latest.map(Some).ok_or_else(no_run)
 }
 

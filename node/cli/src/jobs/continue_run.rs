@@ -25,7 +25,7 @@ pub(crate) enum Review {
 }
 
 pub(crate) fn line(step: &RepeatedStep) -> String {
-    let verb = if step.repeats_success { "repeats work that has succeeded" } else { "runs" };
+    let verb = if step.repeats_success { "will repeat work that already succeeded" } else { "will run" };
     format!("{} {verb}: {}", step.name, step.reason)
 }
 
@@ -75,15 +75,16 @@ pub(crate) async fn review(
     let preview: RetryPreview = response.json()?;
     if let Some(newer) = &preview.newer_version {
         tell!(
-            "relais: the workflow has a newer version, {newer}, but this run keeps {}; to take the newer one, add --latest \
-             --keep-succeeded",
+            "relais: the workflow has a newer version, {newer}, but this run still uses {}; to use the newer version, add \
+             --latest --keep-succeeded",
             preview.version
         );
     }
 
     for name in &preview.outdated_children {
         tell!(
-            "relais: `{name}` has a newer version, but the child keeps its own; to take the newer one, add --latest --keep-succeeded"
+            "relais: `{name}` has a newer version, but the child run still uses the old one; to use the newer version, add \
+             --latest --keep-succeeded"
         );
     }
 
@@ -95,7 +96,7 @@ pub(crate) async fn review(
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,
             Format::Quiet => preview.steps.iter().try_for_each(|step| printer.line(&step.name))?,
-            Format::Table if preview.steps.is_empty() => printer.line("no step runs")?,
+            Format::Table if preview.steps.is_empty() => printer.line("no steps would run")?,
             Format::Table => preview.steps.iter().try_for_each(|step| printer.line(&line(step)))?,
         }
         printer.note("relais: all other steps would stay as they are; nothing was changed");
@@ -108,10 +109,10 @@ pub(crate) async fn review(
     }
     let has_risk = !successes.is_empty() || !preview.warnings.is_empty();
     let must_ask = has_risk && consent == Consent::AskFirst && printer.can_ask();
-    if must_ask && !printer.confirm("continue the run?")? {
+    if must_ask && !printer.confirm("retry the run?")? {
         let could_keep = body["latest"] == true && body["keep_succeeded"] != true;
         let advice =
-            if could_keep { "; with --keep-succeeded, a change of the workflow repeats no success" } else { "" };
+            if could_keep { "; add --keep-succeeded to avoid rerunning changed steps that already succeeded" } else { "" };
         tell!("relais: nothing was changed{advice}");
         return Ok(Review::Stop(1));
     }

@@ -15,7 +15,7 @@ pub(crate) async fn by_ids(options: &ClientOptions, ids: &[JobRef]) -> Result<u8
     for id in ids {
         let job = id.find(&client, Owner::User).await?.single_job()?;
         match client.send(&Request::delete(format!("/v1/jobs/{job}"))).await.map_err(Failure::from) {
-            Ok(_) if printer.format == Format::Table => printer.line(&format!("{job} is deleted"))?,
+            Ok(_) if printer.format == Format::Table => printer.line(&format!("deleted {job}"))?,
             Ok(_) if printer.format == Format::Quiet => printer.line(&job)?,
             Ok(_) => {}
             Err(failure @ Failure::Refused(_)) => {

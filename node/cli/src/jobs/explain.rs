@@ -10,7 +10,7 @@ use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
 use serde_json::Value;
 
-/// Explain why a job waits, or why it ended as it did
+/// Explain why a job is waiting, or how it finished
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,7 +41,7 @@ impl Explain {
             Format::Table => {
                 let job: Value = response.json()?;
                 let why = one_line(text(&job, "why"));
-                printer.line(&format!("{} is {}: {why}", text(&job, "id"), text(&job, "state")))?;
+                printer.line(&format!("{} {}: {why}", text(&job, "id"), text(&job, "state")))?;
                 let events = client.send(&Request::get(format!("/v1/jobs/{id}/events"))).await?;
                 print_events(printer, &events)?;
             }

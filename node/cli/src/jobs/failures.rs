@@ -11,11 +11,11 @@ use relais_client::types::{FailureGroup, FailurePage};
 use relais_client::url::Query;
 use relais_protocol::time::UnixMs;
 
-/// Group the failed jobs by task and error
+/// Group failed jobs by task and error
 #[derive(clap::Args)]
 #[command(after_help = "\
-Errors that differ only in ids and numbers are in one group. To retry a group, give its id and the
-same filters to `relais retry`.
+Errors that differ only in ids and numbers are grouped together. To retry a group, pass its id and
+the same filters to `relais retry`.
 
 Examples:
   relais failures --since 12h
@@ -23,7 +23,7 @@ Examples:
 pub(crate) struct Failures {
     #[command(flatten)]
     filter: Filter,
-    /// The most groups to list, largest first
+    /// The maximum number of groups to list, largest first
     #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500))]
     limit: u16,
     #[command(flatten)]
@@ -50,16 +50,16 @@ impl Failures {
         }
 
         if page.more_groups > 0 {
-            tell!("relais: left out {}; raise --limit, or add a filter", plural(page.more_groups, "smaller group"));
+            tell!("relais: {} not shown; raise --limit, or add a filter", plural(page.more_groups, "smaller group"));
         }
         if page.left_out > 0 {
             tell!(
-                "relais: left out {} of workflows and services; see `relais runs --state failed`",
+                "relais: omitted {} belonging to workflows and services; see `relais runs --state failed`",
                 plural(page.left_out, "job")
             );
         }
         if page.truncated {
-            tell!("relais: only the newest failures are counted; add a filter such as --until for the others");
+            tell!("relais: only the most recent failures were counted; use a filter such as --until to see older ones");
         }
         Ok(0)
     }
@@ -72,6 +72,6 @@ fn print_groups(printer: Printer, groups: &[FailureGroup], now: Option<UnixMs>) 
         table.row([&group.id, &group.count.to_string(), &group.name, &group.queue, &last, &group.error]);
     }
     table.print()?;
-    printer.note("`relais retry --failure ID`, with the same filters, retries a group");
+    printer.note("to retry a group, run `relais retry --failure ID` with the same filters");
     Ok(())
 }

@@ -22,25 +22,25 @@ pub(crate) struct Filter {
     /// Only jobs in one of these states, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(STATES))]
     state: Vec<String>,
-    /// Only jobs of this queue
+    /// Only jobs in this queue
     #[arg(long)]
     queue: Option<String>,
     /// Only jobs with this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
-    /// Only jobs with this name; `relais jobs` also lists jobs whose name contains it
+    /// Only jobs with this name; `relais jobs` also matches part of a name
     #[arg(long)]
     name: Option<String>,
-    /// Only jobs that run or ran on this node
+    /// Only jobs that are running or ran on this node
     #[arg(long)]
     node: Option<String>,
-    /// Only jobs created at or after this time: `1h` ago, or like `2026-11-23 02:00` in local time
+    /// Only jobs created at or after this time: either relative (`1h` means an hour ago) or local (`2026-11-23 02:00`)
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     since: Option<String>,
-    /// Only jobs of this group
+    /// Only jobs in this group
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// Only jobs of this schedule
+    /// Only jobs started by this schedule
     #[arg(long, value_name = "NAME")]
     schedule: Option<String>,
     /// Only tasks with this name

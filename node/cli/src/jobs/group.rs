@@ -115,7 +115,8 @@ fn tell_of_nodes_without_success(group: &Group) {
 pub(crate) async fn wait(client: &Client, printer: Printer, id: &str, progress: bool) -> Result<u8, Failure> {
     let Some(result) = unless_interrupted(until_ended(client, printer, id, progress)).await else {
         tell!(
-            "\nrelais: group {id} continues; wait for it with `relais wait {id}`, or stop it with `relais cancel {id}`"
+            "\nrelais: group {id} continues in the background; wait for it with `relais wait {id}`, or stop it with `relais \
+             cancel {id}`"
         );
         return Ok(EXIT_INTERRUPTED);
     };
@@ -170,7 +171,7 @@ async fn until_ended(
 pub(crate) async fn cancel(client: &Client, printer: Printer, id: &str, body: &Value) -> Result<(), Failure> {
     let response = client.send(&Request::post(format!("/v1/groups/{id}:cancel"), body.to_string())).await?;
     let sentence = match response.status {
-        202 => format!("group {id}: running jobs are being stopped; `relais wait {id}` waits until they have ended"),
+        202 => format!("group {id}: running jobs are being stopped; run `relais wait {id}` to wait for them"),
         _ => format!("group {id} is cancelled"),
     };
     printer.changed(&response, id, &sentence)
@@ -190,7 +191,7 @@ fn failed(group: &Group) -> u64 {
 
 /// The text beside the progress bar.
 fn progress_text(group: &Group) -> String {
-    format!("ended, {} running, {} failed", count(group, "running"), failed(group))
+    format!("finished, {} running, {} failed", count(group, "running"), failed(group))
 }
 
 fn summary(group: &Group) -> String {

@@ -112,7 +112,7 @@ impl JobRef {
                 Some(job) => return Ok(Found { job, group, child }),
                 None if waits && state == "pending" => tokio::time::sleep(START_POLL).await,
                 None => {
-                    let why = format!("`{name}` is {state}, and has no job; `relais runs show {run}` says why");
+                    let why = format!("step `{name}` has no job (state: {state}); run `relais runs show {run}` to see why");
                     return Err(Failure::Local(why));
                 }
             }
@@ -131,11 +131,11 @@ impl Found {
 async fn child_of(client: &Client, run: &str, name: &str) -> Result<String, Failure> {
     let advice = match read_step(client, run, name).await? {
         types::RunStep { child: Some(child), .. } => return Ok(child),
-        types::RunStep { kind, .. } if kind == "workflow" => format!("`relais runs --parent {run}` lists all children"),
-        types::RunStep { group: Some(group), .. } => format!("`relais jobs --group {group}` lists its items"),
+        types::RunStep { kind, .. } if kind == "workflow" => format!("list its child runs with `relais runs --parent {run}`"),
+        types::RunStep { group: Some(group), .. } => format!("list its items with `relais jobs --group {group}`"),
         _ => "it doesn't call a workflow".to_owned(),
     };
-    Err(Failure::Local(format!("`{name}` has no single child; {advice}")))
+    Err(Failure::Local(format!("`{name}` doesn't have exactly one child run; {advice}")))
 }
 
 /// Reads a step of a run.
@@ -153,7 +153,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
     if let Some(what_happened) = remembered.as_ref().and_then(|last| last.several.as_ref()) {
         // Changing only one of them would look as if all were changed. Reading the newest one does no harm.
         if owner == Owner::User {
-            return Err(Failure::Local(format!("`last` is ambiguous, because you last {what_happened}; give an id")));
+            return Err(Failure::Local(format!("`last` is ambiguous, because your last command {what_happened}; specify an id")));
         }
     } else if let Some(last) = remembered {
         match client.send(&Request::get(format!("/v1/jobs/{}", last.job))).await {
@@ -179,8 +179,8 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             })?;
             if owner == Owner::User {
                 return Err(Failure::Local(format!(
-                    "`last` is the job that you submitted last, and there is none; give the id of a job; the newest one is \
-                     {} ({})",
+                    "`last` means your most recently submitted job, but none was found; specify a job id; the newest job in \
+                     the cluster is {} ({})",
                     newest.id,
                     newest.title()
                 )));
@@ -203,7 +203,7 @@ async fn named(client: &Client, name: &str, owner: Owner) -> Result<Found, Failu
             return Ok(Found::job(name.to_owned()));
         }
         return Err(Failure::Usage(format!(
-            "no workflow, schedule or job is called `{name}`; check the name, or give an id"
+            "no workflow, schedule or job is named `{name}`; check the name, or use an id"
         )));
     };
 
@@ -212,7 +212,7 @@ async fn named(client: &Client, name: &str, owner: Owner) -> Result<Found, Failu
     if owner == Owner::User {
         let id = group.unwrap_or(job.id);
         return Err(Failure::Usage(format!(
-            "this command needs an id, not a name; the latest run of `{name}` is {id}"
+            "this command requires an id, not a name; the latest run of `{name}` is {id}"
         )));
     }
     announce(&format!("the latest run of {name}"), &job, group.as_deref());
@@ -233,7 +233,7 @@ impl FromStr for JobRef {
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((above, step)) = text.rsplit_once('/') {
             if step.is_empty() || !step.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
-                return Err("not a valid step; write RUN/STEP, like last/load".to_owned());
+                return Err("not a valid step; use RUN/STEP, such as last/load".to_owned());
             }
             return Ok(Self::Step(Box::new(above.parse()?), step.to_owned()));
         }
@@ -249,7 +249,7 @@ impl FromStr for JobRef {
         } else if is_id {
             Ok(Self::Prefix(text.to_ascii_lowercase()))
         } else {
-            Err("not a valid job id; give an id, the beginning of one, `last`, or a name".to_owned())
+            Err("not a valid job id; use an id, an id prefix, `last`, or a name".to_owned())
         }
     }
 }

@@ -26,10 +26,10 @@ Examples:
 pub(crate) struct List {
     #[command(flatten)]
     filter: Filter,
-    /// The maximum number of jobs
+    /// The maximum number of jobs to list
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500))]
     limit: u16,
-    /// Continue a list: the cursor that the previous call printed
+    /// Continue from the cursor that a previous listing printed
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]

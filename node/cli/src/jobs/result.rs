@@ -10,11 +10,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// Print the result of a job, as JSON
+/// Print a job's result as JSON
 #[derive(clap::Args)]
 #[command(after_help = "\
-A job writes its result to the file in RELAIS_RESULT_FILE. If the job has ended without success,
-the exit code is that of `relais wait`.
+A job writes its result to the file named by RELAIS_RESULT_FILE. If the job did not succeed, the
+exit code is the same as for `relais wait`.
 
 Example:
   relais result last")]
@@ -38,7 +38,7 @@ impl JobResult {
 
         let job: types::Job = client.send(&Request::get(format!("/v1/jobs/{id}"))).await?.json()?;
         if !job.is_terminal() {
-            return Err(Failure::Local(format!("job {id} is {}; wait for its end with `relais wait {id}`", job.state)));
+            return Err(Failure::Local(format!("job {id} is {}; wait for it to finish with `relais wait {id}`", job.state)));
         }
         print_error(&job);
         let code = exit_code(&job);
@@ -66,7 +66,7 @@ struct StepResults {
 async fn print_results(client: &Client, run: &str, name: &str, state: &str) -> Result<u8, Failure> {
     let RunResults { mut steps } = client.send(&Request::get(format!("/v1/runs/{run}"))).await?.json()?;
     let Some(results) = steps.remove(name).and_then(|step| step.results) else {
-        return Err(Failure::Local(format!("`{name}` is {state}, and has no result to show")));
+        return Err(Failure::Local(format!("step `{name}` has no result to show (state: {state})")));
     };
     Printer::new(Format::Json).json_text(results.get())?;
     Ok(if state == "succeeded" { 0 } else { EXIT_FAILED })

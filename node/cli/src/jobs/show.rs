@@ -90,7 +90,7 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("exit code", &job.exit_code.map(|n| n.to_string()).unwrap_or_default());
     table.field("error", &job.error.as_ref().map(ToString::to_string).unwrap_or_default());
     if job.cancel_requested.is_some() && !job.is_terminal() {
-        table.field("cancel", "requested, but the job still runs");
+        table.field("cancel", "requested, but the job is still running");
     }
     table.field("progress", job.progress.as_deref().unwrap_or_default());
     table.field("checkpoint", job.checkpoint.as_deref().unwrap_or_default().trim());
@@ -190,7 +190,7 @@ fn arguments(payload: &Value) -> String {
     let all = if is_call { positional.chain(named).collect::<Vec<_>>().join(", ") } else { text(payload) };
 
     match all.char_indices().nth(ARGUMENTS_CHARS_MAX) {
-        Some((end, _)) => format!("{}… (`-o json` shows all)", &all[..end]),
+        Some((end, _)) => format!("{}… (use `-o json` to see everything)", &all[..end]),
         None => all,
     }
 }

@@ -21,19 +21,19 @@ const SHORT_POLL: Duration = Duration::from_millis(500);
 /// The exit code if `--timeout` has passed, as with the program `timeout`.
 const EXIT_GAVE_UP: u8 = 124;
 
-/// Wait until jobs have ended, and exit with the job's exit code
+/// Wait for jobs to finish, and exit with the job's exit code
 #[derive(clap::Args)]
 #[command(after_help = "\
-If you give several jobs, the exit code is that of the first one in your list that did not succeed.
+With several jobs, the exit code comes from the first one listed that did not succeed.
 
 Examples:
   relais wait last
   relais wait 01963a0c..456789ab 01963a0d..9c0e71f2 && echo both succeeded")]
 pub(crate) struct Wait {
-    /// Jobs: an id, a short id, `last`, or RUN/STEP. Groups: the whole id
+    /// The jobs: an id, a short id, `last`, or RUN/STEP. For a group, use its full id
     #[arg(required = true, value_name = "ID")]
     ids: Vec<JobRef>,
-    /// Stop waiting after this time, with exit code 124. The jobs go on
+    /// Stop waiting after this long, and exit with code 124. The jobs keep running
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct Wait {
 impl Wait {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         timeout(self.timeout.unwrap_or(Duration::MAX), self.wait()).await.unwrap_or_else(|_| {
-            tell!("relais: the time to wait is over, and the work goes on; `relais explain ID` says where it stands");
+            tell!("relais: timed out waiting, but nothing was cancelled; run `relais explain ID` to check the status");
             Ok(EXIT_GAVE_UP)
         })
     }
@@ -176,6 +176,7 @@ fn process_exit_code(job: &types::Job) -> Option<u8> {
 
 /// Tells the user, who pressed Ctrl-C, that the job still runs. Returns the exit code.
 pub(crate) fn interrupted(id: &str) -> u8 {
-    tell!("\nrelais: job {id} continues; wait for it with `relais wait {id}`, or stop it with `relais cancel {id}`");
+    tell!("\nrelais: job {id} continues in the background; wait for it with `relais wait {id}`, or stop it with `relais \
+        cancel {id}`");
     EXIT_INTERRUPTED
 }

@@ -6,10 +6,10 @@ use crate::jobs::job_ref::{JobRef, Owner};
 use relais_client::{Request, types};
 use serde_json::json;
 
-/// Start jobs now that wait for their time or for their next attempt
+/// Start jobs now instead of waiting for their scheduled time or next retry
 #[derive(clap::Args)]
 #[command(after_help = "\
-The jobs still need a free slot, and obey the limits of their queue.
+The jobs still need a free slot, and their queue's limits still apply.
 
 Examples:
   relais jobs start last
@@ -19,11 +19,11 @@ pub(crate) struct Start {
     jobs: Selection,
 }
 
-/// Give waiting jobs another priority
+/// Change the priority of waiting jobs
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  relais jobs update last --priority 100")]
 pub(crate) struct Update {
-    /// From 0 to 100; jobs with a higher priority start first
+    /// The new priority, from 0 to 100; higher-priority jobs start first
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100))]
     priority: u8,
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub(crate) struct Update {
 
 #[derive(clap::Args)]
 struct Selection {
-    /// Jobs: an id, a short id, `last`, or RUN/STEP
+    /// The jobs: an id, a short id, `last`, or RUN/STEP
     #[arg(required = true, value_name = "ID")]
     ids: Vec<JobRef>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ struct Selection {
 impl Start {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let describe = |job: &types::Job| match job.state.as_str() {
-            "queued" => format!("{0} is queued; `relais explain {0}` says what it still waits for", job.id),
+            "queued" => format!("{0} is queued; run `relais explain {0}` to see what it is waiting for", job.id),
             state => format!("{} is {state}", job.id),
         };
         self.jobs.change(|id| Request::post(format!("/v1/jobs/{id}:start"), "{}"), describe).await
@@ -52,7 +52,7 @@ impl Start {
 impl Update {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let body = json!({"priority": self.priority}).to_string();
-        let describe = |job: &types::Job| format!("{} has the priority {}", job.id, self.priority);
+        let describe = |job: &types::Job| format!("{} now has priority {}", job.id, self.priority);
         self.jobs.change(|id| Request::patch(format!("/v1/jobs/{id}"), body.clone()), describe).await
     }
 }

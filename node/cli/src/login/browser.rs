@@ -40,15 +40,15 @@ pub(super) async fn sign_in(client: &Client) -> Result<types::Login, Failure> {
     let is_web_address = Url::parse(&started.url).is_ok_and(|url| ["http", "https"].contains(&url.scheme()));
     let state = query_of(&started.url).remove("state").filter(|_| is_web_address);
     let state =
-        state.ok_or_else(|| Failure::Local("the node sent no valid address to sign in; see its log".to_owned()))?;
+        state.ok_or_else(|| Failure::Local("the node didn't send a valid sign-in URL; check its log".to_owned()))?;
 
     tell!("To sign in, open {}", one_line(&started.url));
     open(&started.url);
     let answer = tokio::time::timeout(TIME_LIMIT, wait_for_answer(listener, &state)).await;
     let answer =
-        answer.map_err(|_| Failure::Local("you have not signed in in time; run `relais login` again".to_owned()))??;
+        answer.map_err(|_| Failure::Local("sign-in timed out; run `relais login` again".to_owned()))??;
     if let Some(error) = answer.get("error_description").or(answer.get("error")) {
-        return Err(Failure::Local(format!("the provider has not signed you in: {}", one_line(error))));
+        return Err(Failure::Local(format!("the identity provider rejected the sign-in: {}", one_line(error))));
     }
 
     let finish = json!({
@@ -65,7 +65,7 @@ fn open(url: &str) {
     let Some(program) = opener() else { return };
     let mut command = tokio::process::Command::new(&program);
     if let Err(error) = command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-        tell!("relais: can't start `{}`: {error}; open the address yourself", one_line(&program));
+        tell!("relais: can't start `{}`: {error}; open the URL manually", one_line(&program));
     }
 }
 
@@ -73,7 +73,7 @@ fn open(url: &str) {
 async fn wait_for_answer(listener: TcpListener, state: &str) -> io::Result<Query> {
     let (answers, mut received) = mpsc::unbounded_channel();
     if io::stdin().is_terminal() {
-        tell!("If the browser is on another machine, it ends at an address that it can't open. Paste that here.");
+        tell!("If your browser is on another machine, it will be redirected to a URL that it can't open. Paste that URL here.");
         let (answers, state) = (answers.clone(), state.to_owned());
         std::thread::spawn(move || read_pasted(&state, &answers));
     }
@@ -112,7 +112,7 @@ fn read_pasted(state: &str, answers: &mpsc::UnboundedSender<Query>) {
             answers.send(answer).ok();
             return;
         }
-        tell!("That is not the end of this login. The address begins with http://127.0.0.1.");
+        tell!("That isn't the redirect URL for this login. It should start with http://127.0.0.1.");
     }
 }
 

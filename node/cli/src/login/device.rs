@@ -35,7 +35,7 @@ pub(super) async fn finish(client: &Client, started: types::DeviceLogin) -> Resu
             Err(error) => return Err(error.into()),
         }
     }
-    Err(Failure::Local("the code has expired before you signed in; run `relais login` again".to_owned()))
+    Err(Failure::Local("the code expired before you signed in; run `relais login` again".to_owned()))
 }
 
 /// The code outlives a failover, and a short outage of the provider.

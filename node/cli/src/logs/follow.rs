@@ -20,7 +20,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-const NOT_AT_ITS_NODE: &str = "the node that ran this attempt can't be reached, or has deleted the output";
+const NOT_AT_ITS_NODE: &str = "the node that ran this attempt is unreachable or has deleted the output";
 /// The most bytes of an attempt's output that are stored with its job.
 const STORED_BYTES_MAX: usize = 4_096;
 /// The header that names the node whose copy of the output is sent.
@@ -130,7 +130,7 @@ impl LogFollower {
             let response = client.open_stream(request, last_id.as_deref()).await?;
             if let Some(node) = response.headers().get(COPY_HEADER).filter(|_| !self.is_copy) {
                 let node = String::from_utf8_lossy(node.as_bytes());
-                self.output.message(&format!("{NOT_AT_ITS_NODE}; this is the copy on node `{node}`"))?;
+                self.output.message(&format!("{NOT_AT_ITS_NODE}; showing the copy from node `{node}`"))?;
                 self.is_copy = true;
             }
             match self.read(client, response).await? {
@@ -141,7 +141,7 @@ impl LogFollower {
                 }
                 StreamEnd::Disconnected { .. } if last_received.elapsed() > client.retry_for_waiting() => {
                     return Err(Failure::Local(
-                        "the nodes keep closing the connection for the job's output; check them with `relais nodes`"
+                        "the nodes keep closing the job's output stream; check them with `relais nodes`"
                             .to_owned(),
                     ));
                 }
@@ -185,13 +185,13 @@ impl LogFollower {
         };
         let is_whole = end.len() < STORED_BYTES_MAX;
         let (part, text) = match end.split_once('\n') {
-            _ if is_whole => ("this is the output", end.as_str()),
-            Some((_, whole_lines)) => ("these are the last 4 KiB", whole_lines),
-            None => ("these are the last 4 KiB", end.as_str()),
+            _ if is_whole => ("showing the output", end.as_str()),
+            Some((_, whole_lines)) => ("showing the last 4 KiB", whole_lines),
+            None => ("showing the last 4 KiB", end.as_str()),
         };
         // The reason may have been printed already.
         let why = if self.missing_reported == 0 { format!("{NOT_AT_ITS_NODE}; ") } else { String::new() };
-        self.output.message(&format!("{why}{part} as stored with the job, both streams together"))?;
+        self.output.message(&format!("{why}{part} stored with the job (stdout and stderr combined)"))?;
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let wanted = &lines[self.lines.map_or(0, |count| lines.len().saturating_sub(count))..];
         let mut bytes = wanted.concat().into_bytes();
@@ -224,7 +224,7 @@ impl LogFollower {
                 let LogGap { stream, bytes, attempt, .. } = serde_json::from_str(&event.data).map_err(invalid)?;
                 let why = match self.is_copy {
                     true => "",
-                    false => ": of long output, only the beginning and the end are kept",
+                    false => ": only the beginning and end of long output are kept",
                 };
                 let message = format!("{bytes} bytes of {stream} are missing here{why}");
                 self.output.gap(&stream, &message)?;
@@ -271,9 +271,9 @@ impl LogFollower {
         if number > self.attempt {
             let previous = std::mem::replace(&mut self.attempt, number);
             if self.output.printer.error_terminal && previous > 0 {
-                self.output.message(&format!("attempt {number} begins"))?;
+                self.output.message(&format!("attempt {number} started"))?;
             } else if self.output.printer.error_terminal && number > 1 && !self.has_attempt {
-                let message = format!("this is attempt {number}; `--attempt {}` shows the one before", number - 1);
+                let message = format!("this is attempt {number}; use `--attempt {}` to see the previous one", number - 1);
                 self.output.message(&message)?;
             }
         }

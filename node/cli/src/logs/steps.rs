@@ -99,8 +99,8 @@ async fn follow(client: &Client, printer: Printer, id: &str, shows_steps: bool, 
         printer.json(&response)?;
     } else if shows_steps {
         printer.line(&format!(
-            "└─ the run has {}{}",
-            if run.state == "cancelled" { "been cancelled" } else { &run.state },
+            "└─ the run {}{}",
+            if run.state == "cancelled" { "was cancelled" } else { &run.state },
             if run.trial { " (trial)" } else { "" }
         ))?;
     }
@@ -109,7 +109,7 @@ async fn follow(client: &Client, printer: Printer, id: &str, shows_steps: bool, 
     }
     if let Some(error) = &run.error {
         tell!(
-            "relais: {}; `relais logs {id}` has the output, and `relais retry {id}` continues the run",
+            "relais: {}; see the output with `relais logs {id}`, or retry the run with `relais retry {id}`",
             one_line(error)
         );
     }
@@ -274,7 +274,7 @@ pub(crate) fn summary(run: &str, name: &str, step: &RunStep, now: Option<UnixMs>
         let whole = || elapsed(step.started_at.as_deref(), step.finished_at.as_deref(), now);
         text += &format!(" ({})", step.duration_ms.map_or_else(whole, |ms| format_ms(ms, true)));
     }
-    let items = step.items.as_ref().map(|items| format!("{} of {} items have succeeded", items.succeeded, items.total));
+    let items = step.items.as_ref().map(|items| format!("{} of {} items succeeded", items.succeeded, items.total));
     let question = step.approval.as_ref().filter(|_| step.state == "waiting");
     let question = question.map(|approval| format!("{} `relais approve {run} {name}`", approval.text));
     let reason = step.reason.as_ref().map(|reason| reason.trim_start_matches("skipped, because ").to_owned());

@@ -36,13 +36,13 @@ fn check_status(node: &types::Node) -> Result<(), String> {
     if node.status == "online" || node.status == "draining" && node.draining {
         return Ok(());
     }
-    Err(format!("{} is not well ({}: {})", node.name, node.status, node.reason.as_deref().unwrap_or_default()))
+    Err(format!("{} is unhealthy ({}: {})", node.name, node.status, node.reason.as_deref().unwrap_or_default()))
 }
 
 /// Checks that all nodes are well. Absent ones count only if they are `expected`.
 pub(super) async fn check_all(client: &Client, expected: &[types::Node]) -> Result<(), Failure> {
     let counts = |node: &&types::Node| !is_absent(node) || expected.iter().any(|one| one.name == node.name);
-    let refused = |why| Failure::Local(format!("{why}, so no other node may stop; repair or remove it first"));
+    let refused = |why| Failure::Local(format!("{why}, so it isn't safe to stop another node; fix or remove it first"));
     retry(SETTLE_LIMIT, async || nodes(client).await?.iter().filter(counts).try_for_each(check_status).map_err(refused))
         .await
 }
@@ -68,9 +68,9 @@ pub(super) async fn wait_until_well(
 /// A voter must have the journal up to `index`.
 fn check_node(node: &types::Node, version: &str, index: Option<u64>) -> Result<(), String> {
     check_status(node)?;
-    let actors = node.actors.as_ref().ok_or("it does not answer")?;
+    let actors = node.actors.as_ref().ok_or("it isn't responding")?;
     if let Some(problem) = actors.iter().find_map(|actor| actor.ailing.as_deref()) {
-        return Err(format!("a part of it is not well: {problem}"));
+        return Err(format!("one of its components is unhealthy: {problem}"));
     }
     if node.version != version {
         return Err(format!("it has not reported version {version}"));

@@ -14,7 +14,7 @@ use tokio::process::Command;
 /// Prints the path of the program. The id of a process in a container is that of another process outside of it.
 const FIND: &str = r#"
 ls -l "/proc/$pid/fd" | grep -q /journal/current/ ||
-    { echo "process $pid is no node, or belongs to another user" >&2; exit 1; }
+    { echo "process $pid is not a Relais node, or belongs to another user" >&2; exit 1; }
 program=$(readlink "/proc/$pid/exe")
 printf %s "${program% (deleted)}""#;
 
@@ -39,8 +39,8 @@ sync "${program%/*}/""#;
 const WAIT: &str = r#"
 until [ "/proc/$pid/exe" -ef "$program" ]; do
     sleep 0.1
-    [ -e "/proc/$pid/exe" ] || { sleep 1; [ -e "/proc/$pid/exe" ]; } || { echo "its process has ended" >&2; exit 1; }
-    [ $((tenths -= 1)) -gt 0 ] || { echo "it has not stopped in time" >&2; exit 1; }
+    [ -e "/proc/$pid/exe" ] || { sleep 1; [ -e "/proc/$pid/exe" ]; } || { echo "its process exited" >&2; exit 1; }
+    [ $((tenths -= 1)) -gt 0 ] || { echo "it did not stop in time" >&2; exit 1; }
 done"#;
 
 /// The machine of a node, and its process there.
@@ -63,7 +63,7 @@ impl Machine {
             None if node.machine == machine_id() => "sh -c".to_owned(),
             None => {
                 return Err(Failure::Usage(format!(
-                    "{name} runs on another machine; say how to reach it, for example with --ssh 'ssh root@{{node}}'"
+                    "{name} is on another machine; specify how to connect to it, for example with --ssh 'ssh root@{{node}}'"
                 )));
             }
         };
@@ -81,8 +81,8 @@ impl Machine {
             .map_err(|error| Failure::Usage(format!("can't read {}: {error}; check --binary", binary.display())))?;
         let failed = |why: Failure| {
             Failure::Local(format!(
-                "can't prepare the new program for {}: {why}. Check that --binary is a Relais for that machine, and that \
-                 you may replace the node's program",
+                "can't prepare the new binary for {}: {why}. Check that --binary is a Relais build for that machine, and \
+                 that you have permission to replace the node's binary",
                 self.name
             ))
         };
@@ -91,7 +91,7 @@ impl Machine {
         let version = self.run(COPY, file.into()).await.and_then(|text| match text.strip_prefix("relais ") {
             Some(version) => Ok(version.split_whitespace().next().map(str::to_owned)),
             None if text == "same" => Ok(None),
-            None => Err(Failure::Local("it prints no version of Relais".to_owned())),
+            None => Err(Failure::Local("it didn't print a Relais version".to_owned())),
         });
         if !matches!(version, Ok(Some(_))) {
             self.clean_up().await;

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Adds up the payments, and fails on an amount that is not a number.
 #
-# To accept a decimal comma, remove the `#` before `sub` below. Then run `relais apply` on this folder, and continue the run.
+# To accept a decimal comma, remove the `#` before `sub` below. Then run `relais apply` on this directory and retry the run.
 set -eu
 
 awk -F ';' -v result="$RELAIS_RESULT_FILE" '

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stands in for a download: it invents the orders of one shop and one day.
+# Simulates a download by generating one day's orders for one shop.
 set -eu
 
 shop=$1
@@ -11,4 +11,4 @@ awk -v shop="$shop" -v seed="$seed" 'BEGIN {
     for (left = 20 + int(rand() * 60); left > 0; left--) print seed + left "," shop "," 5 + int(rand() * 95)
 }' >"$shop.csv"
 
-echo "fetched $(($(wc -l <"$shop.csv") - 1)) orders of $shop for $RELAIS_DATE"
+echo "fetched $(($(wc -l <"$shop.csv") - 1)) orders from $shop for $RELAIS_DATE"

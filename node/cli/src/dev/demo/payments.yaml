@@ -4,7 +4,7 @@ on: {schedule: {cron: "0 6 * * *"}}
 
 steps:
   fetch:
-    # Stands in for a download. One amount has a decimal comma.
+    # Simulates a download. One amount has a decimal comma.
     run: |
       cat > payments.csv <<'END'
       invoice;amount;currency

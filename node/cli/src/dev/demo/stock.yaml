@@ -1,5 +1,5 @@
 workflow: stock
-description: Counts the stock of all shops.
+description: Counts the stock in every shop.
 on: {schedule: {cron: "0 */4 * * *"}}
 params:
   shops: {type: list, default: [north, south, web]}
@@ -13,7 +13,7 @@ steps:
     run: echo 'the stock is up to date'
 ---
 workflow: stock-of-shop
-description: Counts the stock of one shop.
+description: Counts the stock in one shop.
 params:
   shop: {type: string}
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Adds up files of orders. It writes the totals as its result, and draws a bar for each shop.
+# Adds up the order files, saves the totals as the step's result, and draws a bar chart of revenue by shop.
 set -eu
 
 awk -F , -v result="$RELAIS_RESULT_FILE" '
@@ -7,7 +7,7 @@ FNR > 1 { orders++; revenue += $3; of_shop[$2] += $3 }
 
 END {
     printf "{\"orders\": %d, \"revenue\": %d}\n", orders, revenue > result
-    print orders " orders, with a revenue of " revenue
+    print orders " orders, total revenue " revenue
 
     chart = "chart.svg"
     print "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"480\" height=\"130\" font-family=\"sans-serif\">" > chart
