@@ -94,7 +94,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
 
 /// Starts an ephemeral node again as a new one. Nobody watches such a machine, so it would otherwise stay idle while it is paid for.
 fn join_again(data_dir: &Path) -> ExitCode {
-    print_line("the cluster has removed this ephemeral node while it was away; joining again as a new node");
+    print_line("the cluster removed this ephemeral node while it was offline; rejoining as a new node");
     if let Err(error) = relais_host::data_dir::purge(data_dir) {
         print_error(&error.to_string());
         return ExitCode::FAILURE;
@@ -108,5 +108,5 @@ fn handler_runtime(handlers: &Handlers) -> Result<Option<Runtime>, StartFailed> 
         return Ok(None);
     }
     let built = Builder::new_multi_thread().thread_name("relais-handler").enable_all().build();
-    built.map(Some).map_err(|error| StartFailed(format!("cannot start threads for handlers: {error}")))
+    built.map(Some).map_err(|error| StartFailed(format!("cannot start handler threads: {error}")))
 }

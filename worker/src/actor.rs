@@ -232,7 +232,7 @@ impl WorkerActor {
     fn announce_lease(&self, is_leased: bool) {
         match (is_leased, self.parts.core.running()) {
             (_, 0) => {}
-            (true, jobs) => tracing::info!(jobs, "the lease was renewed; paused jobs resume"),
+            (true, jobs) => tracing::info!(jobs, "the lease was renewed; resuming paused jobs"),
             (false, jobs) => tracing::warn!(jobs, "the lease expired; jobs are paused until the dispatcher answers"),
         }
         self.is_leased.send_replace(is_leased);

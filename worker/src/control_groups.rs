@@ -57,10 +57,10 @@ impl ControlGroups {
     pub fn open() -> Result<Self, String> {
         let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("can't read {path}: {error}"));
         let place = Place::of(&read("/proc/self/mountinfo")?, &read("/proc/self/cgroup")?);
-        let Place { top, own } = place.ok_or("this machine has no cgroup v2")?;
+        let Place { top, own } = place.ok_or("cgroup v2 is not available on this machine")?;
         if !offers(&top, "memory") {
             return Err(
-                "cgroup v2 has no control over memory on this machine, which probably uses cgroup v1".to_owned()
+                "the cgroup v2 memory controller is not available; this machine probably uses cgroup v1".to_owned()
             );
         }
         let home = home_of(&own).map_err(|error| format!("can't use the control group {}: {error}", own.display()))?;
@@ -68,12 +68,12 @@ impl ControlGroups {
             Some(home) => Ok(Self::below(&home, JOBS_GROUP)?.with_processes(default_processes())),
             // A group there takes a job out of the service that the node belongs to. So only a job with limits gets one.
             None if nix::unistd::geteuid().is_root() => Self::below(&top, &format!("relais-{}", std::process::id())),
-            None => Err("other processes are in the control group of this node".to_owned()),
+            None => Err("this node shares its control group with other processes".to_owned()),
         }
     }
 
     fn below(home: &Path, name: &str) -> Result<Self, String> {
-        enable(home, "memory").map_err(|error| format!("can't limit memory below {}: {error}", home.display()))?;
+        enable(home, "memory").map_err(|error| format!("can't enable memory limits under {}: {error}", home.display()))?;
         Ok(Self { jobs: home.join(name), limits_cpu: enable(home, "cpu").is_ok(), processes: None })
     }
 

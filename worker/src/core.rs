@@ -404,7 +404,7 @@ impl Worker {
             return;
         }
 
-        let why = "it has ended on its node, but the dispatcher has not stored how";
+        let why = "the attempt finished on its node, but the dispatcher did not record the outcome";
         self.unreported.insert((job, fence));
         self.unsettled.insert((job, fence), lost_result(self.me, (job, fence), why));
     }

@@ -173,7 +173,7 @@ impl AttemptStatus {
 
     fn timed_out(timeout_ms: u64) -> Self {
         let message = format!(
-            "stopped after its time-out of {}; if the job needs more time, increase `timeout`",
+            "timed out after {}; if the job needs more time, increase `timeout`",
             duration_text(timeout_ms)
         );
         Self::new(Outcome::TimedOut, Some((ErrorKind::Timeout, message)))
@@ -183,7 +183,7 @@ impl AttemptStatus {
         let message = match stop {
             StopReason::Cancel => "stopped because the job was cancelled",
             StopReason::Shutdown => "stopped because its node was shutting down",
-            StopReason::Fenced => "killed because the lease of its node expired",
+            StopReason::Fenced => "killed because its node's lease expired",
         };
         let error = Some((ErrorKind::Cancelled, message.to_owned()));
         Self { stopped: Some(stop), ..Self::new(Outcome::Cancelled, error) }
@@ -288,7 +288,7 @@ impl Executors {
         }
         let known: Vec<&str> = self.kinds().collect();
         let message = format!(
-            "node `{}` can't run jobs of kind `{}` (its kinds are {}); start a node that supports this kind",
+            "node `{}` can't run jobs of kind `{}` (it supports {}); start a node that supports this kind",
             task.node_name,
             task.kind,
             known.join(", ")

@@ -68,7 +68,7 @@ impl HttpClient {
 
     fn build(&self, read: &CertificateResult) -> Result<Client, reqwest::Error> {
         for error in &read.errors {
-            tracing::warn!(%error, "failed to read a part of this machine's certificate authorities");
+            tracing::warn!(%error, "failed to read some of this machine's CA certificates");
         }
         let mut builder = Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
@@ -133,12 +133,12 @@ fn next_step(error: &CertificateError) -> Option<&'static str> {
     match error {
         // The signature is wrong if an authority was made again with the same name.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => Some(
-            "if the server has a private certificate authority, add it to the system's store on each node (for \
-             example with `update-ca-certificates`), or start the nodes with SSL_CERT_FILE",
+            "if the server uses a private certificate authority, add it to the system trust store on each node (for example \
+             with `update-ca-certificates`), or start the nodes with SSL_CERT_FILE",
         ),
         // `openssl req -x509` makes such certificates.
         CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => Some(
-            "the server uses the certificate of a certificate authority as its own; give it one that was made with \
+            "the server is using a CA certificate as its server certificate; give it a certificate created with \
              `basicConstraints=CA:FALSE`",
         ),
         _ => None,

@@ -130,7 +130,7 @@ impl<R: Read> BackupReader<R> {
             .map_err(|error| invalid(format!("its manifest is not valid: {error}")))?;
         if manifest.ledger.format > FORMAT_WITH_STATE_ROWS {
             return Err(invalid(format!(
-                "relais {} wrote it, and this version can't read it; restore it with that version or a later one",
+                "it was written by relais {}, and this version can't read it; restore it with that version or a later one",
                 manifest.version
             )));
         }
@@ -155,9 +155,9 @@ impl<R: Read> BackupReader<R> {
         let Some(page) = read_part(&mut self.from)? else { return Ok(None) };
         let length = page.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize);
         if length > PART_BYTES_MAX {
-            return Err(invalid("a page of its rows is too long"));
+            return Err(invalid("it contains a page of rows that is too large"));
         }
-        lz4_flex::decompress_size_prepended(&page).map(Some).map_err(|_| invalid("a page of its rows is not valid"))
+        lz4_flex::decompress_size_prepended(&page).map(Some).map_err(|_| invalid("it contains an invalid page of rows"))
     }
 }
 
@@ -175,7 +175,7 @@ fn read_part(from: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         Err(_) => return Err(io::ErrorKind::UnexpectedEof.into()),
     };
     if length > PART_BYTES_MAX {
-        return Err(invalid("a part of it is too long"));
+        return Err(invalid("it contains a section that is too large"));
     }
     let mut part = vec![0; length];
     from.read_exact(&mut part)?;

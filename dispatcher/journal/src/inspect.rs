@@ -260,7 +260,7 @@ impl Inspection {
             return Ok(());
         }
         Err(InspectError::Damaged(format!(
-            "the rows differ from those that were written: found {}, expected {}, or the hash is wrong",
+            "the row count or hash doesn't match what was written (found {} rows, expected {})",
             found.rows, meta.rows
         )))
     }

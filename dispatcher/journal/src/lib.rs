@@ -117,7 +117,7 @@ pub struct LoadError(pub String);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node is not the leader. The entry was not written.
-    #[error("this node is not the leader of the journal")]
+    #[error("this node is not the journal's leader")]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<RaftId>,
@@ -135,13 +135,13 @@ pub enum ProposeError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// This node is not the leader.
-    #[error("this node is not the leader of the journal")]
+    #[error("this node is not the journal's leader")]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<RaftId>,
     },
     /// No majority confirmed that this node is still the leader.
-    #[error("no majority of the voters answered")]
+    #[error("a majority of the voters could not be reached")]
     NoMajority,
     /// The journal was shut down, or a write has failed.
     #[error("the journal has stopped")]
@@ -152,7 +152,7 @@ pub enum ReadError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node is not the leader, or lost the leadership while it waited.
-    #[error("this node is not the leader of the journal")]
+    #[error("this node is not the journal's leader")]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<RaftId>,
@@ -300,7 +300,7 @@ pub trait Journal: Send + Sync + 'static {
 
 /// A request to a peer has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no answer from the peer: {0}")]
+#[error("no response from the peer: {0}")]
 pub struct LinkError(pub String);
 
 /// Sends requests to peers.

@@ -257,7 +257,7 @@ impl Log {
                 // The entry was purged or truncated meanwhile, and its file may be gone.
                 Err(_) if self.memory.lock().entry_info(index) != Some(known) => {}
                 Err(why) => {
-                    let reason = format!("cannot read entry {index} of the log: {why}");
+                    let reason = format!("cannot read log entry {index}: {why}");
                     self.syncer.fail(reason.clone());
                     return Err(StoreError::Damaged(reason));
                 }
@@ -269,7 +269,7 @@ impl Log {
         let damaged = |why: &dyn std::fmt::Display| StoreError::Damaged(why.to_string());
         let stored = self.frames.read(index, length)?.ok_or_else(|| damaged(&"it is missing"))?;
         let framed = frame::decode(&stored, None).map_err(|error| damaged(&error))?;
-        if framed.hash == hash { Ok(framed.entry) } else { Err(damaged(&"it differs from the one that was written")) }
+        if framed.hash == hash { Ok(framed.entry) } else { Err(damaged(&"it differs from what was written")) }
     }
 }
 

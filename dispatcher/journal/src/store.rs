@@ -123,7 +123,8 @@ pub enum OpenError {
     },
     /// A newer version wrote the store. Nothing was changed.
     #[error(
-        "the journal in {dir} has format {found}, but this version only supports formats up to {known}; start the newer version again, or move the folder away to start without this journal"
+        "the journal in {dir} uses format {found}, but this version only supports formats up to {known}; go back to the \
+         newer version, or move the directory aside to start without this journal"
     )]
     TooNew {
         /// The folder of the journal.
@@ -197,7 +198,7 @@ pub async fn open(options: StoreOptions) -> Result<Opened, OpenError> {
     match tokio::time::timeout(limit, rx).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(_)) => Ok(Opened::Damaged {
-            reason: "the thread that opens it has ended".to_owned(),
+            reason: "the thread that was opening it exited".to_owned(),
             found: folder::read_raft_id(&dir),
         }),
         Err(_) => Ok(Opened::Damaged {

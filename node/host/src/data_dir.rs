@@ -59,8 +59,8 @@ pub enum DataDirError {
     },
     /// Another process uses it, and the caller only wants to read it.
     #[error(
-        "data directory {} is in use by process {pid}; stop that node first, or copy the folder and give the copy with \
-         --data-dir",
+        "data directory {} is in use by process {pid}; stop that node first, or copy the directory and pass the copy \
+         to --data-dir",
         dir.display()
     )]
     Busy {
@@ -71,8 +71,8 @@ pub enum DataDirError {
     },
     /// It contains other files, and no marker of a data directory.
     #[error(
-        "{} is not empty and no relais data directory (it contains `{example}`); choose an empty or new directory with \
-         --data-dir",
+        "{} is not empty and is not a relais data directory (it contains `{example}`); choose an empty or new directory \
+         with --data-dir",
         dir.display()
     )]
     Foreign {
@@ -82,7 +82,7 @@ pub enum DataDirError {
         example: String,
     },
     /// A node has used it, and the caller needs an empty one.
-    #[error("{} is the data directory of a node; choose an empty or new directory with --data-dir", dir.display())]
+    #[error("{} is already a node's data directory; choose an empty or new directory with --data-dir", dir.display())]
     Used {
         /// The directory.
         dir: PathBuf,
@@ -110,7 +110,7 @@ pub enum DataDirError {
     },
     /// It was written by a newer version.
     #[error(
-        "{} has format {found}, but this version only supports formats up to {supported}; use the newer version again",
+        "{} uses format {found}, but this version only supports formats up to {supported}; go back to the newer version",
         file.display()
     )]
     TooNew {
@@ -122,7 +122,7 @@ pub enum DataDirError {
         supported: u32,
     },
     /// The operating system returned an error. The directory may have been created.
-    #[error("can't {doing} {}: {source}; check its owner, its permissions and the free space", path.display())]
+    #[error("can't {doing} {}: {source}; check its owner and permissions, and the free disk space", path.display())]
     Io {
         /// The operation.
         doing: &'static str,
@@ -164,16 +164,16 @@ impl DataDirError {
 fn why_moved(difference: &str, only_id_differs: bool) -> String {
     if only_id_differs {
         return format!(
-            "seems to be on another machine ({difference}), but only the machine id differs. A new image, a container or \
-             a read-only root can change /etc/machine-id. If this is the same machine, start once with \
-             RELAIS_ACCEPT_MOVED=1 in the environment, and keep /etc/machine-id from now on. If this is a clone, use an \
-             empty --data-dir and join as a new node: two nodes with the same identity would count votes twice"
+            "seems to be on another machine ({difference}), but only the machine id differs. A new image, a container or a \
+             read-only root can change /etc/machine-id. If this is the same machine, start once with RELAIS_ACCEPT_MOVED=1 \
+             in the environment, and preserve /etc/machine-id from now on. If this is a clone, use an empty --data-dir and \
+             join as a new node, because two nodes with the same identity would vote twice"
         );
     }
     format!(
-        "was copied or moved ({difference}); two nodes with the same identity would count votes twice; use an empty \
-         --data-dir and join as a new node, or, if the original is gone for good, start once with \
-         RELAIS_ACCEPT_MOVED=1 in the environment"
+        "was copied or moved ({difference}), and two nodes with the same identity would vote twice. Use an empty --data-dir \
+         and join as a new node. If the original is permanently gone, you can instead start once with RELAIS_ACCEPT_MOVED=1 \
+         in the environment"
     )
 }
 

@@ -51,13 +51,13 @@ pub enum Refused {
     #[error("it is not a Relais backup")]
     Foreign,
     /// A newer version wrote it.
-    #[error("a newer version of Relais wrote it; use that version")]
+    #[error("it was written by a newer version of Relais; use that version")]
     TooNew,
     /// The passphrase is not the one that it was written with.
     #[error("the passphrase is wrong")]
     WrongPassphrase,
     /// Its content was changed.
-    #[error("it is damaged, between the bytes {0} and {1}")]
+    #[error("it is damaged between bytes {0} and {1}")]
     Damaged(u64, u64),
     /// Its end is missing.
     #[error("it is incomplete: it ends after byte {0}")]
@@ -189,7 +189,7 @@ pub struct TransferKey {
 }
 
 fn new_transfer_key() -> io::Result<TransferKey> {
-    let no_key = |_| io::Error::other("the system can't create a key");
+    let no_key = |_| io::Error::other("the system failed to generate a key");
     let private = EphemeralPrivateKey::generate(&X25519, &SystemRandom::new()).map_err(no_key)?;
     let public = private.compute_public_key().map_err(no_key)?;
     Ok(TransferKey { private, public: public.as_ref().try_into().map_err(io::Error::other)? })

@@ -58,7 +58,7 @@ fn job_id_at(unix_ms: u64) -> JobId {
 
 /// The operating system returned no random bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the operating system returned no random bytes; check that this process may call getrandom(2)")]
+#[error("the operating system returned no random bytes; check that this process is allowed to call getrandom(2)")]
 pub struct EntropyUnavailable;
 
 /// Returns `N` unpredictable bytes.

@@ -8,13 +8,13 @@ pub enum ProposeFailed {
     #[error("there is no dispatcher: {0}")]
     NoDispatcher(String),
     /// The dispatcher, with this name, did not commit the records in time. It may still do so.
-    #[error("the dispatcher {0} has not stored the request in time, so a voter's disk or the network is too slow")]
+    #[error("the dispatcher {0} did not store the request in time; a voter's disk or the network is too slow")]
     TimedOut(String),
     /// A majority of the voters has too little disk space.
-    #[error("a majority of the voters has too little disk space left")]
+    #[error("a majority of the voters are low on disk space")]
     DiskFull,
     /// A record is larger than a journal entry may be. Holds its size in bytes.
-    #[error("a record of {0} bytes is larger than a journal entry may be")]
+    #[error("a record of {0} bytes exceeds the size limit for a journal entry")]
     TooLong(usize),
     /// The dispatcher has refused the records for this reason. To send them again does not help.
     #[error("{0}")]
@@ -30,10 +30,10 @@ pub struct DispatcherUnavailable(pub String);
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BackupFailed {
     /// This node copies the journal, but does not have the key of the cluster's authority. The dispatcher has it.
-    #[error("this node does not have the key of the cluster's authority")]
+    #[error("this node does not have the cluster's CA key")]
     NoAuthority,
     /// Another backup is being written.
-    #[error("another backup is being written")]
+    #[error("another backup is in progress")]
     Busy,
     /// The dispatcher did not confirm the point in time of the backup.
     #[error(transparent)]
@@ -77,6 +77,6 @@ pub enum OutputFailed {
     #[error("the output is no longer available: {0}")]
     Gone(String),
     /// The external worker with this name has it.
-    #[error("it ran on the external worker `{0}`, which has sent no output")]
+    #[error("it ran on the external worker `{0}`, which sent no output")]
     NotCaptured(String),
 }

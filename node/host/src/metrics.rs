@@ -17,7 +17,7 @@ pub const RESERVED_FILE_DESCRIPTORS: u64 = 112;
 #[derive(Debug, thiserror::Error)]
 pub enum MetricsError {
     /// The file could not be read.
-    #[error("can't read `{}`: {source}; metrics of the machine need Linux with /proc mounted", path.display())]
+    #[error("can't read `{}`: {source}; machine metrics require Linux with /proc mounted", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -25,7 +25,7 @@ pub enum MetricsError {
         source: io::Error,
     },
     /// The file does not have the documented format.
-    #[error("`{}` has no {expected}, or in an unknown format", path.display())]
+    #[error("`{}` has no {expected} in a recognised format", path.display())]
     Unknown {
         /// The file.
         path: PathBuf,
@@ -164,8 +164,8 @@ pub fn process_metrics() -> Result<ProcessMetrics, MetricsError> {
 /// # Errors
 /// See [`MetricsError`].
 pub fn process_times() -> Result<ProcessTimes, MetricsError> {
-    let (busy, threads, started) = read_metric("/proc/self/stat", "times of the process", parse::process_ticks)?;
-    let booted = read_metric("/proc/stat", "time of boot", parse::booted_at)?;
+    let (busy, threads, started) = read_metric("/proc/self/stat", "process times", parse::process_ticks)?;
+    let booted = read_metric("/proc/stat", "boot time", parse::booted_at)?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok().flatten();
     let ticks_per_second = ticks.filter(|ticks| *ticks > 0).unwrap_or(100) as f64;
     let started_at_seconds = booted as f64 + started as f64 / ticks_per_second;
@@ -189,7 +189,7 @@ pub fn free_bytes(path: &Path) -> Result<u64, MetricsError> {
 /// # Errors
 /// See [`MetricsError`].
 pub fn open_files_max() -> Result<u64, MetricsError> {
-    read_metric("/proc/self/limits", "limit on open files", parse::open_files_max)
+    read_metric("/proc/self/limits", "open file limit", parse::open_files_max)
 }
 
 /// Returns whether this process has at most two cores. Then it costs more to wake another thread for a short step than to

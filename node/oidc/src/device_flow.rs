@@ -49,7 +49,7 @@ impl Provider {
     /// If the provider has no device flow for this client, or does not answer.
     pub async fn device_code(&self, client: &Client, scope: &str, verifier: &Verifier) -> Result<DeviceCode, Error> {
         let Some(endpoint) = &self.metadata.device_authorization_endpoint else {
-            return Err(Error::Unusable("the provider offers no device flow".to_owned()));
+            return Err(Error::Unusable("the provider doesn't support the device flow".to_owned()));
         };
 
         // Keycloak wants PKCE here, too, if the client requires it. Others ignore the fields.

@@ -62,7 +62,7 @@ pub(crate) fn subject_in(claims: &Value) -> Option<String> {
 impl<'a> IdToken<'a> {
     pub(crate) fn parse(text: &'a str) -> Result<Self, Error> {
         let [header, claims, signature] = text.split('.').collect::<Vec<_>>()[..] else {
-            return Err(invalid("it is not a signed token in three parts; turn off its encryption at the provider"));
+            return Err(invalid("it is not a signed three-part token; turn off ID token encryption at the provider"));
         };
         let bytes = |part: &str| URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(invalid);
         let json = |part: &str| serde_json::from_slice::<Value>(&bytes(part)?).map_err(invalid);
@@ -97,11 +97,11 @@ impl<'a> IdToken<'a> {
         let algorithm = serde_json::from_value(named.clone()).ok().filter(|algorithm| ALGORITHMS.contains(algorithm));
         let Some(algorithm) = algorithm else {
             return Err(invalid(format!(
-                "its signature has the algorithm {named}; choose RS256 or ES256 at the provider"
+                "it is signed with the unsupported algorithm {named}; choose RS256 or ES256 at the provider"
             )));
         };
         if self.header.get("crit").is_some() {
-            return Err(invalid("its signature needs an extension that is not supported"));
+            return Err(invalid("its signature requires an unsupported extension"));
         }
 
         let has_signed = |key: &CoreJsonWebKey| {
@@ -110,7 +110,7 @@ impl<'a> IdToken<'a> {
         if self.keys_in(keys).any(has_signed) {
             Ok(())
         } else {
-            Err(invalid("no key of the provider fits its signature"))
+            Err(invalid("its signature doesn't match any of the provider's keys"))
         }
     }
 
@@ -133,14 +133,14 @@ impl<'a> IdToken<'a> {
     }
 
     fn check_times(&self, now: Duration) -> Result<(), Error> {
-        const CLOCKS: &str = "check the clocks of the node and of the provider";
+        const CLOCKS: &str = "check the clocks on the node and the provider";
 
-        let end = seconds_in(&self.claims["exp"]).ok_or_else(|| invalid("it has no time in `exp`"))?;
+        let end = seconds_in(&self.claims["exp"]).ok_or_else(|| invalid("its `exp` claim is missing or invalid"))?;
         if end <= now.as_secs_f64() {
             return Err(invalid(format!("it has expired; {CLOCKS}")));
         }
         if seconds_in(&self.claims["nbf"]).is_some_and(|start| start > (now + CLOCK_LEAD_MAX).as_secs_f64()) {
-            return Err(invalid(format!("its time has not come yet; {CLOCKS}")));
+            return Err(invalid(format!("it is not valid yet; {CLOCKS}")));
         }
         Ok(())
     }

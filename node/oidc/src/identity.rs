@@ -73,7 +73,7 @@ impl Provider {
             Expected { issuer: &self.metadata.issuer, client_id, nonce: tokens.expected_nonce.as_deref(), now };
         let id_token = token.verify(&keys, &expected)?;
 
-        let subject = subject_in(&id_token).ok_or_else(|| invalid("it names no subject"))?;
+        let subject = subject_in(&id_token).ok_or_else(|| invalid("it has no subject"))?;
         let mut identity = Identity { subject, id_token, user_info: Value::Null, refusal_of_user_info: None };
         if wanted.iter().any(|name| identity.claim(name).is_none() && !identity.is_left_out(name)) {
             self.add_user_info(&mut identity, tokens).await?;
@@ -99,7 +99,7 @@ impl Provider {
     }
 
     async fn keys(&self) -> Result<CoreJsonWebKeySet, Error> {
-        read(self.http.get(self.metadata.jwks_uri.clone()), "set of keys").await
+        read(self.http.get(self.metadata.jwks_uri.clone()), "key set").await
     }
 
     /// A provider such as AD FS refuses the user info to everybody, and the rules may not need it. But if the provider fails, the
@@ -111,7 +111,7 @@ impl Provider {
 
         match read::<Value>(self.http.get(endpoint.clone()).bearer_auth(access_token), "user info").await {
             Ok(info) if subject_in(&info).as_ref() == Some(&identity.subject) => identity.user_info = info,
-            Ok(_) => return Err(invalid("the user info is about another subject")),
+            Ok(_) => return Err(invalid("the user info is for a different subject")),
             Err(refusal @ Error::Refused { .. }) => identity.refusal_of_user_info = Some(refusal.to_string()),
             Err(error) => return Err(error),
         }

@@ -18,13 +18,13 @@ pub use provider::{Client, Provider, Tokens, check_url};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No answer has arrived. Trying again can help.
-    #[error("the provider does not answer")]
+    #[error("the provider isn't responding")]
     Unreachable(#[from] reqwest::Error),
     /// The provider is out of order, or is not what the settings say.
     #[error("{0}")]
     Unusable(String),
     /// The provider has answered with an error of OAuth, or has refused a credential without one.
-    #[error("the provider answered `{code}` ({description})")]
+    #[error("the provider returned `{code}` ({description})")]
     Refused {
         /// Such as `invalid_grant`.
         code: String,

@@ -86,7 +86,7 @@ pub fn check_url(text: &str) -> Result<Url, &'static str> {
         return Err("must begin with https://; only loopback addresses may use http://");
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("must have no user name and no password");
+        return Err("must not contain a user name or password");
     }
     Ok(url)
 }
@@ -109,7 +109,7 @@ impl Provider {
         let metadata: Metadata = read(http.get(url).query(query), "discovery document").await?;
         if metadata.issuer != issuer {
             let found = quote(&metadata.issuer);
-            return Err(Error::Unusable(format!("the provider calls its issuer `{found}`, and not `{issuer}`")));
+            return Err(Error::Unusable(format!("the provider reports its issuer as `{found}`, not `{issuer}`")));
         }
 
         let required = [&metadata.authorization_endpoint, &metadata.token_endpoint, &metadata.jwks_uri];
@@ -194,7 +194,7 @@ fn form_encoded(text: &str) -> String {
 pub(crate) async fn read<T: DeserializeOwned>(request: RequestBuilder, what: &str) -> Result<T, Error> {
     let body = read_bytes(request, what).await?;
     serde_json::from_slice(&body).map_err(|error| {
-        Error::Unusable(format!("the provider's {what} has an unexpected form: {}", quote(&error.to_string())))
+        Error::Unusable(format!("the provider's {what} has an unexpected format: {}", quote(&error.to_string())))
     })
 }
 
@@ -207,7 +207,7 @@ async fn read_bytes(request: RequestBuilder, what: &str) -> Result<Vec<u8>, Erro
     while let Some(piece) = response.chunk().await? {
         body.extend_from_slice(&piece);
         if body.len() > ANSWER_BYTES_MAX {
-            return Err(Error::Unusable(format!("the provider's {what} is longer than 1 MiB")));
+            return Err(Error::Unusable(format!("the provider's {what} is larger than 1 MiB")));
         }
     }
 
@@ -221,9 +221,9 @@ async fn read_bytes(request: RequestBuilder, what: &str) -> Result<Vec<u8>, Erro
         }),
         _ if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) => Err(Error::Refused {
             code: status.as_str().to_owned(),
-            description: format!("to the request for its {what}"),
+            description: format!("in response to the request for its {what}"),
         }),
-        _ => Err(Error::Unusable(format!("the request for the provider's {what} got the status {status}"))),
+        _ => Err(Error::Unusable(format!("the request for the provider's {what} failed with status {status}"))),
     }
 }
 

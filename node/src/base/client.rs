@@ -96,10 +96,10 @@ fn is_stale(outcomes: &Outcomes) -> bool {
 /// A node without a vote can't tell whether the cluster is down or its own line is. So it must not suggest a recovery.
 fn why_non_voter_hears_none(silent_voters: &[String]) -> String {
     let cause = match silent_voters {
-        [] => "this node hears no dispatcher".to_owned(),
-        names => format!("this node hears no dispatcher, and has no connection to {}", names.join(" and ")),
+        [] => "this node can't reach a dispatcher".to_owned(),
+        names => format!("this node can't reach a dispatcher, and has no connection to {}", names.join(" and ")),
     };
-    format!("{cause}; check its network, and run `relais cluster status` at a voter to see whether the cluster is well")
+    format!("{cause}; check its network, and run `relais cluster status` on a voter to see whether the cluster is healthy")
 }
 
 impl DispatcherClient {
@@ -201,8 +201,8 @@ impl DispatcherClient {
         match rejection {
             Rejection::NotDispatcher => Reply::NotDispatcher(self.node.election.view().dispatcher),
             Rejection::Unknown => Reply::Unknown,
-            Rejection::Full => Reply::Failed("a majority of the voters has too little disk space left".to_owned()),
-            Rejection::TooLong => Reply::Refused("a record is too long for the journal".to_owned()),
+            Rejection::Full => Reply::Failed("a majority of the voters are low on disk space".to_owned()),
+            Rejection::TooLong => Reply::Refused("a record is too large for the journal".to_owned()),
             Rejection::TooNew => Reply::Refused(TOO_NEW.to_owned()),
         }
     }
@@ -306,18 +306,18 @@ impl DispatcherClient {
             let or_cut_off = if silent.is_empty() {
                 String::new()
             } else {
-                format!(", unless only this node is cut off from {}", silent.join(" and "))
+                format!(", unless this node alone is cut off from {}", silent.join(" and "))
             };
-            return format!("{heard} of {voters} voters hear each other; an election is under way{or_cut_off}");
+            return format!("{heard} of {voters} voters can reach each other; an election is under way{or_cut_off}");
         }
         let next = match silent.is_empty() {
-            true => "start the others, or repair the network between them".to_owned(),
+            true => "start the other voters, or repair the network between them".to_owned(),
             false => format!(
-                "start {}, or repair the network; if a majority is lost for good: `relais cluster recover --lost {}`",
+                "start {}, or repair the network; if a majority is permanently lost, run `relais cluster recover --lost {}`",
                 silent.join(" and "),
                 silent.join(",")
             ),
         };
-        format!("only {heard} of {voters} voters hear each other, but a majority is needed; {next}")
+        format!("only {heard} of {voters} voters can reach each other, but a majority is needed; {next}")
     }
 }

@@ -78,7 +78,7 @@ impl Skew {
         let way = if self.ahead_ms < 0 { "behind" } else { "ahead of" };
         let whom = if self.is_median { "the cluster's median" } else { "the other node's" };
         format!(
-            "its clock is {seconds:.1} s {way} {whom}; correct it, for example with NTP: timestamps and schedules \
+            "its clock is {seconds:.1} s {way} {whom}; correct it, for example with NTP, because timestamps and schedules \
              depend on it"
         )
     }
@@ -276,8 +276,8 @@ impl Clocks {
         if ahead_ms > TOLERANCE_MS {
             let next = match can_correct {
                 true => {
-                    "if this clock is right, wait until the time is corrected; if not, correct the clock, for example \
-                     with NTP"
+                    "if this node's clock is right, wait for the cluster's time to be corrected; otherwise fix the clock, \
+                     for example with NTP"
                 }
                 false => "it will be corrected once all nodes run this version",
             };
@@ -288,8 +288,8 @@ impl Clocks {
         }
         let correction = correction.filter(|correction| now.since(correction.to) < WARNING_MS)?;
         Some(format!(
-            "the cluster's time was {} ahead and was corrected at {}: jobs that became due meanwhile have run too \
-             early; make sure that NTP sets the clocks of all machines",
+            "the cluster's time was {} ahead and was corrected at {}; jobs that became due in the meantime ran too early. \
+             Make sure that all machines synchronise their clocks with NTP",
             rounded_text(correction.error.ms),
             correction.to
         ))

@@ -43,7 +43,8 @@ impl Ending {
             Self::Stopped | Self::Left { purge: false } => return ExitCode::SUCCESS,
             Self::Left { purge: true } => match data_dir::purge(data_dir) {
                 Ok(()) => return ExitCode::SUCCESS,
-                Err(error) => (ExitCode::FAILURE, format!("{error}; the node has left, so delete the rest by hand")),
+                Err(error) => (ExitCode::FAILURE, format!("{error}; the node has left the cluster, so delete the remaining \
+                    files manually")),
             },
             Self::Removed(reason) | Self::Forgotten(reason) => (ExitCode::from(EXIT_REMOVED), reason),
             Self::Failed(reason) => (ExitCode::FAILURE, reason),
@@ -55,17 +56,17 @@ impl Ending {
 
 /// Ends the process because a write or a sync failed: nothing more may be acknowledged.
 pub(crate) fn storage_failed(reason: &str) -> ! {
-    tracing::error!(reason, "stops: stable storage failed");
-    print_error(&format!("stops because stable storage failed: {reason}; repair the disk and start again"));
+    tracing::error!(reason, "exiting: stable storage failed");
+    print_error(&format!("exiting because stable storage failed: {reason}; repair the disk and restart the node"));
     std::process::exit(EXIT_STORAGE);
 }
 
 /// Starts the node again because a write failed on a full disk and can't be repeated. Unlike a broken disk, a full one usually
 /// recovers: the restart stops all jobs and deletes their private directories.
 pub(crate) fn restart_after_full_disk(reason: &str, is_stopping: bool) -> ! {
-    print_error(&format!("the disk is full: {reason}; free some space in the file system of the data directory"));
+    print_error(&format!("the disk is full: {reason}; free some space on the data directory's file system"));
     if !is_stopping {
-        tracing::error!(reason, "restarts: the disk is full");
+        tracing::error!(reason, "restarting: the disk is full");
         std::thread::sleep(FULL_DISK_PAUSE);
         let _ = restart::start_again(std::env::args_os().skip(1));
     }
@@ -75,21 +76,21 @@ pub(crate) fn restart_after_full_disk(reason: &str, is_stopping: bool) -> ! {
 
 /// Ends the process because its data directory is a copy and the original still runs.
 pub(crate) fn refuse_copy(reason: &str) -> ! {
-    tracing::error!(reason, "stops: its data directory is a copy");
+    tracing::error!(reason, "exiting: the data directory is a copy");
     print_error(reason);
     std::process::exit(EXIT_FAILURE);
 }
 
 /// Ends the process because its data directory lacks what it has acknowledged. Another start would not help.
 pub(crate) fn refuse_old_data(reason: &str) -> ! {
-    tracing::error!(reason, "stops: its data directory was set back");
+    tracing::error!(reason, "exiting: the data directory was rolled back");
     print_error(reason);
     std::process::exit(EXIT_STORAGE);
 }
 
 /// Ends the process because an actor can't be kept running.
 pub(crate) fn give_up(reason: &str) -> ! {
-    tracing::error!(reason, "stops");
-    print_error(&format!("stops: {reason}"));
+    tracing::error!(reason, "exiting");
+    print_error(&format!("exiting: {reason}"));
     std::process::exit(EXIT_SOFTWARE);
 }

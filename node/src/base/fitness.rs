@@ -50,7 +50,7 @@ impl OwnFitness {
 
         match (before, found) {
             (None, Some(reason)) => tracing::warn!(reason, "this node is unfit"),
-            (Some(was), None) => tracing::info!(was, "a trouble of this node has ended"),
+            (Some(was), None) => tracing::info!(was, "a problem on this node was resolved"),
             _ => return,
         }
         self.changed.notify_one();

@@ -60,7 +60,7 @@ impl Gossip {
                         *self.own.lock() = Some(status.clone());
                         self.input(Input::Status(status));
                     }
-                    Err(error) => tracing::debug!(%error, "cannot read the metrics of the machine"),
+                    Err(error) => tracing::debug!(%error, "cannot read the machine's metrics"),
                 }
             }
             self.input(Input::Tick);
@@ -104,7 +104,7 @@ impl Gossip {
             match effect {
                 Effect::Send { to, bytes } => self.send(to, bytes),
                 Effect::Suspect(node, _) => tracing::debug!(%node, "gossip suspects a node"),
-                Effect::Down(node, _) => tracing::debug!(%node, "gossip gave a node up"),
+                Effect::Down(node, _) => tracing::debug!(%node, "gossip marked a node as down"),
                 Effect::Up(..) | Effect::Recovered(..) | Effect::Rejoined => {}
             }
         }

@@ -73,9 +73,9 @@ impl LostJournals {
         let url = self.node.facts.read().http.clone();
         let at = url.strip_prefix("http://").unwrap_or(&url);
         Some(format!(
-            "the journals of {} are lost (damaged, and moved aside), and with them a majority of the votes. To \
-             continue without them may lose acknowledged jobs, so it needs your decision: run `RELAIS_ADDR={at} relais \
-             cluster recover --lost {}`",
+            "the journals of {} are lost (they were damaged and moved aside), so the cluster has no majority. Continuing \
+             without them may lose acknowledged jobs. To continue anyway, run `RELAIS_ADDR={at} relais cluster \
+             recover --lost {}`",
             lost.join(" and "),
             lost.join(",")
         ))
@@ -94,9 +94,9 @@ impl LostJournals {
 
     fn why_it_waits(&self) -> &'static str {
         if self.node.is_worker_only {
-            return "this worker-only node has not heard from a dispatcher yet; run `relais cluster status` at a voter";
+            return "this worker-only node has not heard from a dispatcher yet; run `relais cluster status` on a voter";
         }
-        "this node has no journal yet; it waits until the dispatcher adds it"
+        "this node has no journal yet, and is waiting for the dispatcher to add it"
     }
 
     /// Explains that no other node answers, if that has lasted for a while.
@@ -109,8 +109,8 @@ impl LostJournals {
         let others: Vec<String> =
             addresses.others().map(|other| format!("`{}` at {}", other.name, other.text())).collect();
         Some(format!(
-            "this node can't connect to the cluster: no answer from {}; check that they run, that they advertise \
-             addresses which this machine can reach, and that no firewall blocks UDP",
+            "this node can't connect to the cluster: no response from {}; check that those nodes are running, that this \
+             machine can reach the addresses they advertise, and that no firewall blocks UDP",
             others.join(", ")
         ))
     }
@@ -145,16 +145,16 @@ impl LostJournals {
 fn damaged_journal_message(damaged: &Path, data_dir: &Path, others: &[String]) -> String {
     let folder = damaged.strip_prefix(data_dir).unwrap_or(damaged).display();
     let recover = format!("stop this node and run `relais cluster recover --data-dir {}", data_dir.display());
-    let cause = format!("the journal of this node was damaged, and was moved to `{folder}` in its data directory");
+    let cause = format!("this node's journal was damaged and has been moved to `{folder}` in its data directory");
     if others.is_empty() {
         return format!(
-            "{cause}; no other node is known that could have a copy: {recover}`, which continues with the entries \
-             that can be read there, or starts with an empty journal"
+            "{cause}; no other node is known to have a copy, so {recover}`. This recovers the entries that are still \
+             readable, or starts with an empty journal"
         );
     }
     format!(
-        "{cause}; it needs a copy from the cluster's dispatcher, but there is none: start {}, or, if they are lost for \
-         good, {recover} --lost {}`",
+        "{cause}; the node needs a copy from the dispatcher, but the cluster has no dispatcher. Start {}, or, if they are \
+         permanently lost, {recover} --lost {}`",
         others.join(" and "),
         others.join(",")
     )

@@ -155,7 +155,7 @@ pub(crate) struct Counters {
 
 impl Default for Counters {
     fn default() -> Self {
-        let help = "Time from proposing an entry here to a majority having it on disk and its being applied.";
+        let help = "Time from proposing an entry on this node until a majority has stored it and it is applied.";
         let options = HistogramOpts::new("relais_journal_commit_seconds", help).buckets(COMMIT_BOUNDS.to_vec());
         Self {
             stale_orders: AtomicU64::default(),
@@ -358,7 +358,7 @@ impl Node {
 
     /// The failure if a node does not answer as it should.
     pub(crate) fn no_answer(&self, node: NodeId) -> OperationFailed {
-        format!("node `{}` did not answer; check `relais cluster status` and try again", self.name_of(node)).into()
+        format!("node `{}` did not respond; check `relais cluster status` and try again", self.name_of(node)).into()
     }
 
     /// Returns the reply to [`Node::ask`].
@@ -438,7 +438,7 @@ impl Node {
                 Ok(Call::ExchangeKeys(_) | Call::AttemptInput(..) | Call::SecretsOf(..) | Call::KeptStore(_))
             )
         {
-            return Err("calls for secrets are not relayed".to_owned());
+            return Err("requests for secrets are not relayed".to_owned());
         }
         let transport = self.transport().ok_or_else(|| "the transport has not started".to_owned())?;
         transport.call(to, purpose, request, limit).await.map_err(|error| error.to_string())
@@ -458,7 +458,7 @@ impl Relayed {
     /// The header is incomplete, or requests for its purpose aren't relayed.
     pub(crate) fn read(mut bytes: Bytes) -> Result<Self, String> {
         if bytes.len() < RELAY_HEADER_BYTES {
-            return Err("a relayed request without its header".to_owned());
+            return Err("a relayed request is missing its header".to_owned());
         }
         let (to, purpose, limit_ms) = (NodeId(bytes.get_u32()), bytes.get_u8(), bytes.get_u32());
         let purpose = Purpose::from_byte(purpose).filter(|purpose| can_be_relayed(*purpose));

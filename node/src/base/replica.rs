@@ -253,7 +253,7 @@ impl Replica {
         let saving =
             tokio::task::spawn_blocking(move || dir.lock().update(|node| node.journal = node.journal.max(number)));
         let saved = saving.await.map_err(|error| error.to_string())?;
-        saved.map_err(|error| format!("could not save the number of the journal: {error}"))
+        saved.map_err(|error| format!("could not save the journal number: {error}"))
     }
 
     /// Forks the journal: it becomes a history of this node alone, and the first dispatcher term of it begins.
@@ -271,7 +271,7 @@ impl Replica {
         self.node.election.forked(cause, suspected_at);
         drop(held);
         let (generation, from, journal) = (fork.generation, fork.index, fork.new);
-        tracing::warn!(%generation, %from, %journal, "the journal was forked and has a history of its own");
+        tracing::warn!(%generation, %from, %journal, "the journal was forked and now has a separate history");
         Ok(())
     }
 
@@ -408,7 +408,7 @@ impl Replica {
         let at = self.metadata.last.lock().at.unwrap_or_default();
         let ago = self.node.clock.mono().0.saturating_sub(at);
         (ago > METADATA_AGE_MAX_MS + self.node.network.round_trip().allowance_ms())
-            .then(|| format!("it has no journal, and the dispatcher has not answered it for {ago} ms"))
+            .then(|| format!("it has no journal, and the dispatcher has not responded for {ago} ms"))
     }
 }
 

@@ -33,6 +33,6 @@ pub(crate) fn start_again(arguments: impl Iterator<Item = OsString>) -> ExitCode
         Ok(program) => Command::new(program).args(arguments).exec(),
         Err(error) => error,
     };
-    crate::base::logging::print_error(&format!("cannot start again: {error}; start the node by hand"));
+    crate::base::logging::print_error(&format!("cannot restart: {error}; start the node manually"));
     ExitCode::FAILURE
 }

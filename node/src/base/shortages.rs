@@ -79,8 +79,8 @@ pub(crate) fn reason(limits: &LimitStatus) -> Option<String> {
     if limits.closed {
         let free = limits.disk_free_bytes >> 10;
         return Some(format!(
-            "only {free} KiB of disk space are free, so its journal accepts no new work; free some space in the file \
-             system of its data directory"
+            "only {free} KiB of disk space is free, so its journal isn't accepting new work; free some space on the data \
+             directory's file system"
         ));
     }
     limits.files_short.then(|| {

@@ -117,10 +117,10 @@ pub(crate) fn supervise(
             recent.retain(|at| now.since(*at) < WINDOW_MS);
             let count = recent.len();
             let pause = PAUSE * (1 << count);
-            tracing::error!(part = name, count, ?pause, "an actor died and is restarted");
-            health.record_restart(name, format!("died {count} times within a minute, and is restarted"));
+            tracing::error!(part = name, count, ?pause, "an actor died and is being restarted");
+            health.record_restart(name, format!("died {count} times within a minute and is being restarted"));
             if count >= EXITS_MAX {
-                give_up(&format!("the {name} died {count} times within a minute; the log says why"));
+                give_up(&format!("the {name} died {count} times within a minute; see the log for details"));
             }
             tokio::time::sleep(pause).await;
             start(signal());

@@ -46,6 +46,6 @@ pub(crate) fn spawn_thread(name: &'static str, work: impl FnOnce() + Send + 'sta
 /// Ends the process because this part of the node has died.
 pub(crate) fn died(part: &str) {
     if !has_stopped() {
-        give_up(&format!("its part `{part}` has died; the log says why. Start the node again"));
+        give_up(&format!("the `{part}` component died; see the log for details, then restart the node"));
     }
 }

@@ -51,7 +51,7 @@ const ADMIT_LIMIT: Duration = Duration::from_secs(4);
 /// Explains why a join was not committed, and what to do.
 fn join_not_committed(error: &ProposeFailed) -> OperationFailed {
     let next = match error {
-        ProposeFailed::NoDispatcher(_) => return Unavailable(format!("{error}; try again when there is one")),
+        ProposeFailed::NoDispatcher(_) => return Unavailable(format!("{error}; try again once a dispatcher is elected")),
         ProposeFailed::TimedOut(_) => return Unavailable(format!("{error}; try again")),
         ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
         ProposeFailed::Refused(_) => "then try again",
@@ -67,8 +67,8 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
             "the join token is unknown, revoked or expired; create a new one with `relais token create`".to_owned()
         }
         Some(Outcome::Refused(Refusal::NameTaken)) => format!(
-            "the name `{name}` is taken by another node of this cluster; use another --name, or, if this is that \
-             node, with its old data directory"
+            "the name `{name}` is taken by another node in this cluster; use a different --name, or, if this is the same \
+             node, start it with its old data directory"
         ),
         Some(Outcome::Refused(Refusal::WorkerOnlyToken)) => {
             "this join token admits only worker-only nodes; add --worker-only, or create another token with `relais \
@@ -81,14 +81,14 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
                 .to_owned()
         }
         Some(Outcome::Refused(Refusal::KeyRemoved)) => {
-            "this machine uses the key of a node that was removed from the cluster; start it with an empty --data-dir"
+            "this machine is using the key of a node that was removed from the cluster; start the node with an empty --data-dir"
                 .to_owned()
         }
         Some(Outcome::Refused(Refusal::NotBootstrapped | Refusal::StaleTerm)) => {
             return "the cluster's dispatcher has just been elected; try again in a moment".into();
         }
         other => {
-            format!("the cluster sent an unexpected answer ({other:?}); check the log of its dispatcher, and try again")
+            format!("the cluster sent an unexpected response ({other:?}); check the dispatcher's log and try again")
         }
     })
 }
@@ -123,13 +123,13 @@ impl Admission {
                 reply.unwrap_or_else(JoinReply::from)
             }
             Err(error) => JoinReply::Refused(format!(
-                "the join request can't be decoded ({error}): the new node runs another version; install relais {}, \
-                 which this cluster runs, and start again",
+                "the join request can't be decoded ({error}) because the new node runs a different version; install the \
+                 cluster's version, relais {}, and try again",
                 env!("CARGO_PKG_VERSION")
             )),
         };
         match &reply {
-            JoinReply::Admitted { node, .. } => tracing::info!(%remote, %node, "issued the certificate of a node"),
+            JoinReply::Admitted { node, .. } => tracing::info!(%remote, %node, "issued a node certificate"),
             JoinReply::Refused(reason) => tracing::warn!(%remote, reason, "refused a join request"),
             JoinReply::Unavailable(reason) => tracing::warn!(%remote, reason, "a join request has to wait"),
         }
@@ -142,14 +142,14 @@ impl Admission {
             dispatcher.ok_or("there is no dispatcher at the moment; try again, or join through another node")?;
         match self.node.control(dispatcher, &Control::Admit(request.to_vec()), ADMIT_LIMIT).await {
             Ok(ControlAnswer::Admitted(reply)) => Ok(reply.into()),
-            _ => Err("the dispatcher did not answer; try again".into()),
+            _ => Err("the dispatcher did not respond; try again".into()),
         }
     }
 
     /// Waits until this node's ledger has all that the cluster has committed.
     async fn catch_up(&self) -> Result<(), OperationFailed> {
         let fresh = self.client.clone().wait_until_fresh().await;
-        fresh.map_err(|error| Unavailable(format!("{error}; try again when there is a dispatcher")))
+        fresh.map_err(|error| Unavailable(format!("{error}; try again once a dispatcher is elected")))
     }
 
     async fn admit(self: Arc<Self>, join: &JoinRequest) -> Result<JoinReply, OperationFailed> {
@@ -185,8 +185,8 @@ impl Admission {
             return Ok(());
         }
         Err(Refused(format!(
-            "the name `{name}` is taken by a node that this join token can't replace; use another --name, or ask the cluster \
-             admin to run `relais node delete {name}`"
+            "the name `{name}` is taken by a node that this join token can't replace; use a different --name, or ask a \
+             cluster admin to run `relais node delete {name}`"
         )))
     }
 
@@ -225,7 +225,7 @@ impl Admission {
             Some(hash) if hash == sha256(&key) || hash == [0; 32] && self.certifies(&request.secret, &key) => {
                 self.sign(node, request)
             }
-            Some(_) => Err(Refused(format!("node {node} of this cluster has another key"))),
+            Some(_) => Err(Refused(format!("node {node} is registered in this cluster with a different key"))),
         }
     }
 
@@ -255,7 +255,7 @@ impl Admission {
             CERTIFICATE_DAYS,
         );
         let certificate = signed
-            .map_err(|error| Refused(format!("its key could not be signed ({error}); join through another node")))?;
+            .map_err(|error| Refused(format!("the node's key could not be signed ({error}); join through another node")))?;
         Ok(JoinReply::Admitted {
             cluster: identity.cluster,
             node,
@@ -288,7 +288,7 @@ impl Admission {
             self.node.journal().is_some_and(|j| j.status().borrow().voters.iter().any(|raft| raft.node() == from));
         match self.node.identity.read().ca_keys_pem() {
             keys if votes && !keys.is_empty() => ControlAnswer::CaKey(keys),
-            _ => ControlAnswer::Refused("only voters get the CA key, from a node that has it".to_owned()),
+            _ => ControlAnswer::Refused("only voters can request the CA key, and only from a node that has it".to_owned()),
         }
     }
 

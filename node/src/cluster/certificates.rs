@@ -141,7 +141,7 @@ impl Certificates {
             Ok(()) => *retries = Retries::default(),
             Err(error) => {
                 retries.failed(self.node.clock.mono());
-                tracing::warn!(error, "could not renew a certificate of this node; trying again");
+                tracing::warn!(error, "could not renew one of this node's certificates; trying again");
             }
         }
     }
@@ -177,7 +177,7 @@ impl Certificates {
         };
         let new = Validity::of(&certificate.0).filter(|new| new.includes(now) && *new != validity);
         let new =
-            new.ok_or("the new certificate is not valid now; check the clocks of this machine and of the voters")?;
+            new.ok_or("the new certificate is not currently valid; check the clocks on this machine and on the voters")?;
         self.change_identity(|identity| identity.with_certificate(certificate)).await?;
         tracing::info!(until = %new.until, "this node has a new certificate");
         Ok(())
@@ -291,8 +291,7 @@ impl Certificates {
         let (own, ca) = (self.own(), self.identity().ca.clone());
         let ca = Validity::of(ca.certificate()).map_or(UnixMs(0), |validity| validity.until);
         let all = [("node", Some(own.node.0)), ("http", own.http.map(|(until, _)| until)), ("authority", Some(ca))];
-        let help = "When a certificate expires, in seconds since 1970: the node's own, that of its HTTP API, and that of \
-                    the cluster's certificate authority.";
+        let help = "Expiry time of the node, HTTP API and cluster CA certificates, in seconds since the Unix epoch.";
         page.gauges("relais_certificate_expiry_time_seconds", help, |row| {
             for (certificate, until) in all.into_iter().filter_map(|(name, until)| Some((name, until?))) {
                 row(&[("certificate", certificate)], until.0 as f64 / 1_000.0);

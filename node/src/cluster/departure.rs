@@ -127,7 +127,7 @@ impl Departure {
         }
 
         if tokio::time::timeout(TURN_LIMIT, self.wait_for_instances()).await.is_err() {
-            tracing::warn!("the instances of services have not left this node in time; all of them are stopped now");
+            tracing::warn!("service instances did not move off this node in time; stopping all of them now");
         }
         while self.node.worker.state().running > 0 {
             self.node.worker.terminate();

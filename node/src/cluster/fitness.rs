@@ -140,7 +140,7 @@ impl FitnessWatch {
         let leads = self.node.election.view().is_dispatcher;
         let others = if leads { self.sync_times_of_fit_voters() } else { Vec::new() };
         let faster = slow.faster(self.node.clock.mono(), leads, own, &others)?;
-        Some((faster, "the disk here is much slower than another voter's".to_owned()))
+        Some((faster, "this node's disk is much slower than another voter's".to_owned()))
     }
 
     /// The times are in µs, and 0 if unknown.

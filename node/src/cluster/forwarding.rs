@@ -141,7 +141,7 @@ impl Forwarding {
     ) -> Result<ForwardedResponse, DispatcherUnavailable> {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             return Err(DispatcherUnavailable(format!(
-                "this node has no journal and is forwarding {FORWARDED_MAX} requests already; use another node"
+                "this node has no journal and is already forwarding {FORWARDED_MAX} requests; use another node"
             )));
         };
 
@@ -158,8 +158,8 @@ impl Forwarding {
                     ForwardResult::NotAnswered if !is_repeatable => {
                         let name = self.node.name_of(node);
                         let why = format!(
-                            "`{name}` got the request but did not answer; it may have carried it out, so check before \
-                             you repeat it"
+                            "`{name}` received the request but did not respond; the request may have taken effect, so check \
+                             before you retry"
                         );
                         return Err(DispatcherUnavailable(why));
                     }

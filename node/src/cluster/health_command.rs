@@ -34,15 +34,15 @@ async fn check(node: &Node, command: &str) {
 async fn run(command: &str) -> Result<(), String> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    let mut child = shell.spawn().map_err(|error| format!("can't be started: {error}"))?;
+    let mut child = shell.spawn().map_err(|error| format!("could not be started: {error}"))?;
     let Ok(ended) = tokio::time::timeout(LIMIT, child.wait()).await else {
         // An error means that the command has just ended.
         child.id().map(|pid| killpg(Pid::from_raw(pid as i32), Signal::SIGKILL));
-        return Err(format!("takes longer than {} s", LIMIT.as_secs()));
+        return Err(format!("took longer than {} s", LIMIT.as_secs()));
     };
-    match ended.map_err(|error| format!("has no result: {error}"))?.code() {
+    match ended.map_err(|error| format!("returned no exit status: {error}"))?.code() {
         Some(0) => Ok(()),
-        Some(code) => Err(format!("fails with exit code {code}")),
-        None => Err("was ended by a signal".to_owned()),
+        Some(code) => Err(format!("failed with exit code {code}")),
+        None => Err("was killed by a signal".to_owned()),
     }
 }

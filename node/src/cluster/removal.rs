@@ -122,7 +122,7 @@ impl Removal {
             self.is_leaving.store(false, Ordering::Release);
             return Err(why);
         }
-        tracing::warn!(purge = options.purge, "this node has left the cluster for good");
+        tracing::warn!(purge = options.purge, "this node has permanently left the cluster");
         let departure = self.departure.clone();
         self.node.runtime.spawn(async move {
             sleep(ANSWER_DELAY).await;
@@ -220,7 +220,7 @@ impl Removal {
         };
         match committed.outcomes.each.first() {
             Some(Outcome::Done) => Ok(Reply::NodeRemoved),
-            other => Err(format!("the removal of node `{name}` was refused ({other:?})")),
+            other => Err(format!("the removal of node `{name}` was rejected ({other:?})")),
         }
     }
 
@@ -230,7 +230,7 @@ impl Removal {
     /// The name is not free. The text says why, and what to do.
     pub(crate) async fn free_name(self: Arc<Self>, name: &str, for_ephemeral: bool) -> Result<(), OperationFailed> {
         let gone = self.node_gone_for_good(name, for_ephemeral)?;
-        tracing::warn!(node = %gone, name, "a new machine takes the name of a node that is gone");
+        tracing::warn!(node = %gone, name, "a new machine is taking over the name of a lost node");
         let removal = self.clone();
         let work = self.node.runtime.spawn(async move { removal.ask(gone, RemoveOptions::default()).await });
         match timeout(self.node.network.limit(NAME_LIMIT), work).await {
@@ -252,22 +252,22 @@ impl Removal {
             // An autoscaler can start the next machine before the lease of the last one has expired.
             state if row.is_ephemeral() && state != NodeState::Joining => {
                 return Err(format!(
-                    "another ephemeral node still has the name `{name}`; if that node runs, use another --name"
+                    "another ephemeral node still has the name `{name}`; if that node is running, use a different --name"
                 )
                 .into());
             }
-            _ if for_ephemeral && !row.is_ephemeral() => "an ephemeral node never replaces a permanent one",
-            state if is_connected || state == NodeState::Online => "it is online",
-            _ if ledger.is_merge_pending() => "it may have accepted jobs that only it has",
+            _ if for_ephemeral && !row.is_ephemeral() => "an ephemeral node can't replace a permanent one",
+            state if is_connected || state == NodeState::Online => "that node is online",
+            _ if ledger.is_merge_pending() => "that node may have accepted jobs that no other node knows about",
             NodeState::Left => return Ok(row.id),
             NodeState::Offline | NodeState::Joining if away_ms >= after_ms => return Ok(row.id),
-            NodeState::Offline | NodeState::Joining => "it has not been gone for long",
-            _ => "it was heard a moment ago",
+            NodeState::Offline | NodeState::Joining => "that node only recently went offline",
+            _ => "that node was seen a moment ago",
         };
         Err(OperationFailed::Refused(format!(
-            "the name `{name}` is taken by another node of this cluster, and {why}. If that node is gone for good, run \
-             `relais node delete {name}`, and start again. Otherwise use another --name, or, if this is that node, its \
-             old data directory"
+            "the name `{name}` is taken by another node in this cluster, and {why}. If that node is permanently gone, run \
+             `relais node delete {name}` and try again. If this is the same node, start it with its old data directory. \
+             Otherwise, use a different --name"
         )))
     }
 
@@ -277,7 +277,7 @@ impl Removal {
             match self.removed_nodes().await {
                 Some(removed) => {
                     if removed.contains(&self.node.id) {
-                        self.learned("its own journal says so");
+                        self.learned("according to its own journal");
                     }
                     if let Some(net) = self.node.transport() {
                         net.refuse_removed(&removed);
@@ -309,7 +309,7 @@ impl Removal {
     /// Ends the work of this node, because it is being removed.
     pub(crate) async fn retire_here(self: Arc<Self>) -> Reply {
         self.has_retired.store(true, Ordering::Release);
-        tracing::warn!("this node is being removed from the cluster; killing the jobs that run here");
+        tracing::warn!("this node is being removed from the cluster; killing its running jobs");
         if timeout(self.node.network.limit(RETIRE_LIMIT), self.departure.clone().leave()).await.is_err() {
             tracing::warn!("the dispatcher did not confirm that this node has stopped its work");
         }

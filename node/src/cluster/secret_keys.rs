@@ -57,7 +57,8 @@ impl SecretKeys {
     pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
         let file = node.folders.identity().join(KEYS_FILE);
         let keyring = read(&file).unwrap_or_else(|error| {
-            tracing::error!(%error, file = %file.display(), "can't read the keys for secrets; check the file's permissions");
+            tracing::error!(%error, file = %file.display(), "can't read the encryption keys for secrets; check the \
+                file's permissions");
             Keyring::default()
         });
         Arc::new(Self {
@@ -112,7 +113,7 @@ impl SecretKeys {
             Ok(())
         };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| format!("node `{}` can't store the keys for secrets: {error}", self.node.name))
+        written.map_err(|error| format!("node `{}` can't store the encryption keys for secrets: {error}", self.node.name))
     }
 
     /// Stores the keys of another node. A voter gets those of this node.
@@ -149,7 +150,7 @@ impl SecretKeys {
         let send = |node| self.node.runtime.spawn(self.clone().exchange(node, keys.clone()));
         let mut sent: FuturesUnordered<_> = nodes.into_iter().map(send).collect();
         while missing > 0 {
-            let stored = sent.next().await.ok_or("too few voters have stored the keys for secrets")?;
+            let stored = sent.next().await.ok_or("too few voters have stored the encryption keys for secrets")?;
             missing -= usize::from(stored.unwrap_or(false));
         }
         Ok(())
@@ -175,13 +176,13 @@ impl SecretKeys {
         if self.try_seal(place, values).is_none() {
             self.create_key().await?;
         }
-        self.try_seal(place, values).ok_or_else(|| "the key for secrets is being replaced".to_owned())
+        self.try_seal(place, values).ok_or_else(|| "the encryption key for secrets is being replaced".to_owned())
     }
 
     /// The caller must hold [`SecretKeys::change`].
     async fn create_key(self: &Arc<Self>) -> Result<(), String> {
         if self.node.journal().is_none_or(|journal| journal.status().borrow().is_joint) {
-            return Err("the voters are being changed".to_owned());
+            return Err("the set of voters is changing".to_owned());
         }
         let (mut new, removed_nodes) = (Keyring::default(), self.node.ledger.read().removed_nodes().len());
         let id = new.generate(self.node.identity.read().cluster).map_err(|error| error.to_string())?;
@@ -189,7 +190,7 @@ impl SecretKeys {
         self.spread(self.voters().into_iter().map(RaftId::node).collect()).await?;
         let value = CurrentKey { id, removed_nodes }.to_string();
         self.node.commit_here(vec![Record::put_state(SECRET_KEY, value)]).await?;
-        tracing::info!("a new key seals the secrets");
+        tracing::info!("secrets are now encrypted with a new key");
         Ok(())
     }
 
@@ -214,7 +215,7 @@ impl SecretKeys {
                     let new = self.seal(&place, &[value]).await?.concat();
                     records.push(Record::SecretResealed(Box::new(Reseal { id, old, new })));
                 }
-                Err(InputError::Refused(why)) => tracing::warn!(why, "a secret did not get the new key"),
+                Err(InputError::Refused(why)) => tracing::warn!(why, "a secret could not be re-encrypted with the new key"),
                 Err(InputError::Unavailable(why)) => return Err(why),
             }
         }
@@ -230,15 +231,15 @@ impl SecretKeys {
         }
         let all_answered = self.fetch().await;
         let (what, next) = match place {
-            SealedFor::Job => ("the sealed values of the job".to_owned(), "submit the job again"),
+            SealedFor::Job => ("the job's sealed values".to_owned(), "submit the job again"),
             SealedFor::Secret(name, _) => (format!("the secret `{name}`"), "set the secret again"),
         };
         open().map_err(|error| match error {
             OpenError::NoKey if !all_answered => {
-                InputError::Unavailable(format!("no voter that answers has the key of {what}"))
+                InputError::Unavailable(format!("no reachable voter has the key for {what}"))
             }
-            OpenError::NoKey => InputError::Refused(format!("no voter has the key of {what}; {next}")),
-            OpenError::Damaged => InputError::Refused(format!("can't open {what}: the stored text is damaged; {next}")),
+            OpenError::NoKey => InputError::Refused(format!("no voter has the key for {what}; {next}")),
+            OpenError::Damaged => InputError::Refused(format!("can't decrypt {what}: the stored data is damaged; {next}")),
         })
     }
 }

@@ -177,7 +177,7 @@ impl Voters {
         self.is_removing_voter.store(false, Ordering::Release);
         match changed {
             Ok(changed) => changed.map_err(|error| error.to_string()),
-            Err(_) => Err("the change of voters was not committed in time".to_owned()),
+            Err(_) => Err("the voter change was not committed in time".to_owned()),
         }
     }
 }

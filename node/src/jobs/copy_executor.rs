@@ -92,7 +92,7 @@ impl CopyExecutor {
             && ended.outcome == Outcome::Succeeded
         {
             let message =
-                format!("the data was copied, but its cursor can't be stored: {why}; retry the job or its run");
+                format!("the data was copied, but the cursor could not be saved: {why}; retry the job or its run");
             (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorKind::Worker, message)));
         }
         if let Some((scan, file)) = scan
@@ -133,7 +133,7 @@ impl CopyExecutor {
         };
 
         let records = cursors::after_attempt(copy, result.as_ref(), seen);
-        self.client.clone().propose(records).await.map_err(|_| "the journal did not take it")?;
+        self.client.clone().propose(records).await.map_err(|_| "the journal write failed")?;
         Ok(())
     }
 
@@ -150,7 +150,8 @@ impl CopyExecutor {
 
     /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
     async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> Infallible {
-        let warn = |error| tracing::warn!(%error, "can't create a temporary file; a copy does not share its bandwidth");
+        let warn = |error| tracing::warn!(%error, "can't create a temporary file; this copy won't share its bandwidth limit \
+            with other copies");
         let Ok(file) = file.map_err(warn) else { return pending().await };
         let mut written = Vec::new();
         loop {

@@ -98,7 +98,7 @@ pub(crate) async fn input(
     let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
     if let Payload::Copy(copy) = &payload {
         if (copy.reads_kept_files() || copy.delivers()) && job.role().step().is_none() {
-            return Err(refused("only a step of a workflow has artifacts; name a connection or an absolute path"));
+            return Err(refused("only workflow steps can use artifacts; specify a connection or an absolute path"));
         }
         if side == Side::Near
             && copy.is_incremental()
@@ -115,7 +115,7 @@ pub(crate) async fn input(
         let ledger = node.ledger.read();
         let may_serve = |far: &FarEnd| ledger.node(server).is_some_and(|row| row.may_serve(&far.queue, &far.nodes));
         if !far.as_ref().is_some_and(may_serve) {
-            return Err(refused("the labels of the nodes or connections have changed; retry the job"));
+            return Err(refused("the node or connection labels have changed; retry the job"));
         }
     }
     for name in payload.connections() {
@@ -136,7 +136,7 @@ pub(crate) async fn input(
         Payload::Test(name) => {
             Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
         }
-        Payload::Wait(_) => return Err(refused("a wait for a file is no copy")),
+        Payload::Wait(_) => return Err(refused("a file sensor can't be run as a copy")),
         Payload::Files(files) => {
             let mut payload = serde_json::from_str(&job.spec.payload).map_err(refused)?;
             step_copies::set_window(&node.ledger.read(), job, &mut payload);

@@ -40,7 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for the other node to send a request, or to read a refusal.
 const MESSAGE_LIMIT: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: usize = 128 << 10;
-const UNCONFINED: &str = "it lacks the isolation or the user that the job's queue needs";
+const UNCONFINED: &str = "it doesn't provide the isolation or the user that the job's queue requires";
 
 /// The first message in a tunnel. The answer is a `Result<(), Failure>`.
 #[derive(Serialize, Deserialize)]
@@ -110,7 +110,7 @@ impl CopyTunnels {
                     }
                 }
             };
-            let need = format!("a node that sees the connection `{}` ({why})", far.connection);
+            let need = format!("a node with access to the connection `{}` ({why})", far.connection);
             if Instant::now() > deadline {
                 return Err(Failure::Refused(format!("waited 10 minutes for {need}; see `relais nodes`, and retry")));
             }
@@ -128,8 +128,8 @@ impl CopyTunnels {
             return Ok(());
         }
         Err(Failure::Refused(format!(
-            "node `{name}` sees the connection `{}`, but its join token doesn't allow work from the queue `{}`; see `relais \
-             node show {name}`, and run the copy in one of its queues",
+            "node `{name}` has access to the connection `{}`, but its join token doesn't allow work from the queue `{}`; \
+             see `relais node show {name}`, and run the copy in a queue that the node accepts",
             far.connection, far.queue
         )))
     }
@@ -191,7 +191,7 @@ impl CopyTunnels {
         let handled = match (request.to == self.node.id, request.from == peer) {
             (true, is_direct) if is_direct || is_from_voter => self.serve(&request, &mut tunnel).await,
             (false, true) => self.relay(&request, &mut tunnel).await,
-            _ => Err(Failure::Lost("only one voter may relay a tunnel".to_owned())),
+            _ => Err(Failure::Lost("a tunnel can only be relayed through a single voter".to_owned())),
         };
         if handled.is_err() && send(&mut tunnel, &handled).await.is_ok() {
             let _ = timeout(MESSAGE_LIMIT, tunnel.read_u8()).await;
@@ -199,7 +199,7 @@ impl CopyTunnels {
     }
 
     async fn relay(&self, request: &Request, tunnel: &mut Tunnel) -> Result<(), Failure> {
-        tracing::info!(job = %request.job, "relaying a copy between two nodes that don't reach each other");
+        tracing::info!(job = %request.job, "relaying a copy between two nodes that can't reach each other");
         self.answer(request, tunnel, self.open(request).await?).await;
         Ok(())
     }
@@ -214,7 +214,7 @@ impl CopyTunnels {
     /// Runs an engine for the far end, as long as the tunnel is open.
     async fn serve(&self, request: &Request, tunnel: &mut Tunnel) -> Result<(), Failure> {
         let Request { job, fence, from, .. } = *request;
-        let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it runs no jobs".to_owned()))?;
+        let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it doesn't run jobs".to_owned()))?;
         let input = match self.inputs.input(job, fence).await {
             Ok(input) => input.in_new_form(JobKind::Copy.name()),
             Err(InputError::Refused(why)) => return Err(Failure::Refused(why)),
@@ -222,7 +222,7 @@ impl CopyTunnels {
         };
         let engine_task = input.payload.unwrap_or_default().0;
         if !matches!(serde_json::from_str(&engine_task), Ok(EngineTask::Serve { node, .. }) if node == from) {
-            return Err(Failure::Refused("the attempt runs on another node".to_owned()));
+            return Err(Failure::Refused("the attempt is running on another node".to_owned()));
         }
 
         let needs_isolation = input.fields.confinement().is_some_and(|confinement| confinement.needs_isolation);
@@ -258,7 +258,7 @@ impl CopyTunnels {
             engine = socket.accept() => engine?,
             ended = &mut running => return Err(Failure::Refused(ended.error.map(|(_, why)| why).unwrap_or_default())),
         };
-        tracing::info!(%job, node = self.node.name_of(from), "serving the far end of a copy");
+        tracing::info!(%job, node = self.node.name_of(from), "serving the remote side of a copy");
         let passing = async {
             self.answer(request, tunnel, engine).await;
             stop.send_replace(Some(StopReason::Fenced));

@@ -15,7 +15,7 @@ fn refused(error: impl ToString) -> InputError {
 pub(crate) async fn input(access: &mut Access<'_>) -> Result<AttemptInput, InputError> {
     let job = access.job;
     let Payload::Wait(wait) = Payload::parse(&job.spec.payload).map_err(refused)? else {
-        return Err(refused("its payload names no file to wait for"));
+        return Err(refused("the job's payload doesn't specify a file to wait for"));
     };
 
     let store = access.connection(&wait.connection).await?;

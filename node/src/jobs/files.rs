@@ -56,7 +56,7 @@ impl JobFiles {
                 }
             }
             if Instant::now() >= deadline {
-                return Err("no node that has it has answered for a minute".to_owned());
+                return Err("none of the nodes that store it responded within a minute".to_owned());
             }
             sleep(PAUSE).await;
         }
@@ -116,9 +116,9 @@ impl FileStore for JobFiles {
                 let why = match client.clone().propose(records.clone()).await.map(|mut done| done.outcomes.each.pop()) {
                     Ok(Some(Outcome::Done)) => return Ok(()),
                     Ok(Some(Outcome::Refused(Refusal::StaleFence))) => {
-                        return Err("the attempt was given up".to_owned());
+                        return Err("the attempt was abandoned".to_owned());
                     }
-                    Ok(_) => "the dispatcher has refused them".to_owned(),
+                    Ok(_) => "the dispatcher rejected them".to_owned(),
                     Err(failed) => failed.to_string(),
                 };
                 if Instant::now() >= deadline {

@@ -117,7 +117,7 @@ impl JobInputs {
                 failed => {
                     let why = failed.err().unwrap_or_default();
                     return Err(InputError::Unavailable(format!(
-                        "the secrets and the checkpoint did not arrive: {why}"
+                        "could not fetch the job's secrets and checkpoint: {why}"
                     )));
                 }
             }
@@ -156,14 +156,14 @@ impl JobInputs {
                     None => Ok(Reply::Masked(String::new())),
                 }
             }
-            _ => Err("the call is not about the input of jobs".to_owned()),
+            _ => Err("this is not a request for job input".to_owned()),
         };
         reply.unwrap_or_else(Reply::Failed)
     }
 
     async fn secrets_of(&self, id: JobId, fence: Fence) -> Result<Result<Box<AttemptInput>, String>, String> {
         let running = self.node.ledger.read().running_job(id, fence).map(|(job, node)| (job.clone(), node));
-        let Some((job, NodeId::EXTERNAL_WORKER)) = running else { return Ok(Err("the lease has ended".to_owned())) };
+        let Some((job, NodeId::EXTERNAL_WORKER)) = running else { return Ok(Err("the lease is no longer valid".to_owned())) };
         Ok(Ok(Box::new(AttemptInput { secrets: self.secrets.values_of(&job).await?, ..AttemptInput::default() })))
     }
 
@@ -177,7 +177,7 @@ impl JobInputs {
             });
             running.map(|(job, node)| (job.clone(), node))
         };
-        let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
+        let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt was abandoned".to_owned()))?;
         if job.spec.kind() == JobKind::Copy && from != node {
             let mut access = self.secrets.access(&job, Some(from));
             let input =

@@ -73,7 +73,8 @@ impl KeptSecrets {
         }
 
         if masked.iter().map(|value| value.0.len()).sum::<usize>() > OPENED_BYTES_MAX {
-            let why = "the secrets of this step and of the steps whose files it gets have more than 4 MiB; use fewer";
+            let why = "the secrets used by this step and by the steps whose artifacts it receives exceed 4 MiB in total; \
+                use fewer secrets";
             return Err(InputError::Refused(why.to_owned()));
         }
         Ok(())

@@ -32,8 +32,8 @@ const RETRY_MS: u64 = 600_000;
 /// The text of the document for a store that a run used as the cluster's.
 const CLUSTER_STORE: &str = "cluster";
 
-const NO_STORE: &str = "the files have more than 16 MiB, so they need a store; add `keep_in: CONNECTION` to the workflow, or set \
-                        the cluster's setting `keep_in`";
+const NO_STORE: &str = "the artifacts exceed 16 MiB, so they need an artifact store; add `keep_in: CONNECTION` to the \
+    workflow, or set `keep_in` in the cluster's settings";
 
 /// A store with files of a run. The name of its document has both.
 struct Used {
@@ -125,7 +125,7 @@ impl KeptStores {
         (id, fence): (JobId, Fence),
         find: impl FnOnce(JobId) -> Result<Vec<Used>, String>,
     ) -> Result<Vec<KeptStore>, InputError> {
-        let given_up = || InputError::Unavailable("the attempt has been given up".to_owned());
+        let given_up = || InputError::Unavailable("the attempt was abandoned".to_owned());
         let running = self.node.ledger.read().running_job(id, fence).map(|(job, node)| (job.clone(), node));
         let (job, _) = running.filter(|(_, node)| *node == from).ok_or_else(given_up)?;
         let run = job.workflow_run_id().ok_or_else(given_up)?;
@@ -137,8 +137,8 @@ impl KeptStores {
             let name = &used.store.connection;
             if !sees(&self.node.ledger.read(), from, name) {
                 return Err(InputError::Refused(format!(
-                    "this node does not see the connection `{name}`; add `keep_in: {name}` to the workflow, so that its \
-                     steps run on nodes that do"
+                    "this node has no access to the connection `{name}`; add `keep_in: {name}` to the workflow, so that its \
+                     steps run on nodes that have access"
                 )));
             }
 
@@ -170,7 +170,8 @@ impl KeptStores {
             let name = &used.store.connection;
             if !self.node.election.view().is_voter || !sees(&self.node.ledger.read(), self.node.id, name) {
                 return Err(InputError::Refused(format!(
-                    "only a voter that sees the connection `{name}` can read this file; ask such a node, or copy {name}:{}{file}",
+                    "only a voter with access to the connection `{name}` can read this file; send the request to such a \
+                     voter, or copy {name}:{}{file}",
                     used.folder()
                 )));
             }
@@ -236,8 +237,8 @@ fn sees(ledger: &Ledger, node: NodeId, connection: &str) -> bool {
 fn for_limited_node(error: InputError) -> InputError {
     let InputError::Refused(why) = error else { return error };
     InputError::Refused(format!(
-        "a worker with limits isn't given the cluster's store ({why}); add `keep_in: CONNECTION` to the workflow, with a \
-         connection that its queue may use"
+        "a restricted worker can't use the cluster's artifact store ({why}); add `keep_in: CONNECTION` to the workflow, \
+         with a connection that its queue is allowed to use"
     ))
 }
 

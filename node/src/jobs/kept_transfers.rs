@@ -69,12 +69,12 @@ pub(crate) async fn download(
     let stores = inputs.kept_stores.for_download(run, file.sha256).await;
     let stores = stores.map_err(|(InputError::Refused(why) | InputError::Unavailable(why))| why)?;
 
-    let failed = |error: io::Error| format!("this node can't keep a temporary copy of the file: {error}");
+    let failed = |error: io::Error| format!("this node can't store a temporary copy of the file: {error}");
     let folder = private_folder().map_err(failed)?;
     let disk = statvfs(folder.path()).map_err(|errno| failed(errno.into()))?;
     // The journal may be on the same disk.
     if file.size > disk.blocks_available() * disk.fragment_size() / 2 {
-        return Err(failed(io::Error::other("it needs more than half of the free space; ask another node")));
+        return Err(failed(io::Error::other("it would use more than half of the free disk space; try another node")));
     }
 
     let place = folder.path().join(&file.path);
@@ -111,7 +111,7 @@ async fn fetch_from(
 fn verify(folder: &Path, file: &JobFile) -> io::Result<()> {
     let fetched = File::open(folder.join(&file.path))?;
     if hash_of(&fetched)? != file.sha256 {
-        return Err(io::Error::other("it was changed in the store; continue the run from the step that keeps it"));
+        return Err(io::Error::other("it was modified in the artifact store; retry the run from the step that produced it"));
     }
     fetched.set_permissions(Permissions::from_mode(file.permissions()))
 }
@@ -128,7 +128,7 @@ pub(crate) async fn clean_up(node: Arc<Node>, inputs: Arc<JobInputs>, client: Ar
 
         asked_at = node.clock.mono();
         if let Err(why) = delete_all(&node, &inputs, &client).await {
-            tracing::warn!("the large files of a deleted run stay in their store until the next try: {why}");
+            tracing::warn!("could not remove a deleted run's large artifacts from their store, and will try again later: {why}");
         }
     }
 }
@@ -161,7 +161,7 @@ async fn stores(inputs: &JobInputs, purpose: StoreUse) -> Result<Vec<KeptStore>,
     match inputs.ask_for_input(Call::KeptStore(purpose)).await {
         // The parser's message could quote a secret.
         Ok(input) => serde_json::from_str(&input.payload.unwrap_or_default().0)
-            .map_err(|_| "the dispatcher has named no store".to_owned()),
+            .map_err(|_| "the dispatcher did not specify an artifact store".to_owned()),
         Err(InputError::Refused(why) | InputError::Unavailable(why)) => Err(why),
     }
 }
@@ -171,7 +171,7 @@ async fn run(node: &Node, inputs: &JobInputs, task: KeptTask) -> Result<(), Stri
         task.stores.iter().flat_map(|store| store.secrets.values().cloned()).map(Plaintext).collect();
     let name = task.stores.first().map(|store| store.name.clone()).unwrap_or_default();
     let ended =
-        engine(node, &Task::Kept(task)).await.map_err(|error| format!("the engine of copies did not run: {error}"))?;
+        engine(node, &Task::Kept(task)).await.map_err(|error| format!("the copy engine failed to run: {error}"))?;
     if ended.status.success() {
         return Ok(());
     }

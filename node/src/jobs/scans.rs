@@ -47,7 +47,7 @@ pub(crate) async fn submit_when_due(node: Arc<Node>) {
             // If this fails, the scan is still due at the next check. So each trouble is logged only when it begins.
             let Err(trouble) = submit_if_due(&node, &name).await else { continue };
             if known.get(&name) != Some(&trouble) {
-                tracing::error!(workflow = %name, "its folder is not scanned, because {trouble}");
+                tracing::error!(workflow = %name, "can't scan the workflow's folder, because {trouble}");
             }
             troubles.insert(name, trouble);
         }
@@ -60,13 +60,13 @@ pub(crate) async fn submit_when_due(node: Arc<Node>) {
 enum NotSubmitted {
     #[error("its `on.files` can't be read; apply the workflow again")]
     Unreadable,
-    #[error("the job of the scan is too large; shorten `on.files`")]
+    #[error("the scan job is too large; shorten `on.files`")]
     TooLong,
-    #[error("some nodes can't read the job of the scan yet; finish the upgrade")]
+    #[error("some nodes can't read the scan job yet; finish the upgrade")]
     TooNew,
     #[error("the voters are low on disk space")]
     Full,
-    #[error("the job of the scan was refused ({0:?}); apply the workflow again")]
+    #[error("the scan job was rejected ({0:?}); apply the workflow again")]
     Refused(Refusal),
 }
 
@@ -192,7 +192,7 @@ pub(crate) async fn start_runs(
             // The file waits for a later scan.
             Some(Outcome::Refused(Refusal::Overlaps(_))) => break,
             Some(Outcome::Refused(Refusal::NoSuchSchedule)) => return Ok(()),
-            _ => return Err(format!("the run for \"{path:.200}\" was refused; apply the workflow again")),
+            _ => return Err(format!("the run for \"{path:.200}\" was rejected; apply the workflow again")),
         }
     }
 

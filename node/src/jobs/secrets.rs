@@ -147,7 +147,7 @@ impl Access<'_> {
         };
         if let Some((key, value)) = document.nodes.iter().find(|(key, value)| !has_label(key, value)) {
             return Err(InputError::Refused(format!(
-                "the {id} is now only for nodes with the label {key}={value}; submit the job or set its schedule again"
+                "the {id} is now restricted to nodes with the label {key}={value}; resubmit the job, or set its schedule again"
             )));
         }
         self.used.insert(id);
@@ -200,7 +200,7 @@ impl Access<'_> {
         let mut payload = self.job.spec.payload.clone();
         if let Some(sealed) = self.job.spec.fields.sealed() {
             let values = self.secrets.keys.open(&SealedFor::Job, sealed).await?;
-            let damaged = || InputError::Refused("the sealed values don't fit the job; submit it again".to_owned());
+            let damaged = || InputError::Refused("the sealed values don't match the job; submit it again".to_owned());
             payload = with_opened(&payload, &values).ok_or_else(damaged)?;
         }
         let (mut input, mut values, mut bytes) = (AttemptInput::default(), Vec::new(), 0);
@@ -210,7 +210,7 @@ impl Access<'_> {
             let json = serde_json::Value::from(placed.reference.prefix + &value.0).to_string();
             bytes += json.len();
             if bytes > OPENED_BYTES_MAX {
-                return Err(InputError::Refused("the secrets of the job have more than 4 MiB; use fewer".to_owned()));
+                return Err(InputError::Refused("the job's secrets exceed 4 MiB in total; use fewer secrets".to_owned()));
             }
             values.push((placed.json, json));
             input.secrets.push(value);

@@ -199,7 +199,7 @@ async fn commit_result(node: &Node, dispatcher: Arc<DispatcherClient>, receipt: 
                 tracing::debug!(%job, reason, "a webhook was not delivered");
                 return false;
             }
-            tracing::warn!(%job, reason, "gave up a webhook");
+            tracing::warn!(%job, reason, "gave up delivering a webhook");
             DeliveryState::GivenUp { reason: reason.clone() }
         }
     };

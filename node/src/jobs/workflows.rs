@@ -46,7 +46,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
         if driver.has_work() {
             let shared = node.clone();
             let Ok((records, used)) = tokio::task::spawn_blocking(move || decide(&shared, driver)).await else {
-                tracing::error!("the steps of workflows could not be decided; trying again");
+                tracing::error!("could not evaluate workflow steps; trying again");
                 sleep(LONG_PAUSE).await;
                 driver = Driver::default();
                 continue;
@@ -56,7 +56,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
             let stored = store(records, |part| node.dispatcher.propose(part)).await;
             let is_full = stored == Stored::Later(Rejection::Full);
             if is_full && !was_full {
-                tracing::warn!("the runs of workflows wait until the voters have free disk space");
+                tracing::warn!("workflow runs are waiting until the voters have free disk space");
             }
             was_full = is_full;
 
@@ -112,8 +112,8 @@ where
             Err(rejection @ (Rejection::NotDispatcher | Rejection::Unknown | Rejection::Full)) => {
                 return Stored::Later(rejection);
             }
-            Err(Rejection::TooLong) => "it has more than 4 MiB; store the data elsewhere, and pass its location",
-            Err(Rejection::TooNew) => "some nodes can't read it yet; finish the upgrade, and then continue the run",
+            Err(Rejection::TooLong) => "it exceeds 4 MiB; store the data elsewhere and pass its location instead",
+            Err(Rejection::TooNew) => "some nodes can't read it yet; finish the upgrade, then retry the run",
         };
 
         let [refused] = &part[..] else {
@@ -125,7 +125,7 @@ where
             parts.push_front(vec![failure]);
         } else {
             let run = if let Record::Run(record) = refused { Some(record.run.to_string()) } else { None };
-            tracing::error!(run, "a run can't go on: its progress could not be stored, because {why}");
+            tracing::error!(run, "a run can't continue: its progress could not be stored, because {why}");
             stored = Stored::NotAll;
         }
     }

@@ -118,7 +118,7 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                         channel = message.channel,
                         alert = message.summary(),
                         reason,
-                        "a channel has missed an alert"
+                        "a channel missed an alert"
                     );
                     losses::note(&node, &message.channel, &reason).await;
                     remove(&node, &name).await;
@@ -179,10 +179,10 @@ async fn remove(node: &Node, name: &str) {
 pub(crate) fn warnings(ledger: &Ledger) -> Vec<String> {
     let refused = ledger.refused_messages().map(|AlertMessage { channel, error, .. }| {
         let error = error.unwrap_or_default();
-        format!("alerts don't reach the channel `{channel}`: {error}; try it with `relais channels test {channel}`")
+        format!("alerts aren't reaching the channel `{channel}`: {error}; test it with `relais channels test {channel}`")
     });
     let paused =
-        "the cluster is paused, so no job starts and no schedule fires; `relais cluster set paused=false` ends that";
+        "the cluster is paused, so jobs won't start and schedules won't fire; resume it with `relais cluster set paused=false`";
     ledger
         .settings()
         .paused

@@ -95,7 +95,7 @@ impl Backups {
         self.keys.catch_up().await;
         let backups = self.clone();
         let written = tokio::task::spawn_blocking(move || backups.write_checkpoint(&journal, encrypt)).await;
-        written.unwrap_or_else(|error| Err(local("the thread that writes it has ended", error)))
+        written.unwrap_or_else(|error| Err(local("the backup thread exited", error)))
     }
 
     fn write_checkpoint(
@@ -105,11 +105,11 @@ impl Backups {
     ) -> Result<File, BackupFailed> {
         let snapshot = journal.ledger_snapshot().ok_or_else(|| local("the journal", "it has no checkpoint"))?;
         let mut authority =
-            authority_files(&self.node.folders.identity()).map_err(|error| local("the authority", error))?;
+            authority_files(&self.node.folders.identity()).map_err(|error| local("the CA files", error))?;
         let keys = self
             .keys
             .for_backup()
-            .ok_or_else(|| local("the keys for secrets", "this node lacks some; use another voter"))?;
+            .ok_or_else(|| local("the encryption keys for secrets", "some are missing on this node; use another voter"))?;
         authority.insert(KEYS_FILE.to_owned(), keys);
         let rules = {
             let ledger = self.node.ledger.read();

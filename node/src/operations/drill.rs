@@ -51,7 +51,7 @@ pub(crate) async fn start_at(
 /// Injects a fault into this node after a short delay, if the cluster's settings allow drills.
 pub(crate) fn start(node: &Arc<Node>, fault: DrillFault, for_ms: u64) -> Result<(), OperationFailed> {
     if !node.ledger.read().settings().drill {
-        let why = "this cluster does not allow drills; allow them with `relais cluster set drill=on`";
+        let why = "this cluster does not allow drills; enable them with `relais cluster set drill=on`";
         return Err(OperationFailed::Refused(why.to_owned()));
     }
     let duration = Duration::from_millis(for_ms.min(DRILL_MS_MAX));
@@ -80,7 +80,7 @@ async fn inject(node: &Node, fault: DrillFault, duration: Duration) {
         }
     };
     if let Some(error) = failed {
-        tracing::error!(%error, ?fault, "could not inject the fault of a drill");
+        tracing::error!(%error, ?fault, "could not inject the drill's fault");
     }
 }
 

@@ -108,7 +108,7 @@ fn describe_candidate(candidate: &Candidate, witness: bool) -> String {
     match (candidate.claim, witness) {
         (CandidateStatus::Dispatches, _) => "is the dispatcher".to_owned(),
         (CandidateStatus::Unheard, _) => "no: it can't be reached".to_owned(),
-        (_, true) => "no: a witness never dispatches".to_owned(),
+        (_, true) => "no: a witness can't be the dispatcher".to_owned(),
         (CandidateStatus::NotReady, _) => format!("no: it is up but not ready; {behind}"),
         (CandidateStatus::Ready, _) => format!("ready, {behind}"),
     }
@@ -186,16 +186,16 @@ impl Status {
     fn merge_warnings(&self) -> Vec<String> {
         let highest = self.node.election.view().dispatcher_term.generation;
         if self.replica.history.follows().is_some_and(|own| own < highest) {
-            let warning = "a merge is due: the cluster has continued without this node, which has not rejoined yet; if \
-                           this lasts, see the node's log";
+            let warning = "a merge is pending: the cluster continued without this node, which has not rejoined yet; if this \
+                persists, see the node's log";
             return vec![warning.to_owned()];
         }
 
         let describe = |row: &NodeRow| {
             let name = &row.name;
             format!(
-                "a merge is due: any jobs that `{name}` has accepted alone are unknown here; start `{name}` or repair the \
-                 network. If it is gone for good, run `relais node delete {name}`"
+                "a merge is pending: any jobs that `{name}` accepted while it was cut off are unknown to this node; start \
+                 `{name}` or repair the network. If it is permanently gone, run `relais node delete {name}`"
             )
         };
         let ledger = self.node.ledger.read();
@@ -217,7 +217,8 @@ impl Status {
         if problems.len() > warnings.len() {
             let more = problems.len() - warnings.len();
             warnings
-                .push(format!("the network has more such problems ({more}); `relais node show` lists a node's links"));
+                .push(format!("more network problems were found ({more} not shown); run `relais node show` to see a \
+                    node's links"));
         }
         warnings
     }
@@ -307,7 +308,7 @@ impl Status {
         let limited = nodes.iter().filter(|n| up.contains(&n.id)).find_map(|n| Some((n.id, n.limited.as_ref()?)));
         if let Some((node, reason)) = limited {
             let node = self.node.name_of(node);
-            let full = if self.shortages.space() > Space::Enough { "submits are refused with 507; " } else { "" };
+            let full = if self.shortages.space() > Space::Enough { "job submissions are rejected with HTTP 507; " } else { "" };
             return ("running (limited)".to_owned(), format!("{full}node {node}: {reason}"));
         }
         if voters == 1 && self.replica.is_pair() {
@@ -315,7 +316,7 @@ impl Status {
             let other = self.node.ledger.read().nodes().find(is_other).map(|row| row.name.clone());
             let other = other.unwrap_or_else(|| "the other".to_owned());
             let why = format!(
-                "one node of the pair works alone, and acknowledged jobs are on one disk only, until `{other}` is back"
+                "one node of the pair is running alone, so acknowledged jobs are stored on only one disk until `{other}` is back"
             );
             return ("running (limited)".to_owned(), why);
         }
@@ -330,7 +331,7 @@ impl Status {
         if let [first, ..] = missing {
             let all = online + missing.len();
             let why = format!(
-                "{online} of {all} nodes are online; start {}. To remove a node that is gone for good, run `relais node \
+                "{online} of {all} nodes are online; start {}. To remove a node that is permanently gone, run `relais node \
                  remove {first}`",
                 missing.join(", ")
             );
@@ -363,9 +364,9 @@ impl Status {
         let limited = self.node.fitness.reason();
         let gossip = self.gossip.members().len();
         let journal = match (self.replica.has_ledger(), self.node.ledger.uses_cluster_metadata()) {
-            (true, _) => (true, "applies entries".to_owned()),
+            (true, _) => (true, "is applying entries".to_owned()),
             (false, true) => match self.replica.why_stale() {
-                None => (true, "has none; the voters answer requests".to_owned()),
+                None => (true, "not stored on this node; the voters handle requests".to_owned()),
                 Some(why) => (false, why),
             },
             (false, false) => (false, self.client.why_no_dispatcher()),
@@ -387,9 +388,9 @@ impl Status {
             (
                 "worker".to_owned(),
                 self.node.health.problem_of("worker").is_none(),
-                format!("runs {} attempts", self.node.worker.state().running),
+                format!("is running {} attempts", self.node.worker.state().running),
             ),
-            ("membership".to_owned(), true, format!("knows {gossip} other nodes")),
+            ("membership".to_owned(), true, format!("knows of {gossip} other nodes")),
             (
                 "limits".to_owned(),
                 limited.is_none(),

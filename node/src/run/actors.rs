@@ -182,7 +182,8 @@ pub(crate) fn unreported_ends(folders: &Folders) -> Vec<Finish> {
     }
     // The file may be long: many attempts with large results can end together.
     codec::decode(codec::FORMAT, &bytes, bytes.len()).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the unreported results of the last run can't be read; their jobs count as lost and run again");
+        tracing::warn!(%error, "can't read the unreported results from before the restart; their jobs will be treated as \
+            lost and run again");
         Vec::new()
     })
 }

@@ -15,8 +15,8 @@ const OTHER_NETWORKS: [IpAddr; 2] =
 pub(super) fn check_ports(config: &StartConfig) -> Result<(), StartFailed> {
     let unavailable = |kind: &str, addr: SocketAddr, flag: &str, error: io::Error| {
         let next = match error.kind() {
-            ErrorKind::AddrNotAvailable => "this machine does not have this address; choose another one with",
-            ErrorKind::PermissionDenied => "this user may not use this port; choose a port from 1024 up with",
+            ErrorKind::AddrNotAvailable => "this address doesn't belong to this machine; choose another one with",
+            ErrorKind::PermissionDenied => "this user isn't allowed to use this port; choose port 1024 or higher with",
             _ => "stop the program that uses it, or choose another address with",
         };
         StartFailed(format!("cannot listen on {kind} {addr} ({error}); {next} {flag}"))
@@ -33,9 +33,9 @@ pub(super) fn join_addresses(
     target: &HostPort,
 ) -> Result<(Vec<SocketAddr>, SocketAddr), StartFailed> {
     let unresolved = |error: &dyn std::fmt::Display| {
-        StartFailed(format!("the join address `{target}` can't be resolved ({error}); check it"))
+        StartFailed(format!("the join address `{target}` can't be resolved ({error}); check the host name"))
     };
-    let (mut reachable, mut refused) = (Vec::new(), unresolved(&"it has no address"));
+    let (mut reachable, mut refused) = (Vec::new(), unresolved(&"no addresses found"));
     for addr in target.resolve().map_err(|error| unresolved(&error))? {
         match route(config.listen.ip(), addr) {
             Ok(_) => reachable.push(addr),
@@ -57,7 +57,7 @@ fn why_unreachable(listen: SocketAddr, target: SocketAddr, error: &io::Error) ->
     }
     format!(
         "the join address {target} is an {} address, but --listen {listen} can only connect to {} addresses; use --listen \
-         [::]:{}, which serves both",
+         [::]:{}, which supports both",
         family(target),
         family(listen),
         listen.port()
@@ -87,7 +87,7 @@ fn route(listen: IpAddr, target: SocketAddr) -> io::Result<IpAddr> {
 pub(super) fn check_advertise(config: &StartConfig) -> Result<(), StartFailed> {
     match &config.advertise {
         Some(given) if given.resolve().unwrap_or_default().is_empty() => {
-            Err(StartFailed(format!("the address `{given}` of --advertise can't be resolved; check it")))
+            Err(StartFailed(format!("the --advertise address `{given}` can't be resolved; check the host name")))
         }
         _ => Ok(()),
     }
@@ -104,10 +104,11 @@ pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> SocketAd
         return *served;
     }
     if let Some(advertised) = resolved.first() {
-        tracing::warn!(%advertised, %listen, "--advertise and --listen are addresses of different IP versions; other nodes can only connect if something forwards the packets");
+        tracing::warn!(%advertised, %listen, "--advertise and --listen use different IP versions; other nodes can only \
+            connect if something forwards the packets");
         return *advertised;
     }
-    tracing::warn!(%given, "the address of --advertise can't be resolved now; advertising this machine's own address beside it");
+    tracing::warn!(%given, "the --advertise address can't be resolved right now; also advertising this machine's own address");
     derived(config, peers)
 }
 
@@ -169,16 +170,16 @@ fn problem_of(listen: SocketAddr, joined_at: SocketAddr, peer: &NodeAddress) -> 
         return Some(match can_reach_family(listen.ip(), addr.ip()) {
             true => format!("node `{name}` advertises {addr}, which can't be reached from --listen {listen} ({error})"),
             false => format!(
-                "node `{name}` advertises {addr}, to which --listen {listen} can't connect; use --listen [::]:{}, which \
-                 serves both IP versions",
+                "node `{name}` advertises {addr}, which can't be reached from --listen {listen}; use --listen [::]:{}, \
+                 which supports both IPv4 and IPv6",
                 listen.port()
             ),
         });
     }
     (addr.ip().is_loopback() && !is_on_this_machine(joined_at)).then(|| {
         format!(
-            "node `{name}` advertises {addr}, which only its own machine can reach; start that node with --advertise and \
-             an address of its network, then start this one again"
+            "node `{name}` advertises {addr}, which is only reachable from its own machine; restart that node with \
+             --advertise set to its network address, then start this node again"
         )
     })
 }
@@ -202,7 +203,8 @@ pub(super) fn warn_of_loopback(advertised: SocketAddr, peers: &[SocketAddr]) {
     if advertised.ip().is_loopback()
         && let Some(peer) = peers.iter().find(|peer| !is_on_this_machine(**peer))
     {
-        tracing::warn!(%advertised, %peer, "this node advertises a loopback address, which other machines can't reach; set --listen or --advertise to an address of this machine's network");
+        tracing::warn!(%advertised, %peer, "this node advertises a loopback address, which other machines can't reach; set \
+            --listen or --advertise to this machine's network address");
     }
 }
 

@@ -31,14 +31,14 @@ async fn follow(node: Arc<Node>, containers: Arc<Containers>, images: Vec<String
     containers.check().await.ok();
     loop {
         let reason = containers.until_broken().await;
-        tracing::warn!(reason, "the container engine does not work; until it does, this node refuses images");
+        tracing::warn!(reason, "the container engine isn't working; this node won't accept container jobs until it recovers");
         node.facts.write().fields.remove::<field::Images>();
         node.report_facts();
 
         while containers.check().await.is_err() {
             tokio::time::sleep(Containers::CHECK_INTERVAL).await;
         }
-        tracing::info!("the container engine works again");
+        tracing::info!("the container engine is working again");
         node.facts.write().fields.set(field::Images(images.clone()));
         node.report_facts();
     }

@@ -329,8 +329,8 @@ impl ElectionThread {
         let (services, is_busy) = (services.clone(), self.is_handing_over.clone());
         services.node.runtime.clone().spawn(async move {
             match services.handover.clone().catch_up_and_hand_over(candidate).await {
-                Ok(()) => tracing::info!(%candidate, "handed the lead of the journal over"),
-                Err(reason) => tracing::info!(%candidate, reason, "could not hand the lead of the journal over yet"),
+                Ok(()) => tracing::info!(%candidate, "handed over journal leadership"),
+                Err(reason) => tracing::info!(%candidate, reason, "could not hand over journal leadership yet"),
             }
             is_busy.store(false, Ordering::Release);
         });

@@ -87,7 +87,7 @@ fn machine_cpu_millis() -> u32 {
 
 fn machine_memory_bytes() -> u64 {
     memory_total().unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the size of the memory; jobs that request memory will run on other nodes");
+        tracing::warn!(%error, "cannot read the machine's memory size; jobs that request memory will run on other nodes");
         0
     })
 }

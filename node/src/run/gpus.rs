@@ -10,7 +10,7 @@ pub(super) fn confine(mut resources: Units) -> Units {
 
     let offered = within(&wanted, &visible);
     if offered.len() < wanted.len() {
-        tracing::warn!(?offered, "--resource names GPUs beyond {VISIBLE_GPUS}={visible}; correct one of the two");
+        tracing::warn!(?offered, "--resource lists GPUs that aren't in {VISIBLE_GPUS}={visible}; correct one or the other");
     }
     if !offered.is_empty() {
         resources.insert(GPU.to_owned(), offered);

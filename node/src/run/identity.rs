@@ -83,14 +83,14 @@ fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
     let (has_joined_as, flag) = match dir.node().worker_only {
         _ if config.ephemeral && !dir.node().ephemeral => ("a permanent node", "--ephemeral"),
         false if config.worker_only => {
-            ("a node that can vote, so it may have the journal and the keys", "--worker-only")
+            ("a node that can vote, so it may store the journal and the keys", "--worker-only")
         }
         true if config.witness => ("worker-only", "--witness"),
         _ => return Ok(()),
     };
     Err(StartFailed(format!(
-        "this node has joined as {has_joined_as}; omit {flag}. To change its role, start it without that flag, run \
-         `relais leave --purge`, and join again"
+        "this node joined as {has_joined_as}; omit {flag}. To change its role, start it without that flag, run `relais \
+         leave --purge`, and join again"
     )))
 }
 
@@ -159,7 +159,7 @@ async fn join(
     if let JoinServer::Udp(addr) = addr {
         check_peers(config.listen, addr, &known)?;
     }
-    print_line(&format!("joined the cluster as node {node} `{}`; its nodes:", config.name));
+    print_line(&format!("joined the cluster as node {node} `{}`; the cluster's nodes are:", config.name));
     for peer in &known {
         print_line(&format!("  {:<4} {:<20} {}", peer.node, peer.name, peer.text()));
     }

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 /// The answer of a worker-only node to a node that offers it the journal or keys. No dispatcher should.
-const WORKER_ONLY: &str = "this node is worker-only, and takes neither the journal nor keys";
+const WORKER_ONLY: &str = "this node is worker-only, so it doesn't accept the journal or keys";
 
 /// [`Inbound`] of a node.
 pub(crate) struct NodeInbound(pub Weak<Services>);
@@ -91,7 +91,7 @@ impl Inbound for NodeInbound {
                 Purpose::Api => encode(&services.on_call(from, decode::<Call>(&request, CALL_BYTES_MAX)?).await),
                 Purpose::Output => services.output.answer(&request).await,
                 Purpose::Relay => services.node.relay(Relayed::read(request)?).await,
-                Purpose::Gossip => Err("gossip travels by datagram".to_owned()),
+                Purpose::Gossip => Err("gossip must be sent as datagrams".to_owned()),
             }
         }
         .boxed()
@@ -126,7 +126,7 @@ impl Inbound for NodeInbound {
         // Believing it would make this node exit.
         let Some(services) = self.0.upgrade().filter(|services| !services.node.distrusts(by)) else { return };
         match refusal {
-            Refusal::Removed => services.removal.learned(&format!("`{}` says so", services.node.name_of(by))),
+            Refusal::Removed => services.removal.learned(&format!("according to `{}`", services.node.name_of(by))),
             _ => services.duplicate_guard.original_runs(by, reason),
         }
     }
@@ -164,7 +164,7 @@ impl Services {
         match control {
             Control::PreVoteRequest(question) => match self.node.election.pre_vote(question).await {
                 Some(answer) => ControlAnswer::PreVoteRequest(answer),
-                None => ControlAnswer::Refused("the election thread has ended".to_owned()),
+                None => ControlAnswer::Refused("the election thread has exited".to_owned()),
             },
             Control::StartElection { .. } => {
                 self.node.election.start_election();
@@ -278,7 +278,7 @@ impl Services {
         let JournalRequest { from: sender, to, request } = JournalRequest::read(request)?;
         let own = self.node.raft_id();
         if to != own || sender.node() != from {
-            return Err(format!("this journal is {own}, the request of {sender} is for {to}"));
+            return Err(format!("this is journal {own}, but the request from {sender} is for {to}"));
         }
         self.node.election.journal_heard(from);
         let journal = self.node.journal().ok_or_else(|| "the journal has not started".to_owned())?;

@@ -66,11 +66,11 @@ pub(super) async fn ask(
             }
         };
         if clock.mono().since(began) >= RETRY_LIMIT_MS {
-            let reason = format!("the cluster has not admitted this node within a minute: {reason}");
+            let reason = format!("the cluster did not admit this node within a minute: {reason}");
             return Err(NotAdmitted { reason, may_be_stored: true });
         }
         if last_reason.as_ref() != Some(&reason) {
-            tracing::warn!(reason, "the cluster can't admit this node yet; asking again for up to a minute");
+            tracing::warn!(reason, "the cluster can't admit this node yet; retrying for up to a minute");
         }
         last_reason = Some(reason);
         // Random, so that many new nodes don't ask at the same moment again.
@@ -88,7 +88,7 @@ async fn send(
     for addr in others {
         match relais_transport::join(*addr, ca_sha256, request.clone(), clock).await {
             Err(error @ JoinError::Unreachable { .. }) => {
-                tracing::warn!("{error}; trying the next address of this name")
+                tracing::warn!("{error}; trying the host's next address")
             }
             answered => return answered.map(|answer| (JoinServer::Udp(*addr), answer)),
         }
@@ -110,12 +110,12 @@ fn admitted(sent: Result<(JoinServer, JoinAnswer), JoinError>) -> Result<Admitte
             Ok(Admitted { addr, server, node, certificate, ca, peers })
         }
         Ok(JoinReply::Unavailable(reason)) => Err(Failure::Undecided(reason)),
-        Ok(JoinReply::Refused(reason)) => Err(Failure::Refused(format!("the cluster refused this node: {reason}"))),
+        Ok(JoinReply::Refused(reason)) => Err(Failure::Refused(format!("the cluster rejected this node: {reason}"))),
         // A node that is stopping answers with nothing.
         Err(_) if answer.is_empty() => Err(Failure::Undecided(format!("the node at {addr} is stopping; try again"))),
         Err(error) => Err(Failure::Unreadable(format!(
-            "the cluster's answer can't be decoded ({error}): it runs another version; install that one here, and \
-             start again"
+            "the cluster's response can't be decoded ({error}) because it runs a different version; install that version on \
+             this machine and try again"
         ))),
     }
 }

@@ -63,6 +63,6 @@ pub(crate) fn restart_with_less_memory() {
     }
     let error = command.args(arguments).envs([JEMALLOC, ARENAS, TRIM]).exec();
     print_error(&format!(
-        "the witness could not restart with less memory ({error}); it continues with the default settings"
+        "the witness could not restart in low-memory mode ({error}); continuing with the default settings"
     ));
 }

@@ -24,7 +24,7 @@ pub(super) struct CoreRuntime {
 }
 
 fn no_threads(error: &dyn std::fmt::Display) -> StartFailed {
-    StartFailed(format!("cannot start threads: {error}; raise the limit of processes (`ulimit -u`)"))
+    StartFailed(format!("cannot start threads: {error}; raise the process limit (`ulimit -u`)"))
 }
 
 impl CoreRuntime {

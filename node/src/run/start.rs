@@ -292,10 +292,11 @@ fn print_addresses(config: &StartConfig, node: &Node, join_line: Option<&str>) {
     if let Some(line) = join_line {
         match config.listen.ip().is_loopback() && config.advertise.is_none() {
             true => print_line(&format!(
-                "another node on this machine joins with (for 24 h; other machines can't reach --listen {}):\n  {line}",
+                "to add another node on this machine, run this command (valid for 24 h; other machines can't reach --listen \
+                 {}):\n  {line}",
                 config.listen
             )),
-            false => print_line(&format!("another machine joins with (for 24 h):\n  {line}")),
+            false => print_line(&format!("to add another machine, run this command on it (valid for 24 h):\n  {line}")),
         }
     }
 }
@@ -304,7 +305,7 @@ fn print_addresses(config: &StartConfig, node: &Node, join_line: Option<&str>) {
 async fn first_join_line(services: &Services) -> Result<String, StartFailed> {
     let created = tokio::time::timeout(BOOTSTRAP_LIMIT, services.admission.clone().first_token()).await;
     let (token, at) = created
-        .map_err(|_| StartFailed("the new cluster did not start in time; the log says why".to_owned()))?
+        .map_err(|_| StartFailed("the new cluster did not start in time; see the log for details".to_owned()))?
         .map_err(StartFailed)?;
     Ok(format!("relais start --join {at} --token {token}"))
 }

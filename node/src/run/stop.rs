@@ -49,8 +49,8 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     };
     let began = Instant::now();
     match limit {
-        Some(_) => tracing::info!("stopping; a second signal kills the jobs that run here"),
-        None => tracing::info!("stopping as soon as the jobs that run here have ended; SIGTERM ends the wait"),
+        Some(_) => tracing::info!("stopping; send a second signal to kill the running jobs"),
+        None => tracing::info!("stopping once the running jobs have finished; send SIGTERM to stop waiting"),
     }
     // For the service manager, a node that starts again in the same process has not stopped.
     if !restart::is_requested() {
@@ -58,7 +58,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     }
     hand_over(&node).await;
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
-        tracing::warn!(why, "could not give up the vote of this node; the other node takes over after its timeout");
+        tracing::warn!(why, "could not give up this node's vote; the other node will take over after its timeout");
     }
     let all_jobs_ended = async {
         departure.clone().wait_for_jobs().await;
@@ -91,18 +91,18 @@ async fn copy_last_output(node: &Running, limit: Duration, term: &mut Signal, in
         () = stop_signal(term, int) => {}
     }
     tracing::warn!(
-        "some output of jobs was not copied to other nodes in time, and is lost with this node; raise --stop-timeout"
+        "some job output was not copied to other nodes in time and will be lost with this node; increase --stop-timeout"
     );
 }
 
 /// Lets the jobs run for `limit`, or without one until a stop signal. Then they get SIGTERM and their grace period.
 /// Returns when what still runs is to be killed.
 async fn end_jobs_after(node: &Running, limit: Option<Duration>, term: &mut Signal, int: &mut Signal) {
-    const KILLING: &str = "second stop signal; killing the jobs that run here";
+    const KILLING: &str = "second stop signal; killing the running jobs";
 
     tokio::select! {
         () = report_running_jobs(&node.services.node, limit) => {
-            tracing::info!("the stop timeout has passed; the jobs that run here get SIGTERM");
+            tracing::info!("the stop timeout expired; sending SIGTERM to the running jobs");
         }
         () = stop_signal(term, int) => {
             restart::set_requested(false);
@@ -110,7 +110,7 @@ async fn end_jobs_after(node: &Running, limit: Option<Duration>, term: &mut Sign
                 tracing::warn!("{KILLING}");
                 return;
             }
-            tracing::info!("a stop signal has ended the wait; the jobs that run here get SIGTERM");
+            tracing::info!("received a stop signal while waiting; sending SIGTERM to the running jobs");
         }
     }
 
@@ -135,7 +135,7 @@ async fn report_running_jobs(node: &Node, limit: Option<Duration>) {
             let named: Vec<String> = jobs.iter().take(JOBS_NAMED).map(ToString::to_string).collect();
             let more = if jobs.len() > named.len() { ", …" } else { "" };
             let at_most = left.map_or_else(String::new, |left| {
-                format!(", for {} at most", duration_text(left.as_secs_f64().round() as u64 * 1_000))
+                format!(" for up to {}", duration_text(left.as_secs_f64().round() as u64 * 1_000))
             });
             tracing::info!(
                 running = jobs.len(),
@@ -172,7 +172,7 @@ async fn stop(node: Running) {
     shutdown.begin();
     let left = services.departure.clone().leave();
     if timeout(services.node.network.limit(LEAVE_LIMIT), left).await.is_err() {
-        tracing::warn!("the dispatcher did not confirm that this node leaves; its leases will expire");
+        tracing::warn!("the dispatcher did not confirm that this node is leaving; its leases will expire");
     }
     services.node.election.goodbye();
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;
@@ -182,8 +182,7 @@ async fn stop(node: Running) {
     net.close().await;
     if timeout(CLOSE_LIMIT, services.node.state_file.flush()).await.is_err() {
         tracing::warn!(
-            "the node's state was not written in time; results that are not committed may be lost, and their jobs run \
-             again"
+            "the node's state was not written in time; uncommitted results may be lost, in which case their jobs will run again"
         );
     }
     if let Some(log) = services.output.store.json_log()

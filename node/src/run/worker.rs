@@ -44,7 +44,7 @@ pub(super) struct JobSetup {
 
 /// Opens the places that get the output of jobs.
 pub(super) fn open_output(config: &StartConfig, folder: PathBuf, node: String) -> Result<Output, StartFailed> {
-    let output = Output::open(folder).map_err(|e| StartFailed(format!("cannot open the output folder: {e}")))?;
+    let output = Output::open(folder).map_err(|e| StartFailed(format!("cannot open the output directory: {e}")))?;
     let json_log = config.output_log.as_ref().map(|path| {
         JsonLog::open(path.clone(), node)
             .map_err(|e| StartFailed(format!("cannot open `{}` for --output-log: {e}", path.display())))

@@ -90,7 +90,7 @@ async fn exchange_hellos(
         return Err((None, HandshakeError { refusal: Refusal::NoCertificate, reason }));
     }
     let Some(certified) = tls::peer_of(connection) else {
-        let reason = format!("the certificate of {} names no node", connection.remote_address());
+        let reason = format!("the certificate from {} doesn't identify a node", connection.remote_address());
         return Err((None, HandshakeError { refusal: Refusal::OtherNode, reason }));
     };
     let peer = certified.1;

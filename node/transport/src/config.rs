@@ -47,7 +47,7 @@ pub struct NetConfig {
 pub enum NetError {
     /// The UDP port is in use, or the address does not belong to this machine.
     #[error(
-        "can't listen at UDP {addr}: {source}; stop the process that uses the port, or choose another address with --listen"
+        "can't listen on UDP {addr}: {source}; stop the process that uses the port, or choose another address with --listen"
     )]
     Listen {
         /// The address.

@@ -200,7 +200,7 @@ pub(super) async fn complete_handshake(
             shared.notify(|node| node.identity_refused(peer, error.refusal, &error.reason));
         }
     })?;
-    let certified = tls::peer_of(connection).ok_or_else(|| HandshakeError::other("the certificate names no node"))?;
+    let certified = tls::peer_of(connection).ok_or_else(|| HandshakeError::other("the certificate doesn't identify a node"))?;
     let detail = own.check(&theirs, certified, connection.remote_address())?;
     activate(shared, &Link::new(connection.clone(), &theirs, detail, (shared.node, own.dial)))
 }

@@ -36,7 +36,7 @@ pub(super) async fn connect(
     let name = tls::name_of(dialler.cluster, peer);
     let connecting = dialler.endpoint.connect_with(tls, addr, &name).map_err(|error| match error {
         ConnectError::InvalidRemoteAddress(_) if addr.is_ipv6() => HandshakeError::other(
-            "--listen is an IPv4 address, and the peer has an IPv6 one; --listen [::]:PORT serves both",
+            "--listen is an IPv4 address, but the peer uses IPv6; use --listen [::]:PORT to support both",
         ),
         other => HandshakeError::other(other),
     })?;
@@ -44,7 +44,7 @@ pub(super) async fn connect(
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(error)) => Err(HandshakeError { refusal: Refusal::of(&error), reason: error.to_string() }),
         Err(_) => {
-            Err(HandshakeError { refusal: Refusal::NoAnswer, reason: "the peer did not answer in time".to_owned() })
+            Err(HandshakeError { refusal: Refusal::NoAnswer, reason: "the peer did not respond in time".to_owned() })
         }
     }
 }

@@ -126,7 +126,7 @@ impl Identity {
         for (name, text) in authority {
             // Files that this version does not know are for a later one.
             if name.starts_with('.') || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)) {
-                return Err(IdentityError::unreadable("the authority", format!("`{name}` is not the name of a file")));
+                return Err(IdentityError::unreadable("the CA files", format!("`{name}` is not a valid file name")));
             }
             write(folder, name, text)?;
         }
@@ -250,7 +250,7 @@ pub enum IdentityError {
     #[error("{0} does not match its certificate")]
     Mismatch(&'static str),
     /// This node has the CA certificate, but not the CA key.
-    #[error("this node does not have the key of the cluster's CA; send the request to a voter")]
+    #[error("this node does not have the cluster's CA key; send the request to a voter")]
     NoCaKey,
     /// A file of the identity folder is missing, or can't be read or written.
     #[error("can't {doing} {}: {source}", file.display())]

@@ -73,20 +73,20 @@ impl fmt::Display for JoinServer {
 pub enum JoinError {
     /// The server's certificate chain does not contain the CA certificate of the token.
     #[error(
-        "the server at {0} does not belong to the cluster of this token; check the address and the token \
-         (the token was not sent)"
+        "the server at {0} does not belong to the cluster that issued this token; check the address and the token (the \
+         token was not sent)"
     )]
     WrongCa(JoinServer),
     /// The server knows the CA of the token, but has a certificate of another one.
     #[error(
-        "the join token is out of date: the cluster has replaced its certificate authority since; create a new token with \
-         `relais token create`. If that is refused, too, the server at {0} is not of this cluster (the token was not sent)"
+        "the join token is out of date: the cluster has since replaced its CA; create a new token with `relais token \
+         create`. If that is also rejected, the server at {0} is not part of this cluster (the token was not sent)"
     )]
     OldCa(JoinServer),
     /// The server's certificate has expired or is not valid yet.
     #[error(
-        "the certificate of the server at {0} is not valid at this time; set the clocks of both machines, then try again \
-         (the token was not sent)"
+        "the certificate of the server at {0} has expired or is not valid yet; check the clocks on both machines, then try \
+         again (the token was not sent)"
     )]
     NotValidNow(JoinServer),
     /// The server does not support this version of the join protocol.
@@ -97,8 +97,9 @@ pub enum JoinError {
     OtherVersion(JoinServer),
     /// No node answered.
     #[error(
-        "no relais node answers at {addr} ({reason}); check the address, that the node runs, and that no firewall blocks \
-         UDP to its port. Without UDP, join through a node's HTTP port: --worker-only --join https://HOST:7700"
+        "no relais node is responding at {addr} ({reason}); check that the address is correct, that the node is running, \
+         and that no firewall blocks UDP to its port. If UDP isn't available, join through a node's HTTP port: \
+         --worker-only --join https://HOST:7700"
     )]
     Unreachable {
         /// The address.
@@ -111,11 +112,11 @@ pub enum JoinError {
     Gateway(JoinServer, GatewayError),
     /// The request is longer than the protocol allows.
     #[error(
-        "the join request of {0} bytes is longer than the limit of {JOIN_REQUEST_BYTES_MAX}; this is a bug in relais"
+        "the join request is {0} bytes, which exceeds the limit of {JOIN_REQUEST_BYTES_MAX}; this is a bug in relais"
     )]
     TooBig(usize),
     /// The connection broke after the request was sent.
-    #[error("the server at {addr} closed the connection ({reason}); try again, or join at another node")]
+    #[error("the server at {addr} closed the connection ({reason}); try again, or join through another node")]
     Interrupted {
         /// The address.
         addr: JoinServer,
@@ -123,14 +124,14 @@ pub enum JoinError {
         reason: String,
     },
     /// The server has too many join requests.
-    #[error("the server at {0} has too many join requests; try again in a minute")]
+    #[error("the server at {0} is handling too many join requests; try again in a minute")]
     Busy(JoinServer),
     /// No answer arrived in time after the request was sent.
-    #[error("the server at {0} did not answer in time; try again, or join at another node")]
+    #[error("the server at {0} did not respond in time; try again, or join through another node")]
     TimedOut(JoinServer),
     /// This machine could not open a UDP socket.
     #[error(
-        "cannot open a UDP socket: {0}; check the limit on open files (`ulimit -n`) and the network of this machine"
+        "cannot open a UDP socket: {0}; check the open file limit (`ulimit -n`) and this machine's network"
     )]
     Socket(#[from] std::io::Error),
     /// TLS could not be set up.
@@ -332,7 +333,7 @@ async fn serve_request(shared: &Arc<Shared>, connection: &Connection) -> Result<
     let work = shared.main_runtime.spawn(async move { inbound.join(remote, request.into()).await });
     let JoinOutcome { answer, is_admitted } = work.await.map_err(|_| "the handler panicked".to_owned())?;
     if answer.len() > JOIN_ANSWER_BYTES_MAX {
-        return Err(format!("the answer of {} bytes is longer than {JOIN_ANSWER_BYTES_MAX}", answer.len()));
+        return Err(format!("the response is {} bytes, which exceeds the limit of {JOIN_ANSWER_BYTES_MAX}", answer.len()));
     }
     send.write_all(&answer).await.map_err(|e| e.to_string())?;
     send.finish().map_err(|e| e.to_string())?;

@@ -132,6 +132,6 @@ async fn call_on_own_stream(connection: &Connection, purpose: Purpose, request: 
     let _ = send.finish();
     let mut recv = FrameReceiver::limited(recv, purpose.frame_bytes_max() + 1);
     let answer =
-        recv.next().await?.ok_or_else(|| CallError::lost("the stream ended before the answer was complete"))?;
+        recv.next().await?.ok_or_else(|| CallError::lost("the stream ended before the response was complete"))?;
     decode_answer(answer)
 }

@@ -27,16 +27,16 @@ pub enum CallError {
     #[error("not connected to node {0}")]
     NotConnected(NodeId),
     /// No answer arrived in time. The peer may or may not have handled the request.
-    #[error("no answer within {0} ms")]
+    #[error("no response within {0} ms")]
     TimedOut(u64),
     /// The connection broke. The peer may or may not have handled the request.
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Lost(String),
     /// The request or the answer is longer than its purpose allows. Such a request is not sent.
     #[error("{0}")]
     TooBig(FrameError),
     /// The peer answered with an error.
-    #[error("the node refused the request: {0}")]
+    #[error("the node rejected the request: {0}")]
     Refused(String),
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn decode_answer(mut answer: Bytes) -> Result<Bytes, CallError> {
             Ok(answer)
         }
         Some(STATUS_ERROR) => Err(CallError::Refused(String::from_utf8_lossy(&answer[1..]).into_owned())),
-        _ => Err(CallError::lost("the answer has no status byte")),
+        _ => Err(CallError::lost("the response has no status byte")),
     }
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn encode_answer(answer: Result<Bytes, String>, max: usize) -> (u8, B
     match answer {
         Ok(bytes) if bytes.len() <= max => (STATUS_OK, bytes),
         Ok(bytes) => {
-            (STATUS_ERROR, format!("the answer of {} bytes is longer than the limit of {max}", bytes.len()).into())
+            (STATUS_ERROR, format!("the response is {} bytes, which exceeds the limit of {max}", bytes.len()).into())
         }
         Err(mut reason) => {
             reason.truncate(reason.floor_char_boundary(max.min(4096)));

@@ -159,7 +159,7 @@ async fn handle(shared: &Shared, from: NodeId, purpose: Purpose, request: Bytes)
     match work.catch_unwind().await {
         Ok(answer) => answer,
         Err(_) => {
-            tracing::error!(%from, ?purpose, "the handler of a request panicked");
+            tracing::error!(%from, ?purpose, "a request handler panicked");
             Err("internal error: the handler panicked".to_owned())
         }
     }

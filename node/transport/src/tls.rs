@@ -32,7 +32,7 @@ pub(super) const ALPN_JOIN: &[u8] = b"relais-join/1";
 pub enum TlsError {
     /// rustls refused a certificate, key or setting.
     #[error(
-        "the node's certificate or key is not usable: {0}; restore the folder `identity` in the data directory from a \
+        "the node's certificate or key is not usable: {0}; restore the data directory's `identity` subdirectory from a \
          backup, or join as a new node with an empty --data-dir"
     )]
     Rustls(#[from] rustls::Error),

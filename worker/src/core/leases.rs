@@ -84,7 +84,7 @@ impl Worker {
             self.counts.fenced += 1;
             effects.push(Effect::Stop { job, fence, kill: true });
             if !is_planted("fenced-not-reported") {
-                let why = "its node couldn't reach the dispatcher for too long, and killed the paused attempt";
+                let why = "its node was cut off from the dispatcher for too long, so the paused attempt was killed";
                 self.unreported.insert(attempt);
                 self.unsettled.insert(attempt, lost_result(self.me, attempt, why));
             }

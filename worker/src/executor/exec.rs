@@ -206,7 +206,8 @@ impl Exec {
                     Err(status) => status,
                 },
                 Err(clash @ PlaceError::Clash(_)) => AttemptStatus::failed(ErrorKind::Worker, clash.to_string()),
-                Err(error) => AttemptStatus::node_fault(format!("files of the job on node `{}`: {error}", task.node_name)),
+                Err(error) => AttemptStatus::node_fault(format!("can't set up the job's files on node \
+                    `{}`: {error}", task.node_name)),
             },
             reason = wait_for_stop(&mut stop, None) => AttemptStatus::stopped(reason),
         };
@@ -239,7 +240,7 @@ impl Exec {
     ) -> Result<Option<Container>, AttemptStatus> {
         let Some(image) = &payload.image else { return Ok(None) };
         let Some(containers) = &self.containers else {
-            let message = format!("node `{}` no longer runs images; see `relais start --images`", task.node_name);
+            let message = format!("node `{}` no longer runs container images; see `relais start --images`", task.node_name);
             return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
         };
 
@@ -316,7 +317,7 @@ impl Exec {
                 }
                 pumped = &mut pump => {
                     if let Err(error) = pumped {
-                        let text = format!("failed to read the output, so the rest of it is missing: {error}");
+                        let text = format!("failed to read the job's output, so the rest is missing: {error}");
                         write_message(&task.output, &text).await;
                     }
                     end.await
@@ -349,7 +350,7 @@ impl Exec {
             AttemptStatus { exit_code: exit.code, signal: exit.signal, ..AttemptStatus::stopped(StopReason::Shutdown) }
         } else if let Some((NeverRan(why), containers)) = never_ran.zip(self.containers.as_ref()) {
             let why = why.or_else(|| container::complaint(&task.output.tail()));
-            let why = why.as_deref().unwrap_or("the engine has ended before the command ran");
+            let why = why.as_deref().unwrap_or("the container engine exited before the command ran");
             containers.not_started(&image, why, task).boxed().await
         } else {
             status_of(exit, cause, &command, &task.node_name)

@@ -93,7 +93,7 @@ impl Call {
     /// The text is longer than 4 KiB.
     pub fn save_checkpoint(&self, text: &str) -> Result<(), HandlerError> {
         if text.len() > CHECKPOINT_BYTES_MAX {
-            return Err(HandlerError::fatal("the checkpoint is longer than 4 KiB; save only the position of the work"));
+            return Err(HandlerError::fatal("the checkpoint is larger than 4 KiB; save only the position to resume from"));
         }
         if let Some(save) = &self.input.save_checkpoint {
             save(text.to_owned());
@@ -239,7 +239,7 @@ fn status_of(handled: Result<Handled, JoinError>) -> AttemptStatus {
         Ok(Ok(value)) => {
             let text = value.to_string();
             if text.len() > RESULT_BYTES_MAX {
-                let message = "the result is longer than 64 KiB; store the data elsewhere and return its location";
+                let message = "the result is larger than 64 KiB; store the data elsewhere and return its location";
                 return AttemptStatus::failed(ErrorKind::WorkerFinal, message);
             }
             AttemptStatus { result: Some(text), ..AttemptStatus::new(Outcome::Succeeded, None) }
@@ -247,13 +247,13 @@ fn status_of(handled: Result<Handled, JoinError>) -> AttemptStatus {
         Ok(Err(HandlerError { message, is_final: true })) => AttemptStatus::failed(ErrorKind::WorkerFinal, message),
         Ok(Err(HandlerError { message, .. })) => AttemptStatus::failed(ErrorKind::Worker, message),
         Err(error) => {
-            AttemptStatus::failed(ErrorKind::Worker, format!("the handler of the job panicked: {}", panic_text(error)))
+            AttemptStatus::failed(ErrorKind::Worker, format!("the job's handler panicked: {}", panic_text(error)))
         }
     }
 }
 
 fn panic_text(error: JoinError) -> String {
-    let Ok(panic) = error.try_into_panic() else { return "its runtime has shut down".to_owned() };
+    let Ok(panic) = error.try_into_panic() else { return "its runtime shut down".to_owned() };
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default()
 }

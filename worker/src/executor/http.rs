@@ -107,7 +107,7 @@ async fn receive(
     let unusable = |why: &str| {
         let advice = result::advice(method);
         let message = format!(
-            "{what} got {status}, so the request was taken and is not sent again; but its answer {why}; {advice}"
+            "{what} returned {status}, so the request was accepted and won't be retried, but the response {why}; {advice}"
         );
         AttemptStatus::failed(ErrorKind::WorkerFinal, message)
     };
@@ -123,7 +123,7 @@ async fn receive(
             }
             Ok(None) => break,
             Err(error) if status.is_success() && result_form.is_some() && !method.is_safe() => {
-                return unusable(&format!("broke off: {}", error_text(error)));
+                return unusable(&format!("was cut off: {}", error_text(error)));
             }
             Err(error) => return failed(what, error),
         }
@@ -135,7 +135,8 @@ async fn receive(
             && result::is_compression(encoding)
         {
             return unusable(&format!(
-                "is compressed (`Content-Encoding: {encoding}`), which `Accept-Encoding: identity` may prevent"
+                "is compressed (`Content-Encoding: {encoding}`), which you may be able to prevent with \
+                 `Accept-Encoding: identity`"
             ));
         }
 
@@ -145,10 +146,10 @@ async fn receive(
             Err(why) => unusable(why),
         };
     }
-    let via = redirected_to.map(|url| format!(" by {}, to which it was redirected", url_text(&url)));
+    let via = redirected_to.map(|url| format!(" after a redirect to {}", url_text(&url)));
     let refusal = refusal.map(|refusal| format!("; {refusal}"));
     let (via, refusal) = (via.unwrap_or_default(), refusal.unwrap_or_default());
-    AttemptStatus::failed(ErrorKind::Http, format!("{what} was answered with {status}{via}{refusal}"))
+    AttemptStatus::failed(ErrorKind::Http, format!("{what} returned {status}{via}{refusal}"))
 }
 
 fn failed(what: &str, error: reqwest::Error) -> AttemptStatus {

@@ -51,24 +51,24 @@ impl MessagePayload {
     pub(super) fn parse(payload: &Value) -> Result<Self, PayloadError> {
         let mut given = payload.as_object().into_iter().flat_map(|fields| fields.keys());
         if let Some(field) = given.find(|field| !FIELDS.contains(&field.as_str())) {
-            return Err(wrong(field, format!("is not a field of a message; it has {}", FIELDS.join(", "))));
+            return Err(wrong(field, format!("is not a message field; the valid fields are {}", FIELDS.join(", "))));
         }
 
         let to = names(&payload["to"]).filter(|to| (1..=CHANNELS_MAX).contains(&to.len()));
-        let to = to.ok_or_else(|| wrong("to", format!("must name 1 to {CHANNELS_MAX} channels, like [finance]")))?;
+        let to = to.ok_or_else(|| wrong("to", format!("must list 1 to {CHANNELS_MAX} channels, such as [finance]")))?;
         let attach = names(&payload["attach"]).filter(|patterns| patterns.len() <= PATTERNS_MAX);
         let attach =
             attach.ok_or_else(|| wrong("attach", format!("must be a list of up to {PATTERNS_MAX} artifacts")))?;
 
         let text = payload["text"].as_str().filter(|text| !text.trim().is_empty());
-        let text = text.ok_or_else(|| wrong("text", "must be the text of the message, and can't be empty"))?;
+        let text = text.ok_or_else(|| wrong("text", "must be a non-empty string containing the message"))?;
         if text.len() > TEXT_BYTES_MAX {
             return Err(wrong("text", "is longer than 100 KiB; attach a file instead"));
         }
         let subject = match &payload["subject"] {
             Value::Null => None,
             Value::String(subject) if subject.len() <= SUBJECT_BYTES_MAX => Some(subject.clone()),
-            _ => return Err(wrong("subject", format!("must be a text of up to {SUBJECT_BYTES_MAX} bytes"))),
+            _ => return Err(wrong("subject", format!("must be a string of up to {SUBJECT_BYTES_MAX} bytes"))),
         };
         Ok(Self { to, text: text.to_owned(), subject, attach })
     }

@@ -105,8 +105,8 @@ pub struct NoopPayload {
     pub fail_times: u16,
 }
 
-const MISPLACED_SECRET: &str = "must be a string. A secret can stand in `env`, `headers`, `stdin` and `url`, as \
-                                {\"secret\": \"name\"} with the optional fields `prefix` and `file`";
+const MISPLACED_SECRET: &str = "must be a string. Secrets can be used in `env`, `headers`, `stdin` and `url`, written as \
+    {\"secret\": \"name\"} with the optional fields `prefix` and `file`";
 
 fn invalid<T>(pointer: impl Into<String>, message: impl Into<String>) -> Result<T, PayloadError> {
     Err(PayloadError { pointer: pointer.into(), message: message.into() })
@@ -153,7 +153,7 @@ pub fn parse_url(text: &str) -> Result<Url, String> {
     let authority = rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or_default().trim_end();
     if host.split(['.', ':', '\u{3002}']).any(|part| part.chars().count() > PART_CHARS_MAX) {
-        return Err(format!("a part of its host name has more than {PART_CHARS_MAX} characters"));
+        return Err(format!("part of its host name is longer than {PART_CHARS_MAX} characters"));
     }
     Url::parse(text).map_err(|error| error.to_string())
 }
@@ -161,8 +161,7 @@ pub fn parse_url(text: &str) -> Result<Url, String> {
 fn fits(bytes: usize, room: usize, what: &str) -> Result<(), String> {
     match bytes > room {
         true => Err(format!(
-            "is too long: it has {bytes} bytes, but Linux takes only {room} in {what}; pass the data by `stdin` or in a \
-             file"
+            "is too long ({bytes} bytes; Linux allows only {room} in {what}); pass the data through `stdin` or in a file"
         )),
         false => Ok(()),
     }
@@ -175,7 +174,7 @@ fn fields<'a>(payload: &'a Value, known: &[&str]) -> Result<&'a Map<String, Valu
     match fields.keys().find(|key| !known.contains(&key.as_str())) {
         Some(key) => invalid(
             format!("/payload/{}", escaped(key)),
-            format!("is not a field of this job kind; it has {}", known.join(", ")),
+            format!("is not a field of this job kind; the valid fields are {}", known.join(", ")),
         ),
         None => Ok(fields),
     }
@@ -217,7 +216,7 @@ impl ExecPayload {
     /// Returns the first error.
     pub fn parse(payload: &Value) -> Result<Self, PayloadError> {
         if payload.get("files").is_some() {
-            return invalid("/payload/files", "belongs beside `payload`, not into it");
+            return invalid("/payload/files", "belongs next to `payload`, not inside it");
         }
         let fields = fields(
             payload,
@@ -230,7 +229,7 @@ impl ExecPayload {
         for (key, value) in &env {
             let pointer = format!("/payload/env/{}", escaped(key));
             if key.is_empty() || key.contains(['=', '\0']) {
-                return invalid(pointer, "is not a valid name of an environment variable");
+                return invalid(pointer, "is not a valid environment variable name");
             }
             if key.starts_with("RELAIS_") && !CLIENT_VARIABLES.contains(&key.as_str()) {
                 return invalid(pointer, "is reserved; choose a name that does not start with RELAIS_");
@@ -243,7 +242,7 @@ impl ExecPayload {
             Some(value) => {
                 let cwd = text(value, "/payload/cwd")?;
                 if !cwd.starts_with('/') {
-                    return invalid("/payload/cwd", "must be an absolute path; omit it to use a private folder");
+                    return invalid("/payload/cwd", "must be an absolute path; omit it to use a private directory");
                 }
                 Some(cwd.to_owned())
             }
@@ -261,7 +260,7 @@ impl ExecPayload {
         };
         let user = optional(fields, "user").map(|value| text(value, "/payload/user")).transpose()?;
         if user.is_some_and(|name| name.is_empty() || name.contains([':', '/']) || name.contains(char::is_control)) {
-            return invalid("/payload/user", "must be the name of a user, such as `backup`");
+            return invalid("/payload/user", "must be a user name, such as `backup`");
         }
         let (stdin, user) = (stdin.filter(|text| !text.is_empty()), user.map(str::to_owned));
         let umask = optional(fields, "umask").map(Self::umask).transpose()?;
@@ -269,7 +268,7 @@ impl ExecPayload {
         if image.is_some() && background == Background::Keep {
             return invalid(
                 "/payload/background",
-                "can't be `keep` with an image, because the container ends with the command",
+                "can't be `keep` with an image, because the container stops when the command exits",
             );
         }
         Ok(Self {
@@ -292,7 +291,7 @@ impl ExecPayload {
             name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.len() <= 500 && name.chars().all(is_plain);
         // With `..`, a name could lead out of what a node's pattern allows.
         if !is_valid || name.contains("..") {
-            return invalid("/payload/image", "must be the name of an image, such as docker.io/library/python:3.13");
+            return invalid("/payload/image", "must be an image name, such as docker.io/library/python:3.13");
         }
         Ok(name.to_owned())
     }
@@ -311,7 +310,7 @@ impl ExecPayload {
             return invalid("/payload/command", format!("is missing: it {shape}"));
         };
         let Some(items) = value.as_array() else {
-            return invalid("/payload/command", format!("{shape}; for a shell line use [\"sh\", \"-c\", \"…\"]"));
+            return invalid("/payload/command", format!("{shape}; for a shell command, use [\"sh\", \"-c\", \"…\"]"));
         };
         let command = items
             .iter()
@@ -410,7 +409,7 @@ impl HttpPayload {
     fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), PayloadError> {
         let pointer = format!("/payload/headers/{}", escaped(name));
         let Ok(header) = HeaderName::from_bytes(name.as_bytes()) else {
-            return invalid(pointer, "is not a valid name of an HTTP header");
+            return invalid(pointer, "is not a valid HTTP header name");
         };
         match HeaderValue::from_str(value) {
             Ok(value) => Ok((header, value)),

@@ -100,7 +100,7 @@ fn keep_writing(path: &Path, waiting: &mpsc::Receiver<Vec<u8>>, counts: &Counts)
         if let Err(error) = &written {
             counts.lost_lines.fetch_add(lines.len() as u64, Ordering::Relaxed);
             if !is_failing {
-                tracing::warn!(%error, path = %path.display(), "the output log can't be written, so it loses lines");
+                tracing::warn!(%error, path = %path.display(), "the output log can't be written, so lines are being lost");
             }
         }
         is_failing = written.is_err();
@@ -117,7 +117,7 @@ fn open_file(path: &Path) -> io::Result<File> {
     match fs::symlink_metadata(path) {
         // A pipe would block the start of the node, and the rotation would move a link in place of its file.
         Ok(found) if !found.is_file() => {
-            return Err(io::Error::other("it is not a regular file; for standard output, give `-`"));
+            return Err(io::Error::other("it is not a regular file; use `-` for standard output"));
         }
         Ok(found) if found.len() >= FILE_BYTES_MAX => {
             let mut older = path.as_os_str().to_owned();

@@ -164,7 +164,7 @@ impl PackedFile {
         let [a, b, c, d, length @ ..] = head;
         let length = u32::from_le_bytes(length) as usize;
         if [a, b, c, d] != MAGIC || length > INDEX_BYTES_MAX {
-            return Err(malformed("it does not begin like a copy of output"));
+            return Err(malformed("it does not have a valid output copy header"));
         }
         let mut index = vec![0; length];
         file.read_exact_at(&mut index, HEAD_BYTES as u64)?;
@@ -199,7 +199,7 @@ impl Segments for PackedFile {
     fn content(&self, stream: Stream, number: u32) -> io::Result<Option<Bytes>> {
         let Some(entry) = self.entry(stream, number) else { return Ok(None) };
         if entry.bytes_before > SEGMENT_BYTES_MAX || entry.bytes > entry.bytes_before {
-            return Err(malformed("a segment has an impossible size"));
+            return Err(malformed("a segment has an invalid size"));
         }
         let mut packed = vec![0; entry.bytes as usize];
         self.file.read_exact_at(&mut packed, self.start.saturating_add(entry.place))?;

@@ -22,6 +22,6 @@ pub(super) fn mark(path: &Path, is_protected: bool) {
     });
 
     if let Err(error) = marked {
-        tracing::debug!(path = %path.display(), %error, "cannot note the protection of this output");
+        tracing::debug!(path = %path.display(), %error, "cannot mark this output as protected");
     }
 }

@@ -94,7 +94,7 @@ impl Recording {
             Stream::Stderr => &mut self.stderr,
         };
         if let Err(error) = segments.append(data, merged, time) {
-            self.problem = Some(format!("failed to store the output, so the rest of it is missing: {error}"));
+            self.problem = Some(format!("failed to store the job's output, so the rest is missing: {error}"));
         }
     }
 

@@ -140,10 +140,11 @@ impl Pattern {
     /// Says what is wrong with it.
     pub fn compile(&self) -> Result<Matcher, String> {
         if self.text.len() > PATTERN_BYTES_MAX {
-            return Err(format!("the pattern has more than {PATTERN_BYTES_MAX} bytes; search for a part of it"));
+            return Err(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes; search for part of it"));
         }
         if self.text.contains('\n') {
-            return Err("the pattern has a line break, but each line is searched alone; `a|b` finds either".to_owned());
+            return Err("the pattern contains a line break, but lines are searched one at a time; use `a|b` to \
+                match either line".to_owned());
         }
 
         let expression = if self.is_fixed { regex::escape(&self.text) } else { self.text.clone() };
@@ -152,14 +153,14 @@ impl Pattern {
         {
             Ok(regex) => Ok(Matcher { regex, is_plain }),
             Err(regex::Error::CompiledTooBig(_)) => {
-                Err("the pattern is too complex; use `+` in place of large counts".to_owned())
+                Err("the pattern is too complex; use `+` instead of large repetition counts".to_owned())
             }
             Err(error) => {
                 // The lines before the last one draw the pattern.
                 let text = error.to_string();
                 let cause = text.lines().next_back().unwrap_or_default().trim_start_matches("error: ");
                 Err(format!(
-                    "the pattern is no regular expression: {cause}; correct it, or search for it as fixed text"
+                    "the pattern is not a valid regular expression: {cause}; correct it, or search for it as a fixed string"
                 ))
             }
         }

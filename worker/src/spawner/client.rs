@@ -72,7 +72,7 @@ pub enum SpawnError {
     },
     /// The spawner died while the process was starting or running. The process was killed.
     #[error(
-        "the spawner process of this node died, so the processes of the job were killed; the log of the node has the reason"
+        "this node's spawner process died, so the job's processes were killed; see the node's log for details"
     )]
     SpawnerDied,
 }
@@ -209,7 +209,7 @@ impl Spawner {
             // Only a process that was created can find out that a folder is no program.
             Ok(_) | Err(SpawnError::Refused { errno: Some(nix::libc::EACCES), .. }) => Ok(()),
             Err(SpawnError::Refused { message, .. }) => Err(message),
-            Err(SpawnError::SpawnerDied) => Err("the spawner process has died".to_owned()),
+            Err(SpawnError::SpawnerDied) => Err("the spawner process died".to_owned()),
         }
     }
 

@@ -85,7 +85,7 @@ impl Request {
     fn command(&self, argv: &[impl AsRef<OsStr>]) -> io::Result<Command> {
         let (program, arguments) = argv.split_first().ok_or_else(|| io::Error::other("there is no command"))?;
         if let Some(cwd) = &self.cwd {
-            let refused = |error| io::Error::other(format!("can't enter `{}`: {error}", cwd.display()));
+            let refused = |error| io::Error::other(format!("can't change directory to `{}`: {error}", cwd.display()));
             std::env::set_current_dir(cwd).map_err(refused)?;
         }
 
@@ -126,7 +126,7 @@ fn run() -> io::Result<u8> {
         Ok(child) => child.id() as i32,
         Err(error) => {
             let program = command.get_program().display();
-            Report::NotStarted(format!("the image has no program `{program}`, or can't run it: {error}")).write()?;
+            Report::NotStarted(format!("the program `{program}` is missing from the image or can't be run: {error}")).write()?;
             return Ok(NO_RESULT);
         }
     };
@@ -143,7 +143,7 @@ fn run() -> io::Result<u8> {
 fn end_with_spawner() -> io::Result<()> {
     let lifeline = File::open(REQUEST_FILE)?;
     if lifeline.try_lock_shared().is_ok() {
-        return Err(io::Error::other("its attempt has already ended"));
+        return Err(io::Error::other("the attempt has already finished"));
     }
 
     std::thread::Builder::new().spawn(move || {

@@ -72,7 +72,7 @@ pub(super) fn main(file: &OsStr) -> ExitCode {
         Err(error) => Some(error.to_string()),
     };
     if let Some(error) = error {
-        eprintln!("relais: can't start the command of a job: {error}");
+        eprintln!("relais: can't start a job's command: {error}");
     }
     ExitCode::from(126)
 }
@@ -80,16 +80,16 @@ pub(super) fn main(file: &OsStr) -> ExitCode {
 fn launch(file: &File) -> Result<Infallible, LaunchError> {
     let failed =
         |what: String| move |error: io::Error| LaunchError { errno: None, message: format!("{what}: {error}") };
-    let request: StartRequest = read_json(file).map_err(failed("can't read its request".to_owned()))?;
-    file.set_len(0).map_err(failed("can't empty its request".to_owned()))?;
+    let request: StartRequest = read_json(file).map_err(failed("can't read the start request".to_owned()))?;
+    file.set_len(0).map_err(failed("can't clear the start request".to_owned()))?;
     control_groups::OomScore::open().become_job();
     if let Some(group) = &request.group {
-        control_groups::enter(&group.folder).map_err(failed("can't enter its control group".to_owned()))?;
+        control_groups::enter(&group.folder).map_err(failed("can't join the job's control group".to_owned()))?;
     }
     if let Some(user) = &request.user {
-        become_user(user).map_err(failed(format!("can't change to user `{}`", user.name)))?;
+        become_user(user).map_err(failed(format!("can't switch to user `{}`", user.name)))?;
     }
-    std::env::set_current_dir(&request.cwd).map_err(failed(format!("can't enter `{}`", request.cwd.display())))?;
+    std::env::set_current_dir(&request.cwd).map_err(failed(format!("can't change directory to `{}`", request.cwd.display())))?;
     // Rust programs ignore this signal, and commands would inherit that. They don't inherit a handler.
     let handled = signal_hook::flag::register(signal_hook::consts::SIGPIPE, Default::default());
     handled.map_err(failed("can't reset a signal".to_owned()))?;

@@ -110,5 +110,5 @@ fn has_name(pid: i32, name: &str) -> bool {
 }
 
 fn no_result() -> io::Error {
-    io::Error::other("the start has failed, and the system gave no reason")
+    io::Error::other("the process failed to start, and the system gave no reason")
 }

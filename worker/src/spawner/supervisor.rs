@@ -190,7 +190,7 @@ impl Supervisor {
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
         // The node was frozen after it had decided to start this process. The job may run elsewhere by now.
         if command.leased && self.lease.is_expired {
-            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
+            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the node's lease has expired");
         }
         let lifeline = match command.clean_up.as_ref().map(hold_lifeline).transpose() {
             Ok(lifeline) => lifeline,
@@ -241,7 +241,7 @@ impl Supervisor {
             let created = AttemptGroup::create(group).map_err(|error| LaunchError {
                 // The node is at fault, not the job.
                 errno: Some(nix::errno::Errno::EIO as i32),
-                message: format!("can't create the control group for its limits: {error}"),
+                message: format!("can't create the control group that enforces the job's limits: {error}"),
             })?;
             self.groups.insert(command.token, created);
             self.jobs_group = group.folder.parent().map(Into::into);

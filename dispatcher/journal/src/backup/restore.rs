@@ -58,7 +58,7 @@ fn create_checkpoint<T>(
     let summary = &backup.manifest().ledger;
     let damaged = |reason: &dyn std::fmt::Display| {
         let version = &backup.manifest().version;
-        StoreError::damaged(format!("{reason}; relais {version} wrote the backup: use that version or a later one"))
+        StoreError::damaged(format!("{reason}; the backup was written by relais {version}, so use that version or a later one"))
     };
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;
@@ -70,7 +70,7 @@ fn create_checkpoint<T>(
     let (changes, generation) = (ledger.drain_changes(), ledger.dispatcher_term().generation);
     drop(ledger);
     if store.syncer.has_failed() {
-        return Err(StoreError::damaged("the rows can't be read again; check the disk"));
+        return Err(StoreError::damaged("the restored rows can't be read back; check the disk"));
     }
     let raft = RaftId::new(node.id, FIRST_JOURNAL);
     let applied = LogId::new(CommittedLeaderId::new(summary.term, raft.0), index);
@@ -94,14 +94,14 @@ fn import_rows(new: &Path, backup: &mut BackupReader<impl Read>) -> Result<Arc<C
     let mut meta = CheckpointMeta::default();
     while let Some(page) = backup.next_page()? {
         if !database.add_snapshot_rows(&page, &mut meta)? {
-            return Err(StoreError::damaged("the rows of the backup are malformed"));
+            return Err(StoreError::damaged("the backup contains malformed rows"));
         }
     }
     let summary = &backup.manifest().ledger;
     if (meta.rows, hex(meta.hash)) != (summary.rows, summary.hash.clone()) {
         let (found, expected) = (meta.rows, summary.rows);
         return Err(StoreError::damaged(format!(
-            "the backup has other rows than its manifest says: found {found}, expected {expected}, or the hash is wrong"
+            "the backup's row count or hash doesn't match its manifest (found {found} rows, expected {expected})"
         )));
     }
     let status = Arc::<StoreStatus>::default();

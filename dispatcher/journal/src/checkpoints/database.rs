@@ -206,7 +206,7 @@ pub(crate) fn open(dir: &Path, syncer: &Syncer) -> Result<OpenedDatabase, StoreE
     let mut numbers = numbers(&folder)?;
     let work = numbers.iter().max().map_or(1, |last| last + 1);
     let (newest, bytes) = DoubleBufferedFile::open(&dir.join(NEWEST_FILE))?;
-    let named: NewestCheckpoint = disk::decode("the number of the newest checkpoint", Some(&bytes))?;
+    let named: NewestCheckpoint = disk::decode("the newest checkpoint's number", Some(&bytes))?;
     // The name must be on disk before any other database is removed.
     syncer.sync(Synced::NewestCheckpoint, newest.path(), || newest.sync())?;
     // Sorted so that `pop` returns the newest one first, then the others by falling number.
@@ -248,7 +248,7 @@ fn open_copy(
     let open = || {
         // Sled panics on some kinds of damage.
         let copied = catch_unwind(AssertUnwindSafe(|| Database::copy(folder, origin, work)));
-        copied.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while it opened the database".to_owned())))
+        copied.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while opening the database".to_owned())))
     };
     let database = match open() {
         Err(error) if is_full(&error) => {
@@ -260,10 +260,10 @@ fn open_copy(
         opened => opened?,
     };
     let read = catch_unwind(AssertUnwindSafe(|| verify_rows(&database.kv)));
-    let meta = read.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while it read the database".to_owned())));
+    let meta = read.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while reading the database".to_owned())));
     let meta = meta.and_then(|meta| match meta.next_index() < least {
         true => Err(StoreError::Damaged(format!(
-            "it ends before entry {}, but should end before entry {least}",
+            "it ends before entry {}, but should contain every entry before {least}",
             meta.next_index()
         ))),
         false => Ok(meta),
@@ -302,9 +302,9 @@ fn numbers(folder: &Path) -> Result<Vec<u64>, StoreError> {
 
 /// Reads all rows and checks them against the count and the hash in the meta. Also measures their stored size.
 pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
-    let meta: CheckpointMeta = disk::decode("the checkpoint's meta", kv.read(META_KEY)?.as_deref())?;
+    let meta: CheckpointMeta = disk::decode("the checkpoint's metadata", kv.read(META_KEY)?.as_deref())?;
     if meta.space_id > 1 {
-        return Err(StoreError::damaged("the checkpoint's meta has an invalid key space"));
+        return Err(StoreError::damaged("the checkpoint's metadata has an invalid key space"));
     }
     let mut found = CheckpointMeta::default();
     let rows = meta.space();
@@ -313,7 +313,7 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
     kv.scan(&rows.key(&[]), &rows.end(), false, &mut |key, stored| {
         rows.read_block(kv, key, stored, &mut block)?;
         if block.first_key() <= last.as_deref() {
-            return Err(StoreError::damaged("two blocks of the checkpoint overlap"));
+            return Err(StoreError::damaged("two blocks in the checkpoint overlap"));
         }
         block.iter().for_each(|(key, row)| found.add(key, row));
         // Only a single row has further chunks.
@@ -323,7 +323,7 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
     })?;
     if (found.rows, found.hash) != (meta.rows, meta.hash) {
         return Err(StoreError::damaged(format!(
-            "the rows differ from those that were written: found {}, expected {}, or the hash is wrong",
+            "the row count or hash doesn't match what was written (found {} rows, expected {})",
             found.rows, meta.rows
         )));
     }

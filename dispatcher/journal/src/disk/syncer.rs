@@ -252,7 +252,7 @@ impl Syncer {
         if reason.contains("No space") || reason.contains("os error 28") {
             let _ = ballast::release(&self.dir);
         }
-        tracing::error!(%reason, "the journal's store has failed; this node acknowledges nothing any more");
+        tracing::error!(%reason, "the journal's store has failed; this node no longer acknowledges writes");
         (self.on_fatal)(reason);
     }
 

@@ -24,7 +24,7 @@ pub(crate) enum FrameError {
     #[error("format {0} is not supported")]
     Version(u8),
     /// The length or the checksum is wrong.
-    #[error("wrong checksum")]
+    #[error("checksum mismatch")]
     Checksum,
     /// It does not follow the frame before it.
     #[error("it does not follow the entry before it")]

@@ -123,7 +123,7 @@ impl MemoryIndex {
         }
         match self.entry_info(mark.index.0) {
             Some(known) if known.id != id => {
-                Err(format!("entry {}, the first one of the fork, was replaced", mark.index))
+                Err(format!("entry {}, the first entry of the fork, was replaced", mark.index))
             }
             _ => Ok(false),
         }

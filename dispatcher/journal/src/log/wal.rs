@@ -171,7 +171,7 @@ impl RecoveredLog {
                 // An entry that the checkpoint includes may be missing.
                 None if index >= meta.next_index() => {
                     return Err(StoreError::damaged(format!(
-                        "acknowledged entries from {end} to {index} are missing at the end of the log"
+                        "acknowledged entries {end} to {index} are missing from the end of the log"
                     )));
                 }
                 Some(entry) if entry.hash != hash => {
@@ -262,7 +262,7 @@ impl Wal {
         content: &[u8],
         recovered: &mut RecoveredLog,
     ) -> Result<(), StoreError> {
-        let malformed = || StoreError::Damaged(format!("a record of the log in file {file} is malformed"));
+        let malformed = || StoreError::Damaged(format!("log file {file} contains a malformed record"));
         let (length, rest) = content.split_first().ok_or_else(malformed)?;
         let (committed, mut rest) = rest.split_at_checked(usize::from(*length)).ok_or_else(malformed)?;
         let committed: Option<LogId> =

@@ -22,9 +22,9 @@ pub(super) enum CallError {
     Peer(String),
     #[error("the peer sent an unexpected response")]
     Answer,
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Late(Duration),
-    #[error("the disk of the peer is full")]
+    #[error("the peer's disk is full")]
     Full,
     #[error("the local log has failed")]
     Log,

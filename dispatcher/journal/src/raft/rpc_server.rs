@@ -34,10 +34,10 @@ impl RpcServer {
     pub(crate) async fn answer(&self, from: RaftId, bytes: &[u8]) -> Bytes {
         let response = match rpc::decode::<Envelope>(bytes) {
             Ok(envelope) if envelope.to != self.own.0 => {
-                Response::Failed(format!("this is journal {}, the request is for {}", self.own, RaftId(envelope.to)))
+                Response::Failed(format!("this is journal {}, but the request is for {}", self.own, RaftId(envelope.to)))
             }
             Ok(envelope) if !is_sent_by(&envelope, from) => {
-                Response::Failed(format!("{from} sent a request in the name of {}", RaftId(envelope.from)))
+                Response::Failed(format!("{from} sent a request that claims to be from {}", RaftId(envelope.from)))
             }
             Ok(envelope) if self.syncer.is_full() && envelope.request.needs_room() => Response::Full,
             Ok(envelope) => match self.check_history(&envelope).await {
@@ -58,7 +58,7 @@ impl RpcServer {
             (Some(own), Some(other)) if own == other => Ok(()),
             (Some(own), other) => {
                 let other = other.map_or_else(|| "none".to_owned(), |other| other.to_string());
-                Err(format!("journal {} has history {own}, the sender has history {other}", self.own))
+                Err(format!("journal {} has history {own}, but the sender has history {other}", self.own))
             }
             (None, Some(other)) if envelope.request.is_leader_request() => {
                 self.log.set_history(other).await.map_err(|e| e.to_string())
@@ -125,7 +125,7 @@ async fn install(
 ) -> Response {
     match writer.call(|done| CheckpointCommand::VerifySnapshot(stage, expected, done)).await {
         Some(true) => {}
-        Some(false) => return Response::Failed("the received rows have a wrong count or hash".to_owned()),
+        Some(false) => return Response::Failed("the received rows have the wrong count or hash".to_owned()),
         None => return Response::Failed("the store has failed".to_owned()),
     }
     let snapshot = Snapshot { meta, snapshot: Box::new(SnapshotData::Staged(stage)) };

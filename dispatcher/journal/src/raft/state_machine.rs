@@ -103,7 +103,7 @@ impl StateMachineAdapter {
         let permit = loop {
             match tokio::time::timeout(SLOW_CHECKPOINT, &mut room).await {
                 Ok(permit) => break permit.ok_or_else(|| write_error("the store has failed"))?,
-                Err(_) => tracing::warn!("this node applies no entries until a checkpoint is written; check its disk"),
+                Err(_) => tracing::warn!("this node can't apply entries until a checkpoint is written; check its disk"),
             }
         };
         let draft = self.draft(is_compared);

@@ -106,9 +106,9 @@ fn upgrade_checkpoints(dir: &Path, installed: u64) -> Result<CheckpointMeta, Sto
     copy(&dir.join("ledger"), &own)?;
     let database = Database::open(&folder, 1)?;
     let kv = &database.kv;
-    let mut meta: CheckpointMeta = disk::decode("the checkpoint's meta", kv.read(META_KEY)?.as_deref())?;
+    let mut meta: CheckpointMeta = disk::decode("the checkpoint's metadata", kv.read(META_KEY)?.as_deref())?;
     if let Some((encoded, changes)) = old_files::read_redo(&own)? {
-        let redone: CheckpointMeta = disk::decode("the redo file's meta", Some(&encoded))?;
+        let redone: CheckpointMeta = disk::decode("the redo file's metadata", Some(&encoded))?;
         if redone.space_id == meta.space_id && redone.next_index() >= meta.next_index() {
             for (key, value) in changes {
                 kv.write(&key, value.as_deref())?;
@@ -119,7 +119,7 @@ fn upgrade_checkpoints(dir: &Path, installed: u64) -> Result<CheckpointMeta, Sto
     }
     // The redo file of format 1 has rows instead of blocks.
     if let Some((encoded, changes)) = old_files::read_redo_of_rows(&own)? {
-        let redone: CheckpointMeta = disk::decode("the redo file's meta", Some(&encoded))?;
+        let redone: CheckpointMeta = disk::decode("the redo file's metadata", Some(&encoded))?;
         if redone.space_id == meta.space_id && redone.next_index() >= meta.next_index() {
             for (key, row) in changes {
                 for (key, value) in redone.space().replace(kv, &key, row.as_deref())? {
@@ -131,7 +131,7 @@ fn upgrade_checkpoints(dir: &Path, installed: u64) -> Result<CheckpointMeta, Sto
         }
     }
     if meta.space_id > 1 {
-        return Err(StoreError::damaged("the checkpoint's meta has an invalid key space"));
+        return Err(StoreError::damaged("the checkpoint's metadata has an invalid key space"));
     }
     // Rows of a snapshot that was never installed.
     space(1 - meta.space_id).clear(kv)?;
@@ -195,7 +195,7 @@ fn read_frame(
     let bytes = FRAMES.assemble(kv, key, stored)?;
     let framed = frame::decode(&bytes, Some(last.hash)).map_err(|e| StoreError::damaged(e.to_string()))?;
     if framed.entry.log_id.index != last.next_index() || key != last.next_index().to_be_bytes() {
-        return Err(StoreError::damaged("it has a wrong index"));
+        return Err(StoreError::damaged("an entry has the wrong index"));
     }
     Ok((framed, bytes))
 }

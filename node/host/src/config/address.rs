@@ -34,13 +34,13 @@ impl fmt::Display for JoinAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddress {
     /// The port is missing, or not a number from 1 to 65535.
-    #[error("has no valid port; write HOST:PORT, like 10.0.0.5:7800")]
+    #[error("has a missing or invalid port; use HOST:PORT, such as 10.0.0.5:7800")]
     Port,
     /// The host is missing or has invalid characters.
-    #[error("has no valid host; write HOST:PORT, like 10.0.0.5:7800")]
+    #[error("has a missing or invalid host; use HOST:PORT, such as 10.0.0.5:7800")]
     Host,
     /// It is a host name, but only an IP address can be listened on.
-    #[error("is not an IP address with a port; write IP:PORT, like 127.0.0.1:7700")]
+    #[error("is not an IP address with a port; use IP:PORT, such as 127.0.0.1:7700")]
     NotNumeric,
 }
 

@@ -67,12 +67,12 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     let witness = switch("witness", all.witness)?;
     let ephemeral = switch("ephemeral", all.ephemeral)?;
     if witness && ephemeral {
-        let why = "a witness only votes, and an ephemeral node never does; give --witness or --ephemeral, not both";
+        let why = "a witness must vote, but an ephemeral node can't; use --witness or --ephemeral, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
     }
     let worker_only = switch("worker_only", all.worker_only)? || ephemeral;
     if witness && worker_only {
-        let why = "a witness only votes, and a worker-only node never does; give --witness or --worker-only, not both";
+        let why = "a witness must vote, but a worker-only node can't; use --witness or --worker-only, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
     }
     let listen_address = |text: &str| address::parse_listen(text).map_err(|e| e.to_string());
@@ -90,12 +90,12 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     for (given, flag) in about_jobs {
         if witness && given.is_some() {
             return Err(ConfigError::Conflict(format!(
-                "a witness runs no jobs, so {flag} and --witness can't be combined"
+                "a witness doesn't run jobs, so {flag} and --witness can't be combined"
             )));
         }
     }
     let data_dir = parsed("data_dir", all.data_dir, |text| match text {
-        "" => Err("is empty; give the path of a folder".to_owned()),
+        "" => Err("is empty; specify a directory".to_owned()),
         _ => Ok(PathBuf::from(text)),
     })?;
     let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT));
@@ -172,7 +172,7 @@ fn slots(text: &str) -> Result<u32, String> {
 fn job_users(text: &str) -> Result<Vec<String>, String> {
     let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
     match names.iter().any(String::is_empty) {
-        true => Err("is not a list of users; write it like jobs,backup".to_owned()),
+        true => Err("is not a list of users; use a comma-separated list, such as jobs,backup".to_owned()),
         false => Ok(names),
     }
 }
@@ -186,7 +186,7 @@ fn images(text: &str) -> Result<Vec<String>, String> {
     match patterns.len() <= 64 && patterns.iter().all(is_valid) {
         true => Ok(patterns),
         false => {
-            Err("is not a list of up to 64 images; write it like python:3.13,registry.example/* or * for all"
+            Err("is not a list of up to 64 images; use a list such as python:3.13,registry.example/* or use * to allow all images"
                 .to_owned())
         }
     }
@@ -195,12 +195,12 @@ fn images(text: &str) -> Result<Vec<String>, String> {
 fn container_mounts(text: &str) -> Result<Vec<Mount>, String> {
     let folder = |entry: &str| Mount::parse(entry.trim()).ok().filter(|mount| mount.source == mount.target);
     let folders: Option<Vec<Mount>> = text.split(',').map(folder).collect();
-    folders.ok_or_else(|| "is not a list of folders; write it like /srv/data,/srv/models:ro".to_owned())
+    folders.ok_or_else(|| "is not a list of directories; use a comma-separated list, such as /srv/data,/srv/models:ro".to_owned())
 }
 
 fn pull_timeout(text: &str) -> Result<u64, String> {
     match duration(text)? {
-        0 => Err("leaves no time for a pull; write it like 30m".to_owned()),
+        0 => Err("must be greater than zero, such as 30m".to_owned()),
         ms => Ok(ms),
     }
 }
@@ -213,21 +213,21 @@ fn job_processes(text: &str) -> Result<u32, String> {
 }
 
 fn not_blank(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() { Err("is empty; give a command, or omit it".to_owned()) } else { Ok(text.to_owned()) }
+    if text.trim().is_empty() { Err("is empty; specify a command, or omit the setting".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 fn duration(text: &str) -> Result<u64, String> {
-    parse_duration_ms(text).map_err(|_| "is not a duration; write it like 30s or 1h30m".to_owned())
+    parse_duration_ms(text).map_err(|_| "is not a duration; use a value such as 30s or 1h30m".to_owned())
 }
 
 fn output_log(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() { Err("is empty; give the path of a file, or `-`".to_owned()) } else { Ok(text.into()) }
+    if text.is_empty() { Err("is empty; specify a file path, or `-` for standard output".to_owned()) } else { Ok(text.into()) }
 }
 
 fn max_output(text: &str) -> Result<u64, String> {
     match size::parse_bytes(text)? {
         bytes if bytes < MIN_MAX_OUTPUT => {
-            Err("is too small for the output of a single job; give at least 1MiB".to_owned())
+            Err("is too small for even one job's output; use at least 1MiB".to_owned())
         }
         bytes => Ok(bytes),
     }
@@ -237,7 +237,7 @@ fn advertised(text: &str) -> Result<HostPort, String> {
     let address: HostPort = text.parse().map_err(|e: address::InvalidAddress| e.to_string())?;
     let unspecified = address.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     if unspecified {
-        return Err("is not reachable from other nodes; give an address of this machine".to_owned());
+        return Err("is not reachable from other nodes; use one of this machine's addresses".to_owned());
     }
     Ok(address)
 }
@@ -247,12 +247,12 @@ fn join_address(text: &str) -> Result<JoinAddress, String> {
         return advertised(text).map(JoinAddress::Udp);
     }
 
-    let url = reqwest::Url::parse(text).map_err(|error| format!("is not a valid URL ({error}); write https://HOST"))?;
+    let url = reqwest::Url::parse(text).map_err(|error| format!("is not a valid URL ({error}); use https://HOST"))?;
     if url.scheme() != "https" {
-        return Err("must begin with https://; the HTTP port of a node also serves HTTPS".to_owned());
+        return Err("must begin with https://; a node's HTTP port also serves HTTPS".to_owned());
     }
     if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
-        return Err("can't have a query, a fragment or a user name; write https://HOST".to_owned());
+        return Err("can't contain a query, a fragment or a user name; use https://HOST".to_owned());
     }
     Ok(JoinAddress::Https(url.as_str().trim_end_matches('/').trim_end_matches(GATEWAY_PATH).to_owned()))
 }
@@ -261,7 +261,7 @@ fn advertised_url(text: &str) -> Result<String, String> {
     let valid = reqwest::Url::parse(text)
         .is_ok_and(|url| ["http", "https"].contains(&url.scheme()) && url.has_host() && url.query().is_none());
     if !valid {
-        return Err("is not a valid URL; write http://HOST:PORT".to_owned());
+        return Err("is not a valid URL; use http://HOST:PORT".to_owned());
     }
     Ok(text.trim_end_matches('/').to_owned())
 }
@@ -299,7 +299,7 @@ fn join(
             Ok(parsed("join", Some(address), join_address)?.map(|addr| JoinTarget { addr, token: None }))
         }
         (Some(_), None) => conflict(JoinTarget::NEEDS_TOKEN),
-        (None, Some(_)) => conflict("a join token needs --join ADDR: the QUIC address of a node of the cluster"),
+        (None, Some(_)) => conflict("a join token needs --join ADDR, where ADDR is the QUIC address of any node in the cluster"),
         (Some(address), Some(token)) => {
             let addr = parsed("join", Some(address), join_address)?;
             let secret = JoinToken::parse(&token.text)

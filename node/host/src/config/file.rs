@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// It can't be read.
-    #[error("can't read the config file {path}: {source}; give --config a readable TOML file", path = .path.display())]
+    #[error("can't read the config file {path}: {source}; pass a readable TOML file to --config", path = .path.display())]
     Unreadable {
         /// The value of `--config`.
         path: PathBuf,

@@ -30,7 +30,7 @@ impl FromStr for HttpTls {
             Some((certificate, key)) if !certificate.is_empty() && !key.is_empty() && !key.contains(',') => {
                 Ok(Self::Files { certificate: certificate.into(), key: key.into() })
             }
-            _ => Err("is neither `cluster` nor CERT,KEY: the paths of a certificate and its key, both PEM"),
+            _ => Err("is neither `cluster` nor CERT,KEY (the paths of a PEM certificate and its PEM key)"),
         }
     }
 }

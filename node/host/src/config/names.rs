@@ -15,17 +15,17 @@ pub struct NodeName(String);
 
 /// The text is not a valid node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not a valid node name; use 1 to 63 of a-z, 0-9, `.`, `_`, `-`, and begin with a letter or digit")]
+#[error("is not a valid node name; use 1 to 63 characters (a-z, 0-9, `.`, `_`, `-`), starting with a letter or digit")]
 pub struct InvalidNodeName;
 
 /// The reason why a text is not a valid label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLabel {
     /// There is no `=` or `:` in it.
-    #[error("is not a valid label; write KEY=VALUE, like zone=eu")]
+    #[error("is not a valid label; use KEY=VALUE, such as zone=eu")]
     NoEquals,
     /// The key has the wrong format.
-    #[error("has an invalid key; use 1 to 63 of a-z, 0-9, `.`, `_`, `-`, `/`, and begin with a letter or digit")]
+    #[error("has an invalid key; use 1 to 63 characters (a-z, 0-9, `.`, `_`, `-`, `/`), starting with a letter or digit")]
     Key,
     /// The value is too long or has control characters.
     #[error("has an invalid value; use up to 200 printable characters")]

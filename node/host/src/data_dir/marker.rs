@@ -84,14 +84,14 @@ impl Location {
             return None;
         }
         if let Some((then, now)) = self.other_machine(now) {
-            return Some(format!("created on machine {then}, this is machine {now}"));
+            return Some(format!("created on machine {then}, but this is machine {now}"));
         }
         if self.inode != now.inode {
-            return Some(format!("created with inode {}, now it is inode {}", self.inode, now.inode));
+            return Some(format!("created with inode {}, but now has inode {}", self.inode, now.inode));
         }
         (same_boot && self.device != now.device).then(|| {
             format!(
-                "created on device {}, now it is on device {}, which can also happen when a file system is mounted again",
+                "created on device {}, but now on device {}; remounting a file system can also cause this",
                 self.device, now.device
             )
         })

@@ -44,7 +44,7 @@ impl PieceCipher {
     fn seal(&mut self, piece: &mut Vec<u8>, is_last: bool) -> io::Result<()> {
         let sealed = self.key.seal_in_place_append_tag(self.nonce(is_last), Aad::empty(), piece);
         self.next += 1;
-        sealed.map_err(|_| io::Error::other("a piece can't be encrypted"))
+        sealed.map_err(|_| io::Error::other("failed to encrypt a chunk"))
     }
 
     /// Decrypts a piece. Fails if it is not the next one.

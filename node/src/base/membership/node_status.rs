@@ -105,7 +105,7 @@ impl StatusUpdate {
     pub(super) fn read(bytes: &[u8]) -> Result<Self, CodecError> {
         let update: Self = codec::decode(codec::FORMAT, bytes, UPDATE_BYTES_MAX)?;
         if !(0.0..=100.0).contains(&update.status.cpu_percent) {
-            return Err(CodecError::Malformed("cpu_percent is not within 0 to 100".to_owned()));
+            return Err(CodecError::Malformed("cpu_percent is not between 0 and 100".to_owned()));
         }
         Ok(update)
     }

@@ -29,10 +29,10 @@ pub(super) enum WireError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The datagram ends within an item, or continues after the last one.
-    #[error("the datagram is cut short, or has trailing bytes")]
+    #[error("the datagram is truncated or has trailing bytes")]
     WrongLength,
     /// The datagram is too long.
-    #[error("the datagram has {0} bytes, which is over the limit")]
+    #[error("the datagram is {0} bytes, which exceeds the limit")]
     TooLong(usize),
     /// The item does not fit into the rest of the datagram.
     #[error("the item does not fit into the datagram")]

@@ -47,20 +47,20 @@ impl Replica {
         } else if !wait.is_logged {
             wait.is_logged = true;
             tracing::warn!(
-                "the data directory was set back to a snapshot, or a copy of it runs elsewhere; this node takes jobs again \
-                 when the other process has stopped, or has been silent for {}",
+                "the data directory was rolled back to a snapshot, or a copy of it is in use elsewhere; this node will \
+                 accept jobs again once the other process has stopped or has been silent for {}",
                 duration_text(max_lease_ms)
             );
         }
     }
 
     async fn restart_above(&self, row: &NodeRow) {
-        tracing::warn!("the data directory was set back to a snapshot; starting again, so that this node gets jobs");
+        tracing::warn!("the data directory was rolled back to a snapshot; restarting so that this node can receive jobs");
         self.save_numbers(row.incarnation, row.facts.journal).await;
 
         // The cluster has given up all attempts of this process, so there is nothing to stop in order.
         let _ = restart::start_again(std::env::args_os().skip(1));
-        exit::give_up("its data directory was set back to a snapshot, and it could not start again by itself");
+        exit::give_up("the data directory was rolled back to a snapshot, and the node could not restart itself");
     }
 
     async fn exit_as_member(&self, row: &NodeRow) {
@@ -68,8 +68,8 @@ impl Replica {
         self.save_numbers(Incarnation(self.node.incarnation.0.saturating_sub(1)), 0).await;
 
         exit::refuse_old_data(&format!(
-            "the data directory {} was set back to a snapshot, so its journal lacks data that this node has acknowledged; \
-             run `relais node delete {}`, and join again with an empty --data-dir",
+            "the data directory {} was rolled back to a snapshot, so its journal is missing data that this node had \
+             acknowledged; run `relais node delete {}`, then rejoin with an empty --data-dir",
             self.node.folders.path().display(),
             row.name
         ));

@@ -56,7 +56,7 @@ impl Resolver {
         lookup.ended_at = Some(self.node.clock.mono());
 
         if addrs.is_empty() && !lookup.has_failed {
-            tracing::warn!(host, "this name of a node can't be resolved; trying again, and dialling its last address");
+            tracing::warn!(host, "can't resolve a node's host name; trying again, and using its last known address meanwhile");
         }
         lookup.has_failed = addrs.is_empty();
         if !addrs.is_empty() && addrs != lookup.addrs {

@@ -38,7 +38,7 @@ impl Certificates {
                 .await?;
                 tracing::info!(
                     step = rotation.step.as_str(),
-                    "this node follows the change of the certificate authority"
+                    "this node applied a step of the CA rotation"
                 );
             }
         }
@@ -65,7 +65,7 @@ impl Certificates {
         if self.lacks_ca_key() {
             self.change_identity(|identity| identity.with_cas(&identity.ca_pem(), keys)).await?;
             if !self.lacks_ca_key() {
-                tracing::info!("this node has the key of the certificate authority");
+                tracing::info!("this node received the CA key");
             }
         }
         Ok(())
@@ -77,7 +77,7 @@ impl Certificates {
         let request = Control::StoreCaKeys(Plaintext(self.identity().ca_keys_pem()));
         let give = async |node| {
             if let Err(error) = self.ask(node, &request).await {
-                tracing::info!(%node, error, "a new voter will get the key of the certificate authority later");
+                tracing::info!(%node, error, "a new voter will receive the CA key later");
             }
         };
         join_all(nodes.map(give)).await;
@@ -120,7 +120,7 @@ impl Certificates {
         let record = Record::put_state(CA_ROTATION, rotation.to_string());
         let stored = self.node.dispatcher.propose(vec![record]).await;
         stored.map_err(|error| {
-            format!("the change of the certificate authority was not stored ({error:?}); try again")
+            format!("the CA rotation could not be saved ({error:?}); try again")
         })?;
         tracing::info!(step = rotation.step.as_str(), "the certificate authority is being replaced");
         Ok(())
@@ -137,7 +137,7 @@ impl Certificates {
             action = rotation::next(&current, has_new_key, Some(&self.survey(&current, self.all().await)));
         }
         if let Err(error) = self.perform(action).await {
-            tracing::warn!(error, "could not continue to replace the certificate authority; trying again");
+            tracing::warn!(error, "could not continue replacing the certificate authority; trying again");
         }
     }
 

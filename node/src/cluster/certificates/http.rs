@@ -62,7 +62,7 @@ impl Certificates {
             false => self.request_http(request).await?,
         };
         let issuer = identity.trusted().find(|ca| ca.has_issued(&certificate));
-        let issuer = issuer.ok_or("the certificate of the HTTP API is not of this cluster's authority")?.clone();
+        let issuer = issuer.ok_or("the HTTP API's certificate was not issued by this cluster's CA")?.clone();
         let saved = on_disk(&folder, move |folder| HttpCert::save(folder, certificate.into(), &issuer)).await?;
         tracing::info!(until = %saved.validity.until, names = ?saved.names, "the HTTP API has a new certificate");
         *self.http.lock() = Some(saved);

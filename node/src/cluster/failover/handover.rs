@@ -124,7 +124,7 @@ impl Handover {
         target: RaftId,
         drained: impl Future<Output = ()>,
     ) -> Result<(), String> {
-        timeout(self.step_limit(), drained).await.map_err(|_| "proposals in flight did not end in time".to_owned())?;
+        timeout(self.step_limit(), drained).await.map_err(|_| "in-flight proposals did not finish in time".to_owned())?;
         self.elect(target).await
     }
 
@@ -154,7 +154,7 @@ impl Handover {
         let request = Bytes::from(codec::encode(codec::FORMAT, &request));
         let net = self.node.transport().ok_or("the transport has not started")?;
         let answer = net.call(target.node(), Purpose::Election, request, self.step_limit()).await;
-        answer.map_err(|error| format!("the target did not answer: {error}"))?;
+        answer.map_err(|error| format!("the target did not respond: {error}"))?;
         Ok(timeout(limit, changed.until_dispatcher(target.node())).await.is_ok())
     }
 
@@ -171,16 +171,16 @@ impl Handover {
         };
         if let Some(node) = to {
             let why = match raft(node) {
-                None => "is not a voter; hand over to one that `relais cluster status` lists as ready",
+                None => "is not a voter; hand over to a node that `relais cluster status` lists as ready",
                 Some(_) if !is_reachable(&node) => "can't be reached; hand over to another node",
                 Some(_) if !ready(node) => {
-                    "is a witness or not ready (see `relais cluster status`); hand over to another node"
+                    "is a witness or is not ready (see `relais cluster status`); hand over to another node"
                 }
                 Some(raft) => return Ok(raft),
             };
             return Err(Refused(format!("node `{}` {why}", self.node.name_of(node))));
         }
         let best = candidates.iter().map(|candidate| candidate.node).find(|node| is_reachable(node) && ready(*node));
-        best.and_then(raft).ok_or_else(|| Refused("no other voter is ready to take the role".to_owned()))
+        best.and_then(raft).ok_or_else(|| Refused("no other voter is ready to take over as dispatcher".to_owned()))
     }
 }

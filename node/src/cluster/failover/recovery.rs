@@ -102,14 +102,14 @@ impl Recovery {
             && (!self.node.ledger.uses_cluster_metadata() || self.replica.votes_by_its_own_log(&own));
         if !votes && (!is_standby || own.last_log.is_none()) {
             return Err(format!(
-                "node `{}` has no complete journal; run the command on a voter, or, if all voters are lost, name all of \
-                 them with --lost on a node that copies the journal",
+                "node `{}` has no complete journal; run the command on a voter. If all voters are lost, run it on a node \
+                 that replicates the journal, and list them all in --lost",
                 self.node.name
             ));
         }
         if let Some(node) = lost.iter().find(|node| !candidates.contains(node)) {
             return Err(format!(
-                "`{}` is not a voter, so the recovery does not need it; name the lost voters, out of {}",
+                "`{}` is not a voter, so it doesn't affect recovery; list only lost voters (the voters are {})",
                 name(*node),
                 names(&mut voters.iter().copied())
             ));
@@ -121,7 +121,7 @@ impl Recovery {
         let lives = |node: &&NodeId| !gone.contains(node) && (answers.contains(node) || connected.contains(node));
         if let Some(node) = lost.iter().find(lives) {
             return Err(format!(
-                "`{}` can be reached, so it is not lost; leave it out, or stop it for good first",
+                "`{}` is reachable, so it is not lost; omit it from --lost, or stop it permanently first",
                 name(*node)
             ));
         }
@@ -129,14 +129,14 @@ impl Recovery {
             candidates.iter().copied().filter(|node| !lost.contains(node) && !answers.contains(node)).collect();
         if !silent.is_empty() {
             return Err(format!(
-                "{} does not answer and was not named as lost, but may have a more complete journal; start it, or, if \
-                 it is lost for good too, name it with --lost",
+                "{} isn't responding and isn't listed as lost, but may have a more complete journal; start it, or add it to \
+                 --lost if it is also permanently lost",
                 names(&mut silent.iter().copied())
             ));
         }
         if answers.intersection(voters).count() * 2 > voters.len() {
-            return Err("a majority of the voters can be reached and will elect a dispatcher; \
-                        `relais cluster status` shows it in a moment"
+            return Err("a majority of the voters can be reached and will elect a dispatcher; check `relais cluster \
+                status` in a moment"
                 .to_owned());
         }
         Ok(())
@@ -171,7 +171,7 @@ impl Recovery {
         let mut changed = self.node.election.changed();
         self.replica.fork(generation, Cause::Recovered, self.node.clock.mono()).await?;
         let elected = tokio::time::timeout(TERM_LIMIT, changed.until_dispatcher(self.node.id)).await;
-        elected.map_err(|_| "the journal was forked, but no dispatcher term began in time; the log says why".to_owned())
+        elected.map_err(|_| "the journal was forked, but no dispatcher was elected in time; see the log for details".to_owned())
     }
 }
 

@@ -98,7 +98,7 @@ impl Rejoin {
             let other = view.dispatcher.filter(|node| *node != self.node.id);
             let Some(dispatcher) = other.filter(|_| is_behind(&view)) else { continue };
             self.replica.history.set_rejoining(Some(
-                "this node rejoins the cluster; the dispatcher merges the changes that only this node has",
+                "this node is rejoining the cluster; the dispatcher is merging the changes that exist only on this node",
             ));
             let result = self.clone().rejoin(dispatcher, view.dispatcher_term).await;
             self.replica.history.set_rejoining(None);
@@ -118,7 +118,7 @@ impl Rejoin {
             return Ok(());
         }
 
-        tracing::warn!(%dispatcher, %dispatcher_term, ?follows, "the dispatcher has a higher history; rejoining it");
+        tracing::warn!(%dispatcher, %dispatcher_term, ?follows, "the dispatcher has a newer history; rejoining it");
         self.settle(&*journal, dispatcher_term).await?;
         let (from, since) = self.common_point_with(dispatcher).await?;
         let exported_up_to = self.node.ledger.own().applied();
@@ -136,7 +136,7 @@ impl Rejoin {
         std::fs::rename(&file, file.with_extension("done")).map_err(|e| format!("the export can't be renamed: {e}"))?;
         tracing::warn!(chunks, jobs = merged.jobs, duplicates = merged.duplicates, aliases = merged.aliases,
             conflicts = merged.conflicts, file = %file.with_extension("done").display(),
-            "the dispatcher has merged the changes that only this node had");
+            "the dispatcher merged the changes that existed only on this node");
         let number = Replica::next_journal_number(&*journal);
         let held = self.replica.history.hold();
         let id = journal.reset(number).await.map_err(|error| error.to_string())?;
@@ -178,7 +178,7 @@ impl Rejoin {
     async fn common_point_with(&self, dispatcher: NodeId) -> Result<(DispatcherTerm, Stamp), String> {
         let answer = self.node.call(dispatcher, &Call::Lineage, self.node.network.limit(LINEAGE_LIMIT)).await;
         let Some(Reply::Lineage { lineage: theirs, applied: reached }) = answer else {
-            return Err("the dispatcher did not send the list of its histories".to_owned());
+            return Err("the dispatcher did not send its list of histories".to_owned());
         };
         let ledger = self.node.ledger.own();
         Ok((ledger.dispatcher_term(), common_point((ledger.lineage(), ledger.applied()), (&theirs, reached))))

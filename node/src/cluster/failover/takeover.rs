@@ -67,10 +67,10 @@ async fn fence(line: &str, peer: &str) -> Result<(), String> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     match timeout(FENCE_LIMIT, command.status()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("the fence command `{line}` ended with {status}")),
+        Ok(Ok(status)) => Err(format!("the fence command `{line}` failed with {status}")),
         Ok(Err(error)) => Err(format!("the fence command `{line}` can't be run ({error})")),
         Err(_) => {
-            Err(format!("the fence command `{line}` did not end within {} s and was killed", FENCE_LIMIT.as_secs()))
+            Err(format!("the fence command `{line}` did not finish within {} s and was killed", FENCE_LIMIT.as_secs()))
         }
     }
 }

@@ -68,7 +68,7 @@ async fn wait_for<T>(node: &Node, mut work: JoinHandle<T>) -> Result<T, JoinErro
         stalled_s = if journal_syncs(node) == syncs_before { stalled_s + 1 } else { 0 };
         if stalled_s == HUNG_AFTER_S {
             let reason =
-                format!("its disk hangs: no write has finished for {HUNG_AFTER_S} s; check the disk and its mount");
+                format!("its disk isn't responding: no write has completed for {HUNG_AFTER_S} s; check the disk and its mount");
             node.fitness.note(Trouble::BrokenDisk, Some(reason));
         }
     }
@@ -110,7 +110,7 @@ fn check(folders: &Folders, syncs: bool) -> Result<(), DiskFault> {
 /// Creates the ballast file again, if a full disk has cost it.
 fn keep_ballast(folders: &Folders) {
     if let Err(error) = relais_journal::keep_ballast(&folders.journal().join("current")) {
-        tracing::warn!(%error, "cannot create the ballast file of the journal");
+        tracing::warn!(%error, "cannot create the journal's ballast file");
     }
 }
 

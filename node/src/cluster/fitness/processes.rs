@@ -45,11 +45,11 @@ async fn check(node: &Node, spawner: &Spawner) -> Result<(), String> {
         }
     }
 
-    note_failure(node, &format!("a start has not ended within {SILENCE_MAX_S} s"));
+    note_failure(node, &format!("a process did not start within {SILENCE_MAX_S} s"));
     answer.await
 }
 
 fn note_failure(node: &Node, why: &str) {
-    let reason = format!("it can't start processes: {why}; check its memory and its limit of processes");
+    let reason = format!("it can't start processes: {why}; check its memory and its process limit");
     node.fitness.note(Trouble::NoProcesses, Some(reason));
 }

@@ -34,9 +34,9 @@ impl Removal {
         {
             Ok(Ok(_)) => return Ending::Left { purge: true },
             Ok(Err(failed)) => failed.to_string(),
-            Err(_) => "the dispatcher did not answer".to_owned(),
+            Err(_) => "the dispatcher did not respond".to_owned(),
         };
-        tracing::warn!(why, "could not leave the cluster, which removes this node after its `ephemeral_timeout`");
+        tracing::warn!(why, "could not leave the cluster; this node will be removed after the cluster's `ephemeral_timeout`");
         Ending::Stopped
     }
 }

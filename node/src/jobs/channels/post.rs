@@ -24,7 +24,7 @@ pub(crate) struct Post<'a> {
 pub(crate) fn url_in(secret: &str, value: &str) -> Result<String, Undelivered> {
     let url = value.trim();
     if !url.starts_with("https://") && !url.starts_with("http://") {
-        return Err(because(format!("the secret `{secret}` has no http or https URL")));
+        return Err(because(format!("the secret `{secret}` does not contain an http or https URL")));
     }
     Ok(url.to_owned())
 }
@@ -32,7 +32,7 @@ pub(crate) fn url_in(secret: &str, value: &str) -> Result<String, Undelivered> {
 /// Returns the key in the value of a secret.
 pub(crate) fn key_in(secret: &str, value: &str) -> Result<SigningKey, Undelivered> {
     SigningKey::of(value)
-        .map_err(|_| because(format!("the secret `{secret}` begins with whsec_, but the rest is no base64")))
+        .map_err(|_| because(format!("the secret `{secret}` begins with whsec_, but the rest is not valid base64")))
 }
 
 impl Post<'_> {
@@ -53,6 +53,6 @@ impl Post<'_> {
 
         let after_ms = retry_after_ms(answer.headers(), now).unwrap_or(0);
         let remedy = if REFUSALS.contains(&answer.status()) { Remedy::Shorten } else { Remedy::Retry { after_ms } };
-        Err(Undelivered { remedy, ..because(format!("the receiver answered {}", answer.status())) })
+        Err(Undelivered { remedy, ..because(format!("the receiver returned {}", answer.status())) })
     }
 }

@@ -27,7 +27,7 @@ enum CheckedBy {
 fn failure(settings: &Email, error: &Error) -> Undelivered {
     let reason = format!("{}:{}: {error}", settings.host, settings.port);
     if error.is_client() && reason.contains("STARTTLS") {
-        return because(format!("{reason}; use the server's TLS port, or set `tls=off` to send mail unencrypted"));
+        return because(format!("{reason}; use the server's TLS port, or set `tls=off` to send email unencrypted"));
     }
     because(reason)
 }
@@ -63,7 +63,7 @@ async fn connect_trusted(settings: &Email) -> Result<AsyncSmtpConnection, Undeli
     {
         let host = &settings.host;
         if !is_valid_for(&shown, host) {
-            return Err(because(format!("the certificate in `ca` has expired, or is not for {host}; make a new one")));
+            return Err(because(format!("the certificate in `ca` has expired or is not valid for {host}; create a new one")));
         }
         return Ok(server);
     }
@@ -135,7 +135,7 @@ async fn transfer(
         refusals.push(format!("{address}: {error}"));
     }
     if refusals.len() == to.len() {
-        return Err(because(format!("the server refuses {}", refusals.join("; "))));
+        return Err(because(format!("the server rejected {}", refusals.join("; "))));
     }
 
     server.command(Data).await.map_err(failed)?;
@@ -145,7 +145,7 @@ async fn transfer(
         Ok(_) if refusals.is_empty() => Ok(()),
         Ok(_) => {
             let reason =
-                format!("the server took the mail for the other addresses, but not for {}", refusals.join("; "));
+                format!("the server accepted the email for the other recipients, but not for {}", refusals.join("; "));
             Err(Undelivered { remedy: Remedy::RetryOnly { deferred, missed }, ..because(reason) })
         }
     }

@@ -77,7 +77,7 @@ impl MessageExecutor {
     async fn attempt(&self, task: &Task) -> Result<String, Failure> {
         // The parser's message could quote a secret.
         let input: MessageTask = serde_json::from_str(&task.payload).map_err(|_| {
-            (ErrorKind::Spawn, "the dispatcher has not sent the channels; finish the upgrade".to_owned())
+            (ErrorKind::Spawn, "the dispatcher did not send the channel settings; finish the upgrade".to_owned())
         })?;
         let kept = task.fields.files().map_or(&[][..], Vec::as_slice);
         let selected = select(kept, &input.message.attach).map_err(|why| (ErrorKind::WorkerFinal, why))?;
@@ -123,7 +123,7 @@ impl MessageExecutor {
             } else {
                 self.read_from_ledger(file).await
             };
-            let content = content.map_err(|why| (ErrorKind::Worker, format!("can't get `{}`: {why}", file.path)))?;
+            let content = content.map_err(|why| (ErrorKind::Worker, format!("can't fetch `{}`: {why}", file.path)))?;
             files.push((file.path.clone(), content));
         }
         Ok(files)
@@ -135,7 +135,7 @@ impl MessageExecutor {
             content.extend_from_slice(&self.files.piece(file.sha256, index).await?);
         }
         if file.size > 0 && relais_spec::job::hash(&content) != file.sha256 {
-            return Err("its content does not have the expected hash".to_owned());
+            return Err("its content does not match the expected hash".to_owned());
         }
         Ok(content)
     }
@@ -155,7 +155,7 @@ impl MessageExecutor {
         progress: &mut Progress,
     ) -> Result<(), Undelivered> {
         let channel = Channel::parse(&input.channels[name])
-            .map_err(|_| because("this version can't read the settings of the channel; set it again"))?;
+            .map_err(|_| because("this version can't read the channel's settings; set the channel again"))?;
         // `echo` adds a line end to a value.
         let value_of =
             |secret: &str| input.secrets.get(secret).map_or("", |value| value.trim_end_matches(['\r', '\n']));
@@ -180,7 +180,7 @@ impl MessageExecutor {
 
         if parts.len() > PARTS_MAX {
             let reason = format!(
-                "the text needs {} messages there, and {PARTS_MAX} are the most; shorten it, or send it by email",
+                "the text would need {} messages on this channel, but the limit is {PARTS_MAX}; shorten it, or send it by email",
                 parts.len()
             );
             return Err(Undelivered { reason, remedy: Remedy::Shorten });
@@ -207,7 +207,7 @@ impl MessageExecutor {
 
 async fn within(limit: Duration, sending: impl Future<Output = Result<(), Undelivered>>) -> Result<(), Undelivered> {
     let sent = tokio::time::timeout(limit, sending).await;
-    sent.unwrap_or_else(|_| Err(because(format!("it has not answered within {} s", limit.as_secs()))))
+    sent.unwrap_or_else(|_| Err(because(format!("no response within {} s", limit.as_secs()))))
 }
 
 /// Returns the files to attach. A mail without its report would look like a success, so each pattern must match.
@@ -217,14 +217,15 @@ fn select<'a>(kept: &'a [JobFile], patterns: &[String]) -> Result<Vec<&'a JobFil
         let pattern = KeepPattern::new(text);
         let found: Vec<_> = kept.iter().filter(|file| !file.is_folder() && pattern.takes(&file.path)).collect();
         if found.is_empty() {
-            return Err(format!("no step before this one has kept `{text:.200}`; check `keep`, `needs` and `attach`"));
+            return Err(format!("no earlier step produced an artifact matching `{text:.200}`; check `keep`, `needs` \
+                and `attach`"));
         }
         selected.extend(found.into_iter().map(|file| (&file.path, file)));
     }
 
     if selected.values().map(|file| file.size).sum::<u64>() > ATTACHED_BYTES_MAX {
         return Err(
-            "the files to attach have more than 32 MiB; `copy` them to a store, and send their address".to_owned()
+            "the attachments exceed 32 MiB; `copy` them to shared storage and send their location instead".to_owned()
         );
     }
     Ok(selected.into_values().collect())
@@ -242,9 +243,9 @@ fn pause_before_retry(remedy: &Remedy) -> Option<u64> {
 fn describe(failures: &[(&str, Undelivered)], progress: &Progress) -> String {
     let mut parts = Vec::new();
     for (name, Undelivered { reason, .. }) in failures {
-        parts.push(format!("the channel `{name}` has not taken the message: {reason}"));
+        parts.push(format!("delivery to the channel `{name}` failed: {reason}"));
     }
-    parts.extend(progress.delivered.iter().map(|name| format!("`{name}` has got it")));
+    parts.extend(progress.delivered.iter().map(|name| format!("delivered to `{name}`")));
     let broken = failures.iter().find(|(_, undelivered)| undelivered.remedy != Remedy::Shorten);
     parts.extend(broken.map(|(name, _)| format!("try `relais channels test {name}`")));
     parts.join("; ")

@@ -96,7 +96,7 @@ impl JobOutput {
         let reply = match request {
             CopyRequest::Store(parts) => {
                 let stored = self.store_copies(parts).await;
-                CopyReply::Stored(stored.map_err(|error| format!("cannot store copies of output: {error}"))?)
+                CopyReply::Stored(stored.map_err(|error| format!("cannot store output copies: {error}"))?)
             }
             CopyRequest::Want(attempts) => CopyReply::Wanted(self.wanted_copies(&attempts).await),
             CopyRequest::Read(query) => CopyReply::Read(self.read_copy_here(query).await?),
@@ -143,7 +143,7 @@ impl JobOutput {
     async fn request_copies(&self, node: NodeId, request: &CopyRequest, limit: Duration) -> Option<CopyReply> {
         let request = codec::encode(COPY_FORMAT, request).into();
         let answer = self.node.send(node, Purpose::Output, request, limit).await;
-        let answer = answer.inspect_err(|error| tracing::debug!(%node, %error, "no answer about copies of output"));
+        let answer = answer.inspect_err(|error| tracing::debug!(%node, %error, "no response to a request about output copies"));
         codec::decode(COPY_FORMAT, &answer.ok()?, OUTPUT_BYTES_MAX).ok()
     }
 

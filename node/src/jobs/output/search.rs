@@ -71,11 +71,11 @@ impl JobOutput {
     async fn search_on(&self, node: NodeId, source: Source, search: Search) -> Results {
         let count = search.targets.len();
         let answer = if node == self.node.id {
-            self.store.search(source, search).await.map_err(|error| format!("can't search: {error}"))
+            self.store.search(source, search).await.map_err(|error| format!("can't run the search: {error}"))
         } else {
             self.ask(node, Request::Search(source, search), SEARCH_LIMIT).await.map_err(|error| match error {
-                CallError::Refused(why) => format!("can't search: {why}"),
-                CallError::TimedOut(_) => "did not answer in time".to_owned(),
+                CallError::Refused(why) => format!("can't run the search: {why}"),
+                CallError::TimedOut(_) => "did not respond in time".to_owned(),
                 _ => "can't be reached".to_owned(),
             })
         };

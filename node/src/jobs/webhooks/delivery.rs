@@ -77,7 +77,7 @@ impl Delivery {
         let answer = match request.body(self.body.clone()).send().await {
             Ok(answer) if answer.status().is_success() => Ok(answer.status().as_u16()),
             Ok(answer) => Err(Undelivered {
-                reason: format!("{} answered {}{}", self.host, answer.status(), self.redirect(&answer)),
+                reason: format!("{} returned {}{}", self.host, answer.status(), self.redirect(&answer)),
                 is_final: answer.status() == StatusCode::GONE,
                 retry_after_ms: retry_after_ms(answer.headers(), self.sent_at).unwrap_or(0),
             }),
@@ -93,7 +93,7 @@ impl Delivery {
             None => String::new(),
             // The new address is as secret as the old one.
             Some(_) if self.webhook.fields.url_secret().is_some() => {
-                ", a redirect, which webhooks don't follow; put the new address into the secret".to_owned()
+                ", a redirect, which webhooks don't follow; update the secret with the new URL".to_owned()
             }
             Some(url) => {
                 format!(", a redirect to {}, which webhooks don't follow; use that address as `url`", url_text(&url))

@@ -35,7 +35,7 @@ pub(super) fn warnings(ledger: &Ledger) -> impl Iterator<Item = String> {
             return None;
         }
 
-        let advice = format!("see `relais alerts`, mend the channel, and try it with `relais channels test {name}`");
+        let advice = format!("see `relais alerts`, fix the channel, and test it with `relais channels test {name}`");
         Some(format!("the channel `{name}` missed an alert at {at}: {}; {advice}", reason.text))
     })
 }

@@ -18,7 +18,7 @@ const QUESTION_CHARS: usize = 1_000;
 const BRIEF_CHARS: usize = 300;
 /// Limits the search for a failed step in a run with very many items.
 const STEPS_SEARCHED: usize = 1_000;
-const LEFT_OUT: &str = "(left out, because the receiver has refused the whole message)";
+const LEFT_OUT: &str = "(omitted because the receiver rejected the full message)";
 
 /// How much a message says.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -220,9 +220,9 @@ impl Notice {
         lines.extend(self.entries.first().into_iter().flat_map(Entry::facts));
         lines.push(match (event, count) {
             (AlertEvent::Test | AlertEvent::Closed, _) => String::new(),
-            (AlertEvent::Waiting, _) => format!("It has waited since {since}."),
-            (_, 1) => format!("The trouble began at {since}."),
-            (_, count) => format!("The trouble began at {since}, and has come up {count} times."),
+            (AlertEvent::Waiting, _) => format!("Waiting since {since}."),
+            (_, 1) => format!("First seen at {since}."),
+            (_, count) => format!("First seen at {since}. Occurred {count} times."),
         });
         paragraph(lines)
     }
@@ -245,7 +245,7 @@ impl Notice {
             let group =
                 contents.named.first().map_or_else(|| self.message.alert.subject.group(), AlertState::message_group);
             let group = group.replace('/', " ");
-            paragraphs.push(format!("Open alerts of {group}: {}. `relais alerts` lists them.", contents.still_open));
+            paragraphs.push(format!("Open alerts for {group}: {}. Run `relais alerts` to list them.", contents.still_open));
         }
         paragraphs
     }

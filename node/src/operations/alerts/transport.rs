@@ -32,7 +32,7 @@ pub(super) struct Progress {
 }
 
 async fn in_time(sent: impl Future<Output = Result<(), Undelivered>>) -> Result<(), Undelivered> {
-    let silent = |_| Err(because(format!("the receiver has not answered within {} s", ANSWER_LIMIT.as_secs())));
+    let silent = |_| Err(because(format!("the receiver did not respond within {} s", ANSWER_LIMIT.as_secs())));
     tokio::time::timeout(ANSWER_LIMIT, sent).await.unwrap_or_else(silent)
 }
 
@@ -73,7 +73,7 @@ impl Transport {
     async fn send_notice(&self, notice: &Notice, extent: Extent, progress: &mut Progress) -> Result<(), Undelivered> {
         let (stored, _) = self.document(&DocumentKind::Channel.named(&notice.message.channel))?;
         let channel = Channel::parse(&serde_json::from_str(&stored.text).unwrap_or_default())
-            .map_err(|_| because("this version can't read the settings of the channel; set it again"))?;
+            .map_err(|_| because("this version can't read the channel's settings; set the channel again"))?;
 
         match channel {
             Channel::Slack(secret) => {

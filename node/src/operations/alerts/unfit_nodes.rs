@@ -73,14 +73,14 @@ fn describe_suspension(ledger: &Ledger, row: &NodeRow) -> Option<String> {
     let (queue, streak) = row.suspensions().next()?;
     let failures = streak.failures;
     let mut text = format!(
-        "it is suspended for the queue `{queue}`: {failures} attempts in a row have failed there, while other nodes succeed"
+        "it is suspended from the queue `{queue}`: {failures} attempts in a row failed on this node while other nodes succeeded"
     );
 
     // The job may have gone on elsewhere, or may have been deleted.
     let attempts = ledger.job(streak.last_job).into_iter().flat_map(|job| job.attempts);
     let mut errors = attempts.filter(|attempt| attempt.node == row.id).filter_map(|attempt| attempt.end?.error);
     if let Some(error) = errors.next_back() {
-        text.push_str(&format!(". The last error, of job {}: ", streak.last_job));
+        text.push_str(&format!(". Last error (job {}): ", streak.last_job));
         text.extend(error.message.chars().take(ERROR_CHARS));
     }
     Some(text)

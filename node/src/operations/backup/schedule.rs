@@ -60,12 +60,12 @@ pub(crate) fn warning(settings: &Settings, state: &BackupState, now: UnixMs) -> 
     }
     let last = match state.written_at {
         Some(at) => format!("the last scheduled backup is {} old", duration_text(now.since(at) / 1_000 * 1_000)),
-        None => "there is no scheduled backup yet".to_owned(),
+        None => "no scheduled backup has been written yet".to_owned(),
     };
     if state.error.is_empty() {
-        return Some(format!("{last}; see the logs of the voters"));
+        return Some(format!("{last}; see the voters' logs"));
     }
-    Some(format!("{last}, because the next one failed: {}", state.error))
+    Some(format!("{last}, because the latest attempt failed: {}", state.error))
 }
 
 /// Returns the voter that writes the scheduled backups: any one but the dispatcher, if possible.
@@ -155,7 +155,7 @@ impl Backups {
         let (folder, cluster) = (plan.folder.clone(), self.node.identity.read().cluster);
         let copied = tokio::task::spawn_blocking(move || copy_to_folder(backup, &plan, cluster, at)).await;
         copied.map_err(|error| error.to_string())?.map_err(|error| {
-            format!("can't write to the backup folder {folder}: {error}; every voter must be able to write there")
+            format!("can't write to the backup directory {folder}: {error}; it must be writable by every voter")
         })
     }
 }

@@ -42,7 +42,7 @@ impl Write for Spool {
         if self.written >= self.next_check {
             let free = free_bytes(&self.folder).map_err(io::Error::other)?;
             if free < self.min_free.saturating_add(CHECKED_BYTES) {
-                let why = "it does not have enough free disk space; free some, or ask another voter for the backup";
+                let why = "not enough free disk space; free some space, or request the backup from another voter";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
             self.next_check = self.written + CHECKED_BYTES;

@@ -55,7 +55,7 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
         let name = &row.name;
         let advice = format!("see `relais node show {name}`");
         if stalled.contains(&row.id) {
-            warnings.push(format!("voter {name} is unfit, and a majority can't count on its journal; {advice}"));
+            warnings.push(format!("voter {name} is unfit, so its journal doesn't count towards a majority; {advice}"));
         }
         for (key, value) in row.ignored_labels() {
             warnings.push(format!(
@@ -64,7 +64,7 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
             ));
         }
         if row.suspensions().next().is_some() {
-            warnings.push(format!("node {name} is suspended for a queue whose jobs fail only there; {advice}"));
+            warnings.push(format!("node {name} is suspended from a queue whose jobs fail only on that node; {advice}"));
         }
     }
     warnings

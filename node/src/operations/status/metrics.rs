@@ -19,16 +19,16 @@ fn put_process(page: &mut Page) {
         page.gauge("process_open_fds", "Open file descriptors of this process.", process.open_fds as f64);
     }
     if let Ok(max) = open_files_max() {
-        page.gauge("process_max_fds", "File descriptors that this process may have open.", max as f64);
+        page.gauge("process_max_fds", "Maximum number of open file descriptors.", max as f64);
     }
     if let Ok(times) = process_times() {
-        page.counters("process_cpu_seconds_total", "Time on a core, in user and kernel mode together.", |row| {
+        page.counters("process_cpu_seconds_total", "Total user and system CPU time, in seconds.", |row| {
             row(&[], times.cpu_seconds);
         });
-        page.gauge("process_threads", "Threads of this process.", times.threads as f64);
+        page.gauge("process_threads", "Number of threads in this process.", times.threads as f64);
         page.gauge(
             "process_start_time_seconds",
-            "When this process started, in seconds since 1970.",
+            "Start time of this process, in seconds since the Unix epoch.",
             times.started_at_seconds,
         );
     }
@@ -46,7 +46,7 @@ impl Status {
         self.write_replicas(page);
         self.write_backups(page);
         self.write_transport(page);
-        page.counter("relais_log_lines_lost_total", "Lines of the log that could not be written.", lost_lines());
+        page.counter("relais_log_lines_lost_total", "Log lines that could not be written.", lost_lines());
         put_process(page);
     }
 
@@ -58,10 +58,12 @@ impl Status {
             "Times that this node stopped being the dispatcher.",
             view.resignations,
         );
-        page.gauge("relais_election_heard_voters", "Other voters heard within a lease.", view.heard_voters as f64);
-        page.gauge("relais_has_dispatcher", "Whether this node hears a dispatcher.", view.dispatcher.is_some().into());
+        page.gauge("relais_election_heard_voters", "Other voters heard from within the last \
+            lease period.", view.heard_voters as f64);
+        page.gauge("relais_has_dispatcher", "Whether this node is in contact with \
+            a dispatcher.", view.dispatcher.is_some().into());
         let is_unfit = self.node.fitness.reason().is_some();
-        page.gauge("relais_limited", "Whether this node judges itself unfit.", is_unfit.into());
+        page.gauge("relais_limited", "Whether this node considers itself unfit.", is_unfit.into());
         let survives = self.cluster().high_availability;
         page.gauge(
             "relais_high_availability",
@@ -75,21 +77,21 @@ impl Status {
         let counts = *state.counts.lock();
         page.counter(
             "relais_stale_reports_total",
-            "Reports of another dispatcher term that this dispatcher refused.",
+            "Reports that this dispatcher rejected because they were for another dispatcher term.",
             counts.stale_reports,
         );
         page.counter(
             "relais_orders_refused_total",
-            "Orders of this node that a worker refused because of an older dispatcher term.",
+            "Orders from this node that a worker rejected because their dispatcher term was outdated.",
             read(&self.node.counters.stale_orders),
         );
         page.counter(
             "relais_orders_again_total",
-            "Orders sent again because no report showed that they were carried out.",
+            "Orders resent because no report confirmed that they were carried out.",
             counts.orders_again,
         );
-        page.counter("relais_batches_total", "Journal entries proposed here.", counts.batches);
-        page.counter("relais_records_total", "Records in them.", counts.records);
+        page.counter("relais_batches_total", "Journal entries proposed by this node.", counts.batches);
+        page.counter("relais_records_total", "Records in the journal entries proposed by this node.", counts.records);
         page.counter(
             "relais_calls_passed_on_total",
             "Proposals forwarded to the dispatcher.",
@@ -110,29 +112,29 @@ impl Status {
         let bench = self.node.worker.state();
         page.counter(
             "relais_stale_orders_total",
-            "Orders of an older dispatcher term that this worker refused.",
+            "Orders that this worker rejected because their dispatcher term was outdated.",
             bench.counts.stale_orders,
         );
         page.counter("relais_attempts_started_total", "Attempts that this worker started.", bench.counts.started);
         page.counter(
             "relais_attempts_fenced_total",
-            "Attempts that this worker killed because its lease ended.",
+            "Attempts that this worker killed because its lease expired.",
             bench.counts.fenced,
         );
-        page.gauge("relais_attempts_running", "Attempts that run on this node.", bench.running as f64);
+        page.gauge("relais_attempts_running", "Attempts currently running on this node.", bench.running as f64);
         page.gauge(
             "relais_slots",
-            "Attempts that can run on this node at once.",
+            "Attempts that can run concurrently on this node.",
             f64::from(self.node.facts.read().slots),
         );
         page.counter(
             "relais_output_log_lines_lost_total",
-            "Lines of jobs that could not be written to the output log.",
+            "Lines of job output that could not be written to the output log.",
             self.output.store.json_log().map_or(0, |log| log.lost_lines()),
         );
         let output = self.output.store.usage();
         page.gauge("relais_output_bytes", "Stored output of all jobs on this node.", output.bytes as f64);
-        page.gauge("relais_output_max_bytes", "Limit of the stored output on this node.", output.max_bytes as f64);
+        page.gauge("relais_output_max_bytes", "Size limit for stored output on this node.", output.max_bytes as f64);
         page.counter(
             "relais_output_dropped_bytes_total",
             "Stored output that was deleted on this node to make room.",
@@ -141,19 +143,19 @@ impl Status {
         let uncopied = self.output.store.uncopied() as f64;
         page.gauge(
             "relais_output_uncopied",
-            "Ended attempts whose output is not copied to another node yet.",
+            "Finished attempts whose output has not been copied to another node yet.",
             uncopied,
         );
         page.gauge(
             "relais_reports_unsettled",
-            "Results of attempts that are not committed yet.",
+            "Attempt results that have not been committed yet.",
             bench.unsettled as f64,
         );
     }
 
     fn write_actors(&self, page: &mut Page) {
         let actors = self.actors();
-        let help = "Inputs that wait for an actor; for the journal, entries that are not applied yet.";
+        let help = "Messages queued for an actor; for the journal, entries that have not been applied yet.";
         page.gauges("relais_actor_mailbox_depth", help, |row| {
             actors.iter().for_each(|actor| row(&[("actor", &actor.name)], actor.depth as f64));
         });
@@ -172,15 +174,15 @@ impl Status {
         let Some(journal) = self.node.journal() else { return };
         let status = self.replica.effective_status(&journal.status().borrow());
         let last = status.last_log.map_or(0, |at| at.index);
-        page.gauge("relais_journal_last_index", "Last entry in the log.", last as f64);
+        page.gauge("relais_journal_last_index", "Index of the last entry in the log.", last as f64);
         let applied = status.applied.unwrap_or_default().0;
-        page.gauge("relais_journal_applied_index", "Last entry applied.", applied as f64);
-        page.gauge("relais_journal_term", "Term of the log.", status.term as f64);
+        page.gauge("relais_journal_applied_index", "Index of the last applied entry.", applied as f64);
+        page.gauge("relais_journal_term", "Current Raft term of the journal.", status.term as f64);
         page.gauge("relais_journal_voters", "Voters.", status.voters.len() as f64);
         let votes = status.voters.contains(&status.id) && !status.is_joint;
         page.gauge(
             "relais_journal_votes",
-            "Whether this journal votes, and no change of voters is under way.",
+            "Whether this journal is a voter and no voter change is in progress.",
             votes.into(),
         );
         page.gauge("relais_journal_log_bytes", "Bytes in the log.", journal.log_bytes() as f64);
@@ -188,7 +190,7 @@ impl Status {
         // A scrape must not wait for a disk that hangs, so this is the last reading, if there is one.
         let free = self.shortages.reported().disk_free_bytes;
         if free != u64::MAX {
-            page.gauge("relais_data_free_bytes", "Free space where the data directory is.", free as f64);
+            page.gauge("relais_data_free_bytes", "Free space on the data directory's file system.", free as f64);
         }
     }
 
@@ -200,11 +202,11 @@ impl Status {
             ("relais_journal_acknowledged_total", "Appends acknowledged.", &counters.appends_acknowledged),
             ("relais_journal_mark_syncs_total", "Syncs of the log's high-water mark.", &counters.mark_syncs),
             ("relais_journal_votes_granted_total", "Votes given to other nodes.", &counters.votes_granted),
-            ("relais_journal_checkpoints_total", "Checkpoints of the ledger.", &counters.checkpoints),
+            ("relais_journal_checkpoints_total", "Ledger checkpoints written.", &counters.checkpoints),
         ] {
             page.counter(name, help, read(counter));
         }
-        page.counters("relais_journal_sync_seconds_total", "Time that all syncs of the log took.", |row| {
+        page.counters("relais_journal_sync_seconds_total", "Total time spent syncing the log.", |row| {
             row(&[], read(&counters.log_sync_us) as f64 / 1e6);
         });
     }
@@ -215,12 +217,12 @@ impl Status {
         }
         page.counter(
             "relais_copied_bytes_total",
-            "Bytes that successful copy jobs on this node have copied.",
+            "Bytes copied by successful copy jobs on this node.",
             read(&self.node.counters.copied_bytes),
         );
         page.counter(
             "relais_copied_files_total",
-            "Files that successful copy jobs on this node have copied.",
+            "Files copied by successful copy jobs on this node.",
             read(&self.node.counters.copied_files),
         );
         page.counter(
@@ -230,7 +232,7 @@ impl Status {
         );
         page.counter(
             "relais_replicas_differ_total",
-            "Comparisons that found a difference.",
+            "Replica comparisons that found a difference.",
             read(&self.node.counters.disagreements),
         );
         page.counter(
@@ -248,7 +250,7 @@ impl Status {
         let now = self.node.clock.unix();
         page.gauge(
             "relais_backup_overdue",
-            "Whether scheduled backups are on, but the last one has failed or is too old.",
+            "Whether scheduled backups are enabled and the last one failed or is too old.",
             is_overdue(&settings, &state, now).into(),
         );
         if let Some(at) = state.written_at {

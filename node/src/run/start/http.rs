@@ -86,7 +86,7 @@ pub(super) fn serve(
     actix_rt::spawn(async move {
         let ended = serving.await;
         if !matches!(ended, Ok(Ok(()))) {
-            tracing::error!(?ended, "the HTTP server has failed");
+            tracing::error!(?ended, "the HTTP server failed");
             vital::died("HTTP server");
         }
     });

@@ -46,5 +46,5 @@ fn spawner() -> Result<Spawner, StartFailed> {
     let program =
         std::env::current_exe().map_err(|e| StartFailed(format!("cannot find the path of this program: {e}")))?;
     Spawner::start(program, vec!["__spawner".to_owned()])
-        .map_err(|e| StartFailed(format!("cannot start the process that starts jobs: {e}")))
+        .map_err(|e| StartFailed(format!("cannot start the job spawner process: {e}")))
 }

@@ -28,8 +28,8 @@ pub(super) async fn open(config: &StartConfig, clock: &Clock) -> Result<(Storage
     if let Some(owner) = Owner::of(&config.data_dir) {
         let path = config.data_dir.display();
         tracing::warn!(
-            "this node runs as root in a data directory of the user {owner}; before it runs as that user again, run \
-             `chown -R {owner}: {path}`"
+            "this node is running as root, but its data directory belongs to user {owner}; before running it as that user \
+             again, run `chown -R {owner}: {path}`"
         );
     }
 
@@ -43,7 +43,7 @@ pub(super) async fn open(config: &StartConfig, clock: &Clock) -> Result<(Storage
 
     // Leftovers from the last run may have filled the disk, and opening the journal needs space.
     if let Err(error) = clear_work_folder(&dir.folders().work()) {
-        tracing::warn!(%error, "could not remove the work folders of the last run");
+        tracing::warn!(%error, "could not remove the working directories left from before the restart");
     }
     let reserve = Arc::new(DiskReserve::new(dir.folders().path().to_owned(), config.min_free));
     let store = open_store(&mut dir, identity.identity.node, &reserve).await?;
@@ -108,10 +108,10 @@ async fn open_store(dir: &mut DataDir, node: NodeId, reserve: &Arc<DiskReserve>)
 /// Explains why the journal can't be opened, and what to do. The journal itself may be intact.
 fn open_failed(error: &OpenError) -> StartFailed {
     let next = match error {
-        OpenError::Io { .. } => "; check the disk, and the owner and mode of the folder",
+        OpenError::Io { .. } => "; check the disk, and the directory's owner and permissions",
         OpenError::Locked { .. } => "; stop that process",
         OpenError::Foreign { .. } => {
-            "; each node needs its own --data-dir: restore the journal of this node, or move the wrong one away"
+            "; each node needs its own --data-dir, so restore this node's journal or move the wrong one aside"
         }
         // This error says what to do.
         OpenError::TooNew { .. } => "",

@@ -42,8 +42,8 @@ impl Challenge {
         let random = SystemRandom::new();
         let key =
             EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, identity.key.to_der().secret_der(), &random)
-                .map_err(|error| io::Error::other(format!("the key of this node is not usable: {error}")))?;
-        let signature = key.sign(&random, &self.signed_bytes()).map_err(|_| io::Error::other("signing has failed"))?;
+                .map_err(|error| io::Error::other(format!("this node's key is not usable: {error}")))?;
+        let signature = key.sign(&random, &self.signed_bytes()).map_err(|_| io::Error::other("signing failed"))?;
 
         Ok(Proof { certificate: identity.certificate.0.to_vec(), signature: signature.as_ref().to_vec() })
     }
@@ -78,5 +78,5 @@ pub(super) async fn receive<T: DeserializeOwned>(
             return Ok(serde_json::from_str(text)?);
         }
     }
-    Err(io::Error::other("it was closed"))
+    Err(io::Error::other("the connection was closed"))
 }

@@ -26,24 +26,25 @@ pub enum GatewayError {
     Unreachable(String),
     /// The outer TLS has failed.
     #[error(
-        "{0}. For a company's own authority, install it on this machine, or name its file in SSL_CERT_FILE. If the server is a \
-         node, check that the token is a current one of its cluster"
+        "{0}. If the server uses a private CA, install the CA certificate on this machine, or point SSL_CERT_FILE at it. If \
+         the server is a node, check that the token is current and belongs to its cluster"
     )]
     Tls(rustls::Error),
     /// A node has got a plain request.
-    #[error("a proxy or load balancer on the way passes no WebSockets; let it pass the headers Upgrade and Connection")]
+    #[error("a proxy or load balancer is blocking WebSockets; configure it to forward the Upgrade and Connection headers")]
     NotUpgraded,
     /// A node does not know the path.
-    #[error("a node answers with status {0}; check the path of the URL, and that the node runs relais 0.8.0 or later")]
+    #[error("a node responded with status {0}; check the URL's path, and that the node runs relais 0.8.0 or later")]
     Refused(StatusCode),
     /// Another server has answered.
     #[error(
-        "a server that is no node answers with status {0}; check the URL, and that the load balancer reaches the nodes"
+        "a server that is not a relais node responded with status {0}; check the URL, and that the load balancer can \
+         reach the nodes"
     )]
     NoNode(StatusCode),
     /// The WebSocket has ended during the greeting.
     #[error(
-        "the WebSocket broke at its start ({0}); check that the cluster has a dispatcher, and that the URL leads to voters"
+        "the WebSocket failed while connecting ({0}); check that the cluster has a dispatcher, and that the URL points to voters"
     )]
     Broken(#[from] io::Error),
 }
@@ -85,7 +86,7 @@ fn proxy_advice() -> &'static str {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"].into_iter().any(is_set) {
         "check the URL, NO_PROXY, and that the proxy allows this host and port. HTTPS_PROXY must look like \
-         http://USER:PASSWORD@HOST:3128, with special characters of the password escaped, such as %40 for @. Only Basic \
+         http://USER:PASSWORD@HOST:3128, with special characters in the password escaped, such as %40 for @. Only Basic \
          authentication is supported, not NTLM or Kerberos"
     } else {
         "check the URL. If this machine needs a proxy, set HTTPS_PROXY"
@@ -116,7 +117,7 @@ pub(crate) async fn open(
         .map_err(|error| GatewayError::of_request(&error))?;
 
     let opened = timeout(OPEN_TIMEOUT, upgrade_and_greet(&client, url, own)).await;
-    opened.map_err(|_| GatewayError::Unreachable("no answer in time".to_owned()))?
+    opened.map_err(|_| GatewayError::Unreachable("timed out".to_owned()))?
 }
 
 async fn upgrade_and_greet(client: &Client, url: &str, own: Option<&Identity>) -> Result<Opened, GatewayError> {

@@ -65,7 +65,7 @@ impl Relay {
         tokio::select! {
             biased;
             _ = is_cut_off.wait_for(|is_cut_off| *is_cut_off) => {}
-            ended = self.greet_and_relay(websocket) => tracing::debug!(?ended, "the WebSocket of a worker has ended"),
+            ended = self.greet_and_relay(websocket) => tracing::debug!(?ended, "a worker's WebSocket closed"),
         }
     }
 
@@ -100,7 +100,7 @@ impl Relay {
             let is_guest = worker.is_none_or(|worker| self.is_removed(worker));
             guest_packets += u32::from(is_guest);
             if guest_packets > GUEST_PACKETS_MAX {
-                return Err(io::Error::other("a guest has sent too many packets"));
+                return Err(io::Error::other("a guest sent too many packets"));
             }
 
             let is_allowed = !is_guest || packet.node == self.shared.node;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(super) fn client_config(cluster_cas: Vec<[u8; 32]>) -> Result<ClientConfig, TlsError> {
     let stored = rustls_native_certs::load_native_certs();
     for error in &stored.errors {
-        tracing::warn!(%error, "failed to read a part of this machine's certificate authorities");
+        tracing::warn!(%error, "failed to read some of this machine's CA certificates");
     }
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     roots.add_parsable_certificates(stored.certs);

@@ -114,7 +114,7 @@ impl ClusterCa {
             let own = keys.iter().position(|key| key.subject_public_key_info() == spki);
             Ok(Some(Self { certificate, key: own.map(|index| keys.swap_remove(index)) }))
         };
-        let first = next()?.ok_or_else(|| IdentityError::unreadable("the CA certificate", "there is none"))?;
+        let first = next()?.ok_or_else(|| IdentityError::unreadable("the CA certificate", "none was found"))?;
         Ok((first, next()?))
     }
 
@@ -231,7 +231,7 @@ impl ClusterCa {
             _ => false,
         };
         if names.is_empty() || !names.iter().all(is_allowed) {
-            return Err(IdentityError::unreadable("the signing request", "it has no name, or one that is not allowed"));
+            return Err(IdentityError::unreadable("the signing request", "it contains no name, or a name that is not allowed"));
         }
         let mut params = params(&format!("relais HTTP API of node {node}"), now, u64::from(days))?;
         params.subject_alt_names = names;

@@ -63,7 +63,7 @@ impl HttpCert {
     pub fn save(folder: &Path, certificate: CertificateDer<'static>, ca: &ClusterCa) -> Result<Self, IdentityError> {
         let key = NodeKey::from_pem(&read(folder, KEY)?)?;
         let own = Self::of(certificate).filter(|own| key.belongs_to(&own.certificate));
-        let own = own.ok_or(IdentityError::Mismatch("the key of the HTTP API"))?;
+        let own = own.ok_or(IdentityError::Mismatch("the HTTP API's key"))?;
         write(folder, CERTIFICATE, &(certificate_pem(&own.certificate) + &ca.certificate_pem()))?;
         Ok(own)
     }

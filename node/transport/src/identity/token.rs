@@ -26,7 +26,8 @@ const BODY: usize = 32 + SECRET + 8;
 pub enum TokenError {
     /// The text does not have the format of a join token.
     #[error(
-        "this is not a join token (`rl1.` and {BASE64_LEN} characters); copy the whole line that `relais token create` prints"
+        "this is not a join token (`rl1.` followed by {BASE64_LEN} characters); copy the whole line that `relais token \
+         create` prints"
     )]
     Format,
     /// The token is incomplete or mistyped.
@@ -34,8 +35,8 @@ pub enum TokenError {
     Damaged,
     /// The token has expired.
     #[error(
-        "the join token expired at {at}, and the clock of this machine says {now}; make a new token with \
-         `relais token create`, or correct the clock"
+        "the join token expired at {at}, and this machine's clock says {now}; create a new token with `relais token \
+         create`, or correct the clock"
     )]
     Expired {
         /// When it expired.

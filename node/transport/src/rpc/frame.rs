@@ -15,7 +15,7 @@ const READ_MAX: usize = 256 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame is longer than its purpose allows. Nothing was allocated or sent.
-    #[error("a frame of {bytes} bytes is longer than the limit of {max}")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {max}")]
     TooBig {
         /// The length of the frame.
         bytes: usize,
@@ -23,7 +23,7 @@ pub enum FrameError {
         max: usize,
     },
     /// The stream ended within a frame, or an earlier send was cancelled within a frame.
-    #[error("the stream ended within a frame")]
+    #[error("the stream ended in the middle of a frame")]
     Truncated,
     /// The peer reset the stream, or the connection is lost.
     #[error("the stream was lost: {0}")]

@@ -144,8 +144,8 @@ async fn read_answers(mut recv: FrameReceiver, pending: &Mutex<PendingCalls>) ->
     loop {
         let mut answer = match recv.next().await {
             Ok(Some(answer)) if answer.len() >= CALL_ID_BYTES + STATUS_BYTES => answer,
-            Ok(Some(_)) => return CallError::lost("the peer sent an answer without a number"),
-            Ok(None) => return CallError::lost("the peer ended the stream"),
+            Ok(Some(_)) => return CallError::lost("the peer sent a response without a request number"),
+            Ok(None) => return CallError::lost("the peer closed the stream"),
             Err(e) => return e.into(),
         };
         let call = pending.lock().calls.remove(&answer.get_u64());

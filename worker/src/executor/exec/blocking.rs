@@ -95,8 +95,8 @@ fn given_back(after_ms: u64, node: &str) -> AttemptStatus {
 
 fn never_started(timeout_ms: u64, node: &str) -> AttemptStatus {
     let message = format!(
-        "stopped after its time-out of {}, while node `{node}` still looked up its program, folders and user; \
-         check the network shares there",
+        "timed out after {} while node `{node}` was still looking up the job's program, directories and user; check the \
+         node's network shares",
         duration_text(timeout_ms)
     );
     AttemptStatus::new(Outcome::TimedOut, Some((ErrorKind::Timeout, message)))

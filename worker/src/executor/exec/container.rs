@@ -97,7 +97,7 @@ impl Containers {
         task: &Task,
     ) -> Result<Container, AttemptStatus> {
         let checked = self.engine.subscribe().wait_for(Option::is_some).await.ok().and_then(|engine| engine.clone());
-        let engine = match checked.unwrap_or_else(|| Err("it was not checked".to_owned())) {
+        let engine = match checked.unwrap_or_else(|| Err("it has not been checked".to_owned())) {
             Ok(engine) => engine,
             Err(why) => return Err(broken(task, &why).await),
         };
@@ -108,7 +108,7 @@ impl Containers {
             Err(why) => return Err(self.not_started(image, &why, task).await),
         };
         if payload.command.is_empty() && found.command.is_empty() {
-            let message = format!("the image {image} has no command of its own; give the job a `command`");
+            let message = format!("the image {image} has no default command; give the job a `command`");
             return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
         }
 
@@ -128,7 +128,7 @@ impl Containers {
         if let Err(why) = self.check().await {
             return broken(task, &why).await;
         }
-        let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
+        let message = format!("node `{}` can't start a container from the image {image}: {why}", task.node_name);
         AttemptStatus { exit_code: Some(NOT_STARTED), ..AttemptStatus::failed(ErrorKind::Spawn, message) }
     }
 }
@@ -136,7 +136,7 @@ impl Containers {
 async fn broken(task: &Task, why: &str) -> AttemptStatus {
     // Until the dispatcher knows, it would send the job here again at once, and use up all of its attempts.
     tokio::time::sleep(Containers::CHECK_INTERVAL).await;
-    AttemptStatus::node_fault(format!("the container engine of node `{}` does not work: {why}", task.node_name))
+    AttemptStatus::node_fault(format!("the container engine on node `{}` isn't working: {why}", task.node_name))
 }
 
 /// Returns the line of an engine's output that says what went wrong.

@@ -16,9 +16,9 @@ const HEAD_BYTES: u64 = 256;
 const INTERPRETERS: [&str; 7] = ["sh", "bash", "dash", "zsh", "python", "perl", "ruby"];
 /// The first bytes of programs for other systems, and of text that is not plain UTF-8.
 const FOREIGN: [(&[u8], &str); 5] = [
-    (b"MZ", "it is a program for Windows; use a build for Linux"),
-    (b"\xcf\xfa\xed\xfe", "it is a program for macOS; use a build for Linux"),
-    (b"\xca\xfe\xba\xbe", "it is a program for macOS or a Java class; use a build for Linux"),
+    (b"MZ", "it is a Windows program; use a Linux build"),
+    (b"\xcf\xfa\xed\xfe", "it is a macOS program; use a Linux build"),
+    (b"\xca\xfe\xba\xbe", "it is a macOS program or a Java class file; use a Linux build"),
     (b"\xef\xbb\xbf", "it begins with a byte order mark, which hides its `#!` line; save it as UTF-8 without one"),
     (b"\xff\xfe", "it is UTF-16 text; save it as UTF-8"),
 ];
@@ -80,8 +80,9 @@ impl Command {
             Errno::ENOEXEC => return Some(self.wrong_format()),
             Errno::ENOENT => return Some(self.missing_interpreter()),
             Errno::EACCES => return Some(self.forbidden_interpreter()),
-            Errno::E2BIG => "all arguments and variables together are too long; pass the data by `stdin` or in a file",
-            Errno::ETXTBSY => "another process is still writing to the program; start it when that is done",
+            Errno::E2BIG => "the arguments and environment variables are too large in total; pass the data through `stdin` \
+                or in a file",
+            Errno::ETXTBSY => "another process is still writing to the program file; try again when it has finished",
             Errno::EAGAIN => {
                 "the node has too many processes; raise the limit (`ulimit -u`) or reduce the node's slots"
             }
@@ -89,7 +90,7 @@ impl Command {
                 "the node has too many open files; raise the limit (`ulimit -n`) or reduce the node's slots"
             }
             Errno::ENOMEM => "the node is out of memory; reduce its slots",
-            _ => "check the log of that node",
+            _ => "check the node's log",
         };
         Some(text.to_owned())
     }
@@ -102,11 +103,11 @@ impl Command {
         let here = std::env::consts::ARCH;
         match processor(&head) {
             Some(other) if other != here => {
-                format!("it is a program for {other} processors, but the node has {here}; use a build for {here}")
+                format!("it was built for {other} processors, but the node is {here}; use a build for {here}")
             }
             Some(_) => "the program is damaged; copy it to the node again".to_owned(),
             None => format!(
-                "it has no `#!` line; begin it with a line such as #!/bin/sh, or name its interpreter: [\"sh\", \"{}\"]",
+                "it has no `#!` line; add one such as #!/bin/sh, or specify the interpreter: [\"sh\", \"{}\"]",
                 self.program.display()
             ),
         }
@@ -116,10 +117,10 @@ impl Command {
         let head = head(&self.program, self.user.as_ref());
         let Some(line) = FirstLine::of(&head) else {
             return match processor(&head) {
-                Some(_) => "the loader or C library that it was built for is missing there; use a build for that \
-                            Linux distribution, or a static one"
+                Some(_) => "the loader or C library that it was built for is missing on the node; use a static build, or a \
+                    build for the node's Linux distribution"
                     .to_owned(),
-                None => "the program or the working folder was removed meanwhile".to_owned(),
+                None => "the program or the working directory was removed before the job started".to_owned(),
             };
         };
         if let Some(reason) = line.windows_line_end(&self.program) {
@@ -128,19 +129,19 @@ impl Command {
         let interpreter = Path::new(&line.interpreter);
         let other = with_3(&line.interpreter).filter(|other| Path::new(other).exists());
         format!(
-            "its first line names the interpreter `{}`, which does not exist there; {}",
+            "its `#!` line specifies the interpreter `{}`, which does not exist on the node; {}",
             interpreter.display(),
-            other.map_or_else(|| "install it".to_owned(), |other| format!("`{other}` does: change the line"))
+            other.map_or_else(|| "install it".to_owned(), |other| format!("change the line to use `{other}`"))
         )
     }
 
     fn forbidden_interpreter(&self) -> String {
         match FirstLine::of(&head(&self.program, self.user.as_ref())) {
             Some(line) => format!(
-                "check the permissions of `{}`, which its first line names, and of the working folder",
+                "check the permissions of its interpreter `{}` and of the working directory",
                 line.interpreter.escape_debug()
             ),
-            None => "check the permissions of the program and the working folder".to_owned(),
+            None => "check the permissions of the program and the working directory".to_owned(),
         }
     }
 
@@ -158,9 +159,9 @@ impl Command {
             return is_missing.then(|| {
                 let other = with_3(name).filter(|other| self.has(other));
                 let next_step =
-                    other.map_or_else(|| "install it".to_owned(), |it| format!("`{it}` is: change the line"));
+                    other.map_or_else(|| "install it".to_owned(), |it| format!("change the line to use `{it}`"));
                 format!(
-                    "the first line of `{}` names `{name}`, which is not installed; {next_step}",
+                    "the `#!` line of `{}` specifies `{name}`, which is not installed; {next_step}",
                     self.program.display()
                 )
             });
@@ -174,7 +175,7 @@ impl Command {
         }
         let script = self.cwd.join(argument);
         if matches!(code, 2 | 127) && !script.exists() {
-            return Some(format!("the script `{argument}` does not exist there; {SEND_FILE}"));
+            return Some(format!("the script `{argument}` does not exist on the node; {SEND_FILE}"));
         }
         FirstLine::of(&head(&script, self.user.as_ref()))?.windows_line_end(&script)
     }
@@ -198,7 +199,7 @@ impl FirstLine {
         last.ends_with('\r').then(|| {
             let file = file.display();
             format!(
-                "`{file}` has Windows line ends, so its first line names `{}`; convert it: sed -i 's/\\r$//' {file}",
+                "`{file}` has Windows line endings, so its `#!` line specifies `{}`; convert it with: sed -i 's/\\r$//' {file}",
                 format!("{} {}", self.interpreter, self.argument).trim_matches(' ').escape_debug()
             )
         })

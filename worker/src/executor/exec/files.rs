@@ -53,13 +53,13 @@ pub(super) const MEMORY_FOLDER: &str = "/dev/shm";
 /// The reasons why a result file is ignored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ResultFileError {
-    #[error("it is longer than 64 KiB; store the data elsewhere and write its location as the result")]
+    #[error("it is larger than 64 KiB; store the data elsewhere and write its location as the result")]
     TooLong,
-    #[error("it is not valid JSON: {0}; write a JSON value, for example a text in quotes")]
+    #[error("it is not valid JSON: {0}; write a JSON value, such as a quoted string")]
     InvalidJson(serde_json::Error),
     #[error("later steps can't read it: {0}; {advice}", advice = relais_protocol::lease::READABLE_RESULT)]
     Unreadable(serde_json::Error),
-    #[error("it can't be read: {0}; it must be a regular file of the job's user")]
+    #[error("it can't be read: {0}; it must be a regular file owned by the job's user")]
     ReadFailed(io::Error),
 }
 
@@ -201,9 +201,9 @@ impl AttemptFiles {
             .map_err(|error| format!("it can't be read: {error}"))?;
         let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         if bytes.len() > CHECKPOINT_BYTES_MAX {
-            return Err("it is longer than 4 KiB; write only the position of the work".to_owned());
+            return Err("it is larger than 4 KiB; save only the position to resume from".to_owned());
         }
-        String::from_utf8(bytes).map(Some).map_err(|_| "it is not UTF-8 text; write other data in base64".to_owned())
+        String::from_utf8(bytes).map(Some).map_err(|_| "it is not UTF-8 text; encode binary data as base64".to_owned())
     }
 
     /// Writes the checkpoint with which the attempt begins.
@@ -264,7 +264,7 @@ impl AttemptFiles {
         }
         // A job can move or hard-link a file here that it may not read. Root must not read it for the job.
         if self.user().is_some_and(|user| user.run_as.uid != metadata.uid()) {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it does not belong to the user of the job"));
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it is not owned by the job's user"));
         }
         Ok(Some(file))
     }
@@ -279,7 +279,7 @@ impl AttemptFiles {
     /// Removes the files of an attempt whose command has not started.
     pub(super) fn discard(self) {
         if let Err(error) = self.remove() {
-            tracing::warn!(%error, "failed to remove the private folder of an attempt that could not start");
+            tracing::warn!(%error, "failed to remove the private directory of an attempt that could not start");
         }
     }
 
@@ -353,7 +353,7 @@ fn lock(folder: &Path) -> Option<File> {
 
 /// Returns a name for a file that nobody can guess.
 fn random_name() -> io::Result<String> {
-    let random = generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system has no random numbers"))?;
+    let random = generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(format!("{:016x}", u64::from_le_bytes(random.expose())))
 }
 

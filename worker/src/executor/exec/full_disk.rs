@@ -87,10 +87,10 @@ impl DiskWatch {
         if let Some((ErrorKind::Exit | ErrorKind::Signal | ErrorKind::Timeout, message)) = &mut status.error {
             // A job that fails at its first write error can end before the node has noticed anything.
             if was_full || is_full_now(&task.work_dir).await {
-                message.push_str(&format!("; the disk of node `{node}` was full, so free some space there"));
+                message.push_str(&format!("; the disk on node `{node}` was full, so free some space on it"));
             }
         } else if was_full && status.outcome == Outcome::Succeeded {
-            let text = format!("the disk of node `{node}` was full; check that the files of this job are complete");
+            let text = format!("the disk on node `{node}` was full; check that this job's files are complete");
             write_message(&task.output, &text).await;
         }
     }

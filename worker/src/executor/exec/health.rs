@@ -99,7 +99,7 @@ impl Surroundings {
         let found = super::program::search_in_background(name.to_owned(), path.to_owned(), self.cwd.clone()).await;
         let nowhere = || File::options().write(true).open("/dev/null").map_err(|error| error.to_string());
         let start = ProcessSpec {
-            program: found.ok_or_else(|| format!("its command `{name}` was not found"))?,
+            program: found.ok_or_else(|| format!("the health check command `{name}` was not found"))?,
             env: self.env.clone(),
             cwd: self.cwd.clone(),
             stdin: None,
@@ -114,8 +114,8 @@ impl Surroundings {
         };
         match spawner.run(start).exit().await.map_err(|error| error.to_string())?.code {
             Some(0) => Ok(()),
-            Some(code) => Err(format!("its command has the exit code {code}")),
-            None => Err("its command was ended by a signal".to_owned()),
+            Some(code) => Err(format!("the health check command failed with exit code {code}")),
+            None => Err("the health check command was killed by a signal".to_owned()),
         }
     }
 }
@@ -223,7 +223,7 @@ impl<'a> HealthWatch<'a> {
 
             let is_extended = self.sensors.notify.as_ref().is_some_and(NotifySocket::asks_for_more_time);
             if began.elapsed() >= Duration::from_millis(limit_ms) && !is_extended {
-                return Err(format!("it was not healthy within {}: {why}", duration_text(limit_ms)));
+                return Err(format!("it did not become healthy within {}: {why}", duration_text(limit_ms)));
             }
             sleep((began.elapsed() / 4).max(FIRST_PAUSE).min(every)).await;
         }
@@ -247,7 +247,7 @@ impl<'a> HealthWatch<'a> {
                 failures += 1;
                 passing_since = None;
                 if failures >= check.failures {
-                    return format!("it has become unhealthy: {why}");
+                    return format!("it became unhealthy: {why}");
                 }
                 continue;
             }
@@ -273,13 +273,13 @@ impl<'a> HealthWatch<'a> {
             match &check.probe {
                 Probe::Tcp(port) => {
                     let connected = TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await;
-                    connected.map(drop).map_err(|_| format!("127.0.0.1:{port} takes no connection"))
+                    connected.map(drop).map_err(|_| format!("127.0.0.1:{port} isn't accepting connections"))
                 }
                 Probe::Http(port, path) => match client.get(format!("http://127.0.0.1:{port}{path}")).send().await {
                     Ok(answer) if answer.status().as_u16() < 400 => Ok(()),
-                    Ok(answer) => Err(format!("GET {path} has the status {}", answer.status().as_u16())),
-                    Err(error) if error.is_connect() => Err(format!("127.0.0.1:{port} takes no connection")),
-                    Err(_) => Err(format!("GET {path} gets no HTTP response")),
+                    Ok(answer) => Err(format!("GET {path} returned status {}", answer.status().as_u16())),
+                    Err(error) if error.is_connect() => Err(format!("127.0.0.1:{port} isn't accepting connections")),
+                    Err(_) => Err(format!("GET {path} got no HTTP response")),
                 },
                 Probe::Notify => self.sensors.notify.as_ref().ok_or("it has no NOTIFY_SOCKET")?.check(),
                 Probe::Command(command) => self.surroundings.run(self.spawner, command).await,
@@ -287,7 +287,7 @@ impl<'a> HealthWatch<'a> {
         };
         let limited = tokio::time::timeout(Duration::from_millis(check.timeout_ms), probe).await;
         limited.unwrap_or_else(|_| {
-            Err(format!("its check takes longer than its `health.timeout` of {}", duration_text(check.timeout_ms)))
+            Err(format!("the health check took longer than its `health.timeout` of {}", duration_text(check.timeout_ms)))
         })
     }
 }

@@ -27,7 +27,7 @@ const CAN_REPLACE: i32 = 11;
 #[derive(Debug, thiserror::Error)]
 pub enum NotIsolated {
     /// Jobs can have the rights of the node.
-    #[error("jobs can run as the user of the node; run the node as root, and list only other users in `job_users`")]
+    #[error("jobs can run as the node's own user; run the node as root, and list only other users in `job_users`")]
     NodeUser,
     /// Two names stand for one user.
     #[error("`{0}` and `{1}` have the same user id; remove one of them from `job_users`")]
@@ -36,13 +36,14 @@ pub enum NotIsolated {
     #[error("user `{0}` is in the group `{1}`; remove the user from that group, or from `job_users`")]
     PowerfulGroup(String, String),
     /// This user can enter the data directory.
-    #[error("user `{0}` has access to the data directory; give that to root, with the mode 700")]
+    #[error("user `{0}` has access to the data directory; make root its owner and set its mode to 700")]
     CanRead(String),
     /// This user could put other files in the place of the node's.
-    #[error("user `{0}` can change the program, or a folder above it or above the data directory; give those to root")]
+    #[error("user `{0}` can modify the relais executable, or a parent directory of the executable or the data directory; \
+        make them writable only by root")]
     CanReplace(String),
     /// The check for this user has failed in this way.
-    #[error("the check as user `{0}` did not run: {1}; it needs /bin/sh")]
+    #[error("the check could not run as user `{0}`: {1}; it requires /bin/sh")]
     Unchecked(String, String),
     /// Jobs can't run as one of the users.
     #[error(transparent)]
@@ -72,7 +73,7 @@ pub async fn check_isolation(users: &JobUsers, spawner: &Spawner, data_dir: &Pat
             Some(0) => {}
             Some(CAN_READ) => return Err(NotIsolated::CanRead(name.to_owned())),
             Some(CAN_REPLACE) => return Err(NotIsolated::CanReplace(name.to_owned())),
-            _ => return Err(unchecked("it has ended without an answer".into())),
+            _ => return Err(unchecked("it exited without a result".into())),
         }
     }
 

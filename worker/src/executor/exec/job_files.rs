@@ -39,7 +39,7 @@ pub trait FileStore: Send + Sync {
     /// # Errors
     /// Says why it has none.
     fn check_store(&self, _attempt: (JobId, Fence)) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async { Err("this node has no store".to_owned()) })
+        Box::pin(async { Err("this node has no artifact store".to_owned()) })
     }
 
     /// Puts large files of an attempt's folder into the store of its run.
@@ -52,7 +52,7 @@ pub trait FileStore: Send + Sync {
         _files: Vec<LargeFile>,
         _folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async { Err("this node has no store".to_owned()) })
+        Box::pin(async { Err("this node has no artifact store".to_owned()) })
     }
 
     /// Fetches such files into a folder, and verifies them.
@@ -65,20 +65,20 @@ pub trait FileStore: Send + Sync {
         _files: Vec<JobFile>,
         _folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async { Err("this node has no store".to_owned()) })
+        Box::pin(async { Err("this node has no artifact store".to_owned()) })
     }
 }
 
 /// Why the files of a job could not be placed. Only a clash is the fault of the job.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PlaceError {
-    #[error("can't get `{path}`: {reason}")]
+    #[error("can't fetch `{path}`: {reason}")]
     Fetch { path: String, reason: String },
     #[error("can't write `{path}`: {source}")]
     Write { path: String, source: io::Error },
-    #[error("among its files and the kept ones, `{0}` is both a file and a folder; rename one of them")]
+    #[error("`{0}` is both a file and a directory among the job's files and artifacts; rename one of them")]
     Clash(String),
-    #[error("their placement was interrupted")]
+    #[error("the operation was interrupted")]
     Interrupted,
 }
 
@@ -103,7 +103,7 @@ async fn place_single(files: &[JobFile], store: Option<&dyn FileStore>, folder: 
     for file in files.iter().filter(|file| !file.is_outside()) {
         let fetch = |reason: String| PlaceError::Fetch { path: file.path.clone(), reason };
         let write = |source| PlaceError::Write { path: file.path.clone(), source };
-        let store = store.ok_or_else(|| fetch("this node has no access to files of jobs".to_owned()))?;
+        let store = store.ok_or_else(|| fetch("this node has no access to job files".to_owned()))?;
         let path = folder.join(&file.path);
         if file.is_folder() {
             fs::create_dir_all(&path).await.map_err(write)?;
@@ -121,7 +121,7 @@ async fn place_single(files: &[JobFile], store: Option<&dyn FileStore>, folder: 
         }
         target.flush().await.map_err(write)?;
         if file.size > 0 && hash.finish().as_ref() != file.sha256.0 {
-            return Err(fetch("its content does not have the expected hash".to_owned()));
+            return Err(fetch("its content does not match the expected hash".to_owned()));
         }
         target.set_permissions(Permissions::from_mode(file.mode)).await.map_err(write)?;
     }

@@ -76,7 +76,7 @@ impl Listing {
 /// # Errors
 /// Says which one can't be kept, and why.
 pub(super) fn list(files: &AttemptFiles, paths: &[String]) -> Result<Listing, String> {
-    let folder = files.folder.as_deref().ok_or("a job with `cwd` can't keep files")?;
+    let folder = files.folder.as_deref().ok_or("a job with `cwd` can't keep artifacts")?;
     let owner = files.user().map(|user| user.run_as.uid);
     let mut found = Found { folder, owner, entries: BTreeMap::new(), keeps_inner_folders: paths == [KeepPattern::ALL] };
     paths.iter().try_for_each(|path| found.add_entry(path.trim_end_matches('/')))?;
@@ -206,7 +206,7 @@ impl Found<'_> {
 
         let mut folders = Path::new(path).ancestors().skip(1).map(|above| self.folder.join(above));
         if folders.any(|above| above.components().collect::<PathBuf>().is_symlink()) {
-            return Err(refusal(path, "it is behind a link"));
+            return Err(refusal(path, "its path goes through a symbolic link"));
         }
 
         let pattern = KeepPattern::new(path);
@@ -230,7 +230,7 @@ impl Found<'_> {
         if has_match {
             Ok(())
         } else {
-            Err(refusal(path, "no file matches it; if there may be none, keep their folder"))
+            Err(refusal(path, "no file matches the pattern; if that is expected, keep the parent directory instead"))
         }
     }
 
@@ -245,14 +245,14 @@ impl Found<'_> {
 
         self.entries.insert(path.to_owned(), metadata);
         if self.entries.len() > FILES_MAX {
-            return Err(refusal(path, "a step can keep 1000 files; put them into an archive, or into a connection"));
+            return Err(refusal(path, "a step can keep at most 1000 files; put them in an archive, or copy them to a connection"));
         }
         Ok(())
     }
 
     fn metadata(&self, path: &str) -> Result<Metadata, String> {
         fs::symlink_metadata(self.folder.join(path)).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => refusal(path, "the command has not written it"),
+            io::ErrorKind::NotFound => refusal(path, "the command did not create it"),
             _ => refusal(path, error),
         })
     }
@@ -264,7 +264,7 @@ impl Found<'_> {
 
         let found = opened.metadata()?.uid();
         if self.owner.is_some_and(|owner| owner != found) {
-            return Err(io::Error::other("it does not belong to the user of the job"));
+            return Err(io::Error::other("it is not owned by the job's user"));
         }
         Ok(opened)
     }
@@ -275,7 +275,8 @@ impl Found<'_> {
         for entry in fs::read_dir(path_of(&opened)).map_err(|error| refusal(path, error))? {
             let inner = Path::new(path).join(entry.map_err(|error| refusal(path, error))?.file_name());
             let inner = inner.to_str().filter(|name| !name.contains(char::is_control));
-            paths.push(inner.ok_or_else(|| refusal(path, "a name in it is not text"))?.to_owned());
+            paths.push(inner.ok_or_else(|| refusal(path, "it contains a file name with invalid UTF-8 or \
+                control characters"))?.to_owned());
         }
         Ok(paths)
     }

@@ -25,7 +25,7 @@ pub(super) async fn fetch_large(
 
     let fetching =
         required(store).map_err(AttemptStatus::node_fault)?.fetch((task.job, task.fence), large, folder.to_owned());
-    transfer(fetching, "can't get the large files of earlier steps", task, stop).await
+    transfer(fetching, "can't fetch the large artifacts from earlier steps", task, stop).await
 }
 
 /// Stores the files that a step keeps. Only then has it succeeded.
@@ -97,7 +97,7 @@ pub(super) async fn keep_after_failure(
 }
 
 fn required(store: Option<&dyn FileStore>) -> Result<&dyn FileStore, &'static str> {
-    store.ok_or("this node has no access to files of jobs")
+    store.ok_or("this node has no access to job files")
 }
 
 async fn transfer(

@@ -27,28 +27,29 @@ pub(super) enum PrepareError {
     #[error(transparent)]
     Program(#[from] ProgramError),
     #[error(
-        "the variable {name} would have {bytes} bytes, but Linux on node `{node}` takes only {} in one variable; \
-         pass the data in a file",
+        "the variable {name} would be {bytes} bytes, but Linux on node `{node}` allows only {} per variable; pass the \
+         data in a file",
         string_bytes_max()
     )]
     VariableTooLong { name: String, bytes: usize, node: String },
     #[error(
-        "working folder `{cwd}` does not exist on node `{node}`; create it there, or omit `cwd` to use a private folder"
+        "working directory `{cwd}` does not exist on node `{node}`; create it there, or omit `cwd` to use a private directory"
     )]
     FolderNotFound { cwd: String, node: String },
     #[error(
-        "working folder `{cwd}` on node `{node}` is not a folder; correct `cwd`, or omit it to use a private folder"
+        "working directory `{cwd}` on node `{node}` is not a directory; correct `cwd`, or omit it to use a private directory"
     )]
     NotAFolder { cwd: String, node: String },
     #[error(
-        "the user of node `{node}` has no access to the working folder `{cwd}`; change its permissions there, or omit `cwd`"
+        "the user that node `{node}` runs as can't access the working directory `{cwd}`; change its permissions, or omit `cwd`"
     )]
     NoAccess { cwd: String, node: String },
     #[error("node `{node}`: {source}")]
     Mount { node: String, source: MountError },
     #[error("node `{node}`: {source}")]
     User { node: String, source: UserError },
-    #[error("node `{node}` can't create files for the job in {}: {source}; check the free space and the permissions there", work.display())]
+    #[error("node `{node}` can't create files for the job in {}: {source}; check the directory's permissions and the \
+        free disk space", work.display())]
     CreateFiles { work: PathBuf, node: String, source: io::Error },
     #[error("node `{node}` can't open pipes for the job: {source}; raise its limit on open files (`ulimit -n`)")]
     CreatePipes { node: String, source: io::Error },

@@ -17,7 +17,7 @@ pub(super) enum ProgramError {
     CommandNotFound { name: String, node: String, path: String, next_step: String },
     #[error("command `{name}` does not exist on node `{node}`; {next_step}")]
     ProgramNotFound { name: String, node: String, next_step: String },
-    #[error("command `{}` is not executable for the user of node `{node}`; {next_step}", path.display())]
+    #[error("command `{}` is not executable by the user that node `{node}` runs as; {next_step}", path.display())]
     NotExecutable { path: PathBuf, node: String, next_step: &'static str },
 }
 
@@ -77,34 +77,34 @@ pub(super) fn with_3(name: &str) -> Option<String> {
 
 fn missing_command(name: &str, path: &str, cwd: &Path) -> String {
     if let Some(other) = with_3(name).filter(|other| search(other, path, cwd).is_ok()) {
-        return format!("`{other}` is installed there: use that name");
+        return format!("use `{other}` instead, which is installed on that node");
     }
     if name.contains(char::is_whitespace) {
-        return "write the program and each argument as an item of its own in `command`".to_owned();
+        return "list the program and each argument as separate items in `command`".to_owned();
     }
     if name.contains('.') {
-        return format!("if it is a file of yours, {SEND_FILE}");
+        return format!("if it is your own file, {SEND_FILE}");
     }
-    "install it there, or use its full path".to_owned()
+    "install it on that node, or use its full path".to_owned()
 }
 
 fn missing_file(name: &str) -> String {
     if name.starts_with('/') {
-        return "install it there, correct the path, or send the file with the job: `relais submit --file FILE`"
+        return "install it on that node, correct the path, or send the file with the job: `relais submit --file FILE`"
             .to_owned();
     }
-    format!("the path begins at the job's working folder, a new and empty one unless `cwd` is set; {SEND_FILE}")
+    format!("the path is relative to the job's working directory, which starts empty unless `cwd` is set; {SEND_FILE}")
 }
 
 /// Returns what to do about a file that exists but can't be executed.
 fn make_executable(file: &Path) -> &'static str {
     let is_noexec = || rustix::fs::statvfs(file).is_ok_and(|system| system.f_flag.contains(StatVfsMountFlags::NOEXEC));
     if file.is_dir() {
-        "it is a folder; name a program in it"
+        "it is a directory; specify a program inside it"
     } else if is_noexec() {
-        "its file system is mounted with `noexec`: move it to another one, or put its interpreter before it, such as `sh`"
+        "its file system is mounted with `noexec`; move it to another file system, or run it through an interpreter such as `sh`"
     } else {
-        "run `chmod +x` on it there, or put its interpreter before it, such as `sh`"
+        "run `chmod +x` on the file, or run it through an interpreter such as `sh`"
     }
 }
 

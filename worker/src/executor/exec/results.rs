@@ -72,7 +72,7 @@ pub(super) async fn clean_up(
             files.offer_folder(&spare);
         }
         if let Err(error) = files.remove() {
-            tracing::warn!(%job, %error, "failed to remove the private folder of an attempt");
+            tracing::warn!(%job, %error, "failed to remove an attempt's private directory");
         }
     });
 
@@ -102,7 +102,7 @@ pub(super) async fn clean_up(
         // Later steps would go on without the result.
         Err(error) if is_step && status.outcome == Outcome::Succeeded => {
             (status.outcome, status.error) =
-                (Outcome::Failed, Some((ErrorKind::Worker, format!("its result file: {error}"))));
+                (Outcome::Failed, Some((ErrorKind::Worker, format!("can't use the result file: {error}"))));
         }
         Err(error) => write_message(&task.output, &format!("ignored the result file: {error}")).await,
     }

@@ -11,7 +11,7 @@ use relais_protocol::size::rough_bytes_text;
 
 /// Explains why the kernel has refused a job a process.
 pub(super) const TOO_MANY_PROCESSES: &str =
-    "the job has reached its limit on processes and threads; start fewer, or increase `--job-processes` of the node";
+    "the job reached its limit on processes and threads; start fewer, or increase the node's `--job-processes`";
 
 /// The reason why a process was told to end.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,8 +70,8 @@ pub(super) fn status_of(
         (Some(Cause::FilledDisk(bytes)), _) => {
             let size = rough_bytes_text(bytes);
             let message = format!(
-                "stopped because the disk of node `{node}` was full, after the job had written {size} to it; write \
-                 large files to another disk, or free some space"
+                "stopped because the disk on node `{node}` filled up after the job wrote {size} to it; write large files to \
+                 another disk, or free some space"
             );
             AttemptStatus::failed(ErrorKind::Worker, message)
         }
@@ -81,7 +81,7 @@ pub(super) fn status_of(
         (None, Exit { code: Some(0), .. }) => AttemptStatus::succeeded(),
         (None, Exit { signal: Some(number), .. }) => {
             let name = Signal::try_from(*number).map_or("a real-time signal", Signal::as_str);
-            AttemptStatus::failed(ErrorKind::Signal, format!("ended by signal {number} ({name})"))
+            AttemptStatus::failed(ErrorKind::Signal, format!("killed by signal {number} ({name})"))
         }
         (None, Exit { code, .. }) => {
             AttemptStatus::failed(ErrorKind::Exit, format!("exit code {}", code.unwrap_or_default()))
@@ -91,7 +91,7 @@ pub(super) fn status_of(
     if let Some((ErrorKind::Exit | ErrorKind::Signal, message)) = &mut status.error {
         if exit.may_have_lacked_memory && exit.memory_shortage.is_none() {
             message.push_str(
-                "; probably out of memory: the kernel has killed a process for that, see `dmesg` on the node",
+                "; probably out of memory: the kernel's OOM killer stopped a process (see `dmesg` on the node)",
             );
         }
         if exit.lacked_processes {
@@ -114,7 +114,7 @@ fn out_of_memory(shortage: MemoryShortage) -> String {
             let of_limit =
                 |used| format!("; the job had used {} of {}", rough_bytes_text(used), rough_bytes_text(limit));
             let used = used.map(of_limit).unwrap_or_default();
-            format!("out of memory: the node had none left{used}; reduce the slots or `--memory` of the node")
+            format!("out of memory: the node had none left{used}; reduce the node's slots or its `--memory`")
         }
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn killed_processes(left: &LeftRunning) -> Option<String> {
     let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
     let processes = if left.count == 1 { "process" } else { "processes" };
     let first = left.first.join(", ");
-    let next_step = "to let such processes go on, set `background` to `keep` in the payload";
+    let next_step = "to keep such processes running, set `background` to `keep` in the payload";
     (left.count > 0)
         .then(|| format!("killed {} {processes} that the command left running: {first}{more}; {next_step}", left.count))
 }

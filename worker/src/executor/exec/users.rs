@@ -24,7 +24,7 @@ pub(super) struct JobUser {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
     /// There is no such user.
-    #[error("there is no user `{0}` on this machine; create the user, or name another one")]
+    #[error("there is no user `{0}` on this machine; create the user, or specify a different one")]
     Unknown(String),
     /// Only root can run jobs as another user.
     #[error("jobs can run as user `{0}` only if the node runs as root")]

@@ -90,10 +90,10 @@ fn refusal(status: StatusCode, method: &Method, visited: &[Url], to: &Url) -> Op
     };
     if becomes_get {
         let next_step = match status {
-            StatusCode::SEE_OTHER => "check there whether the server has processed the request",
-            _ => "if the request belongs there, set `url` to that address",
+            StatusCode::SEE_OTHER => "check that address to see whether the server processed the request",
+            _ => "if that address is correct, use it as `url`",
         };
-        let why = format!("it was not followed, because the {method} would become a GET without a body");
+        let why = format!("the redirect was not followed, because the {method} would become a GET without a body");
         return Some(format!("it redirects to {shown}; {why}; {next_step}"));
     }
     if visited.len() <= REDIRECTS_MAX {
@@ -102,9 +102,9 @@ fn refusal(status: StatusCode, method: &Method, visited: &[Url], to: &Url) -> Op
     Some(match visited.iter().position(|url| url == to) {
         Some(start) => {
             let chain: Vec<String> = visited[start..].iter().chain([to]).map(url_text).collect();
-            format!("it redirects in a loop: {}; correct the server, or `url`", chain.join(" → "))
+            format!("it redirects in a loop: {}; fix the server or change `url`", chain.join(" → "))
         }
-        None => format!("it redirects to {shown}, but {REDIRECTS_MAX} redirects were followed already; correct `url`"),
+        None => format!("it redirects to {shown}, but the limit of {REDIRECTS_MAX} redirects was reached; correct `url`"),
     })
 }
 

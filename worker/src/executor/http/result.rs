@@ -8,9 +8,9 @@ use serde_json::Value;
 /// Says how to get an answer that can't be a result. A copy can only send GET.
 pub(super) fn advice(method: &Method) -> &'static str {
     if *method == Method::GET {
-        "see the output of the job, or fetch the data with `copy`"
+        "see the job's output, or fetch the data with `copy`"
     } else {
-        "see the output of the job before you repeat the request"
+        "check the job's output before you repeat the request"
     }
 }
 
@@ -22,11 +22,11 @@ pub(super) fn is_compression(encoding: &str) -> bool {
 
 /// Returns the result as JSON text, or the rest of a sentence that begins with "its answer".
 pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<String, &'static str> {
-    const TOO_LONG: &str = "is longer than the 64 KiB that a result can have";
+    const TOO_LONG: &str = "is larger than the 64 KiB limit for a result";
     if body.len() > RESULT_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    let text = str::from_utf8(body).map_err(|_| "is no text in UTF-8")?;
+    let text = str::from_utf8(body).map_err(|_| "is not UTF-8 text")?;
     let text = text.trim_start_matches('\u{feff}');
 
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -40,7 +40,7 @@ pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<St
         ResultForm::Detected => claims_json || is_json && text.trim_start().starts_with(['{', '[']),
     };
     if wants_json && !is_json {
-        return Err("is no JSON, so it needs `result: text`");
+        return Err("is not JSON, so it needs `result: text`");
     }
 
     // A parsed number could lose digits. Outside of strings, a line break means nothing in JSON.

@@ -18,7 +18,7 @@ impl ContainerOptions {
     pub(super) fn parse(fields: &Map<String, Value>) -> Result<Self, PayloadError> {
         for name in ["mounts", "shm_size"] {
             if optional(fields, name).is_some() && optional(fields, "image").is_none() {
-                return invalid(format!("/payload/{name}"), "is only for a container; add an `image`, or remove it");
+                return invalid(format!("/payload/{name}"), "only applies to containers; add an `image`, or remove this field");
             }
         }
 
@@ -50,7 +50,7 @@ fn mounts(value: &Value) -> Result<Vec<Mount>, PayloadError> {
 fn shm_bytes(value: &Value) -> Result<u64, PayloadError> {
     let pointer = "/payload/shm_size";
     match parse_bytes(text(value, pointer)?) {
-        Ok(0) => invalid(pointer, "must be more than 0; omit it for the usual 64 MiB"),
+        Ok(0) => invalid(pointer, "must be greater than 0; omit it to use the default of 64 MiB"),
         parsed => parsed.or_else(|why| invalid(pointer, why)),
     }
 }

@@ -46,13 +46,13 @@ impl Engine {
         for name in &names {
             let searching = search_in_background((*name).to_owned(), path.clone(), here.clone());
             let searched = tokio::time::timeout(CALL_LIMIT, searching).await;
-            found = searched.map_err(|_| format!("the search for {name} hangs; check the network shares in PATH"))?;
+            found = searched.map_err(|_| format!("timed out searching for {name}; check any network shares in PATH"))?;
             if found.is_some() {
                 break;
             }
         }
         let program = found.ok_or_else(|| {
-            format!("{} was not found; install it, or give its path with --container-runtime", names.join(" or "))
+            format!("{} was not found; install it, or pass its path to --container-runtime", names.join(" or "))
         })?;
 
         let env = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -60,7 +60,7 @@ impl Engine {
         let env = env.filter(|(name, _)| !name.starts_with("RELAIS_") && name != "NOTIFY_SOCKET").collect();
 
         let init =
-            OwnProgram::find().await.map_err(|error| format!("can't find the files of this program: {error}"))?;
+            OwnProgram::find().await.map_err(|error| format!("can't find the relais executable or its libraries: {error}"))?;
         Ok(Self { program, env, settings, init })
     }
 
@@ -95,7 +95,7 @@ impl Engine {
             self.call(&["system", "migrate"]).await.ok();
             listed = self.call(&arguments).await;
         }
-        listed.map_err(|why| format!("`{} ps` has failed: {why}", self.program.display()))
+        listed.map_err(|why| format!("`{} ps` failed: {why}", self.program.display()))
     }
 
     /// Returns the arguments that kill a container at once and remove it.
@@ -106,14 +106,14 @@ impl Engine {
 
     pub(super) async fn remove(&self, container: &str) {
         if let Err(reason) = self.call(&self.removal(container)).await {
-            tracing::warn!(container, reason, "failed to remove a container that has ended");
+            tracing::warn!(container, reason, "failed to remove a finished container");
         }
     }
 
     /// Returns the output of a short call, or the engine's error.
     pub(super) async fn call(&self, arguments: &[&str]) -> Result<String, String> {
         let ended = tokio::time::timeout(CALL_LIMIT, self.follow(arguments, |_| {})).await;
-        ended.unwrap_or_else(|_| Err(format!("it did not answer within {} s", CALL_LIMIT.as_secs())))
+        ended.unwrap_or_else(|_| Err(format!("it did not respond within {} s", CALL_LIMIT.as_secs())))
     }
 
     /// Like [`Engine::call`], but without a time limit. `on_message` gets each line of the engine's stderr.
@@ -129,7 +129,7 @@ impl Engine {
             command.spawn().map(Call).map_err(|error| error.to_string())
         });
         let mut call = starting.await.map_err(|error| error.to_string())??;
-        let (mut stdout, stderr) = call.0.stdout.take().zip(call.0.stderr.take()).ok_or("it has no output")?;
+        let (mut stdout, stderr) = call.0.stdout.take().zip(call.0.stderr.take()).ok_or("its output can't be captured")?;
 
         let mut output = String::new();
         let mut messages = Vec::new();

@@ -65,7 +65,7 @@ pub(super) async fn get(engine: &Engine, name: &str, container: &str, task: &Tas
 
 async fn inspect(engine: &Engine, name: &str) -> Result<Image, String> {
     let text = engine.call(&["image", "inspect", "--format={{json .Config}}", name]).await?;
-    let config: Config = serde_json::from_str(&text).map_err(|error| format!("its settings can't be read: {error}"))?;
+    let config: Config = serde_json::from_str(&text).map_err(|error| format!("its configuration can't be read: {error}"))?;
 
     let words = config.entrypoint.into_iter().chain(config.cmd).flatten();
     let preload = config.env.iter().flatten().find_map(|variable| variable.strip_prefix("LD_PRELOAD="));
@@ -101,7 +101,7 @@ async fn pull(engine: &Engine, name: &str, container: &str, task: &Task) -> Resu
     let Ok(pulled) = tokio::time::timeout(Duration::from_millis(limit_ms), pulling).await else {
         let limit = duration_text(limit_ms);
         return Err(format!(
-            "its pull took longer than {limit}; check the registry, or increase `--pull-timeout` of the node"
+            "pulling it took longer than {limit}; check the registry, or increase the node's `--pull-timeout`"
         ));
     };
     pulled?;

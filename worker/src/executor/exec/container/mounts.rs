@@ -9,23 +9,25 @@ use std::path::{Path, PathBuf};
 /// Why a container can't have a folder.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::executor::exec) enum MountError {
-    #[error("`{0}` can't be mounted: {1}; create it there, or choose another node with `requires.labels`")]
+    #[error("`{0}` can't be mounted: {1}; create it on that node, or choose another node with `requires.labels`")]
     Missing(PathBuf, io::Error),
     #[error(
-        "jobs may not mount `{0}`; add it to `--container-mounts` there, or choose another node with `requires.labels`"
+        "jobs aren't allowed to mount `{0}`; add it to the node's `--container-mounts`, or choose another node with \
+         `requires.labels`"
     )]
     NotAllowed(PathBuf),
-    #[error("jobs may only read `{0}`; add `:ro` to the mount")]
+    #[error("jobs can only mount `{0}` read-only; add `:ro` to the mount")]
     ReadOnly(PathBuf),
-    #[error("`{0}` can't be mounted, because it has a colon or is the root; use another folder")]
+    #[error("`{0}` can't be mounted, because it contains a colon or is the root directory; use another directory")]
     UnfitName(PathBuf),
     #[error(
-        "working folder `{0}` is no folder there, so its files would vanish with the container; create it, or omit `cwd`"
+        "working directory `{0}` is not a directory on that node, so its files would be lost with the container; create it, \
+         or omit `cwd`"
     )]
     NoWorkingFolder(PathBuf),
     #[error(
-        "nothing in `{0}` can be mounted, because the job's user can't enter that folder or others than root can change it; \
-         mount that folder itself"
+        "paths inside `{0}` can't be mounted, because the job's user can't access that directory or non-root users can \
+         modify it; mount the directory itself instead"
     )]
     OutOfReach(PathBuf),
 }

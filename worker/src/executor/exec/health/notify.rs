@@ -58,7 +58,7 @@ impl NotifySocket {
     pub(super) fn check(&self) -> Result<(), String> {
         let said = self.0.borrow();
         if said.is_stopping {
-            return Err("it has sent STOPPING=1".to_owned());
+            return Err("it sent STOPPING=1".to_owned());
         }
         if !said.is_ready {
             return Err(format!("it has not sent READY=1 to its {VARIABLE}"));

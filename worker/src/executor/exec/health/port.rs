@@ -41,7 +41,7 @@ impl PortWatch {
         let watch = self.clone();
         if blocking::call(move || watch.is_taken()).await.map_err(|error| error.to_string())? {
             return Err(format!(
-                "another program has its port {}; `ss -ltnp` on the node names that program",
+                "another program is using port {}; run `ss -ltnp` on the node to find it",
                 self.port
             ));
         }

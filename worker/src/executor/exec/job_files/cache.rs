@@ -59,7 +59,7 @@ impl FileCache {
         let path = self.place.join("new").join(file.sha256.to_string());
         fs::remove_file(&path).ok();
         if let Err(error) = self.make_room(file.size).and_then(|()| File::create_new(&path)?.write_all(content)) {
-            tracing::debug!(%error, "a file of a job is not cached");
+            tracing::debug!(%error, "could not cache a job file");
             // Somebody may have deleted the folder. The next call creates it again.
             if error.kind() == io::ErrorKind::NotFound {
                 *self.new_bytes.lock() = None;
