@@ -238,8 +238,8 @@ impl Access<'_> {
         }
 
         let why = format!(
-            "no node sees both `{source}` and `{target}`; in a workflow, export the rows with `to: {{path: rows.parquet}}`, and load \
-             them in the next step with `from: {{path: rows.parquet}}`"
+            "no node can reach both `{source}` and `{target}`; in a workflow, export the rows with `to: {{path: \
+             rows.parquet}}`, and load them in the next step with `from: {{path: rows.parquet}}`"
         );
         Err(SpecError::field(Cause::Invalid, "/payload/to/connection", why))
     }
@@ -300,7 +300,7 @@ impl Access<'_> {
             let labels = &mut spec.options.get_or_insert_default().requires.labels;
             if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| other != value) {
                 let why =
-                    format!("the {id} is only for nodes with {key}={value}, but the job also needs {key}={other}");
+                    format!("the {id} is restricted to nodes with {key}={value}, but the job requires {key}={other}");
                 return Err(SpecError::field(Cause::Forbidden, pointer, why));
             }
         }
@@ -326,7 +326,7 @@ impl Access<'_> {
         }
 
         if !has_mail && !message.attach.is_empty() {
-            let why = "only mail can carry files; add a channel of the type `email` to `to`, or remove `attach`";
+            let why = "only email supports attachments; add an `email` channel to `to`, or remove `attach`";
             return Err(SpecError::field(Cause::Invalid, "/payload/attach", why));
         }
         Ok(())
@@ -363,10 +363,10 @@ pub fn not_open(id: &DocumentId, definition: &Document, queue: &QueueName, hints
         Hints::None => Vec::new(),
     };
     let next_step = match &allowed[..] {
-        [] => "it is limited to other queues".to_owned(),
+        [] => "it is restricted to other queues".to_owned(),
         some => format!("submit the job to {}", some.join(" or ")),
     };
-    format!("jobs of the queue `{queue}` may not use the {id}; {next_step}")
+    format!("jobs in queue `{queue}` aren't allowed to use the {id}; {next_step}")
 }
 
 /// Says to a token with these queues that a definition does not exist, and what to do.
@@ -379,18 +379,18 @@ fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId, hints: Hin
     let kind = id.kind.as_str();
     // The text may be the value of a secret, in the wrong place.
     if let Err(why) = check_name(&id.name) {
-        return format!("this is not the name of a {kind}: {why}");
+        return format!("this is not a valid {kind} name: {why}");
     }
     let Hints::Within(queues) = hints else { return format!("there is no {id}") };
     if planned.contains_key(id) {
-        return format!("the {id} is not in the files any more, so it would be deleted");
+        return format!("the {id} is no longer defined in the files, so it would be deleted");
     }
 
     let stored = ledger.documents(id.kind).filter(|(_, other)| other.is_visible_to(queues)).map(|(row, _)| &row.id);
     let ids = stored.chain(planned.keys().filter(|other| other.kind == id.kind));
     match spelling::nearest(&id.name, ids.map(|other| other.name.as_str())) {
         Some(near) => format!("there is no {id}; did you mean `{near}`?"),
-        None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
+        None => format!("there is no {id}; list {kind}s with `relais {kind}s ls`, or create one with `relais {kind}s set`"),
     }
 }
 
@@ -401,7 +401,7 @@ fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId, hints: Hin
 pub fn check_store(stored: &Document) -> Result<(), SpecError> {
     let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
     if matches!(connection.service, Service::Database(_) | Service::Http(_)) {
-        let why = "this connection can't store files; use one of the type file, s3, azure, gcs or sftp";
+        let why = "this connection can't store files; use a connection of type file, s3, azure, gcs or sftp";
         return Err(SpecError::field(Cause::Invalid, "/keep_in", why));
     }
     Ok(())

@@ -34,7 +34,7 @@ impl RawAlert {
         }
         for (index, name) in to.iter().flatten().enumerate() {
             if let Err(why) = check_name(name) {
-                push(errors, &format!("/alert/to/{index}"), &format!("is not the name of a channel: {why}"));
+                push(errors, &format!("/alert/to/{index}"), &format!("is not a valid channel name: {why}"));
             }
         }
         if let Some(to) = &mut to {
@@ -44,13 +44,13 @@ impl RawAlert {
         let late_ms =
             late.and_then(|late| parse_duration_ms(&late).map_err(|why| push(errors, "/alert/late", &why)).ok());
         if late_ms.is_some_and(|ms| ms < 1_000) {
-            push(errors, "/alert/late", "must be 1s or more");
+            push(errors, "/alert/late", "must be at least 1s");
         }
         (to.is_some() || late_ms.is_some()).then_some(field::Alert(AlertRule { to, late_ms }))
     }
 }
 
-/// Who hears of trouble, and when work is late. For `null`, the queue or else the cluster decides.
+/// The channels to alert, and when work counts as late. A `null` field is inherited from the queue, then from the cluster.
 #[derive(Serialize, ToSchema)]
 #[schema(as = AlertRule)]
 pub struct AlertRuleView {

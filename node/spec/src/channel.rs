@@ -87,7 +87,7 @@ impl Settings<'_> {
 
     fn only(&self, known: &[&str]) -> Result<(), SpecError> {
         match self.0.keys().find(|field| *field != "type" && !known.contains(&field.as_str())) {
-            Some(field) => Err(wrong(field, format!("is unknown; this type of channel has {}", known.join(", ")))),
+            Some(field) => Err(wrong(field, format!("is not a known field; this channel type accepts {}", known.join(", ")))),
             None => Ok(()),
         }
     }
@@ -117,13 +117,13 @@ impl Settings<'_> {
     }
 
     fn secret_url(&self) -> Result<String, SpecError> {
-        self.secret("url")?.ok_or_else(|| wrong("url", "is missing; name the secret that has the URL of the webhook"))
+        self.secret("url")?.ok_or_else(|| wrong("url", "is missing; specify the secret that contains the webhook URL"))
     }
 
     fn address(&self) -> Result<Address, SpecError> {
         let Some(text) = self.get("url").and_then(Value::as_str) else { return self.secret_url().map(Address::Secret) };
         match parse_url(text) {
-            Ok(url) if url.password().is_some() => Err(wrong("url", "has a password; put the whole URL into a secret")),
+            Ok(url) if url.password().is_some() => Err(wrong("url", "contains a password; store the whole URL in a secret")),
             Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(Address::Url(text.to_owned())),
             _ => Err(wrong("url", "must be an http or https URL, or {\"secret\": \"name\"}")),
         }
@@ -136,7 +136,7 @@ impl Settings<'_> {
             _ => Vec::new(),
         };
         if !(1..=RECIPIENTS_MAX).contains(&texts.len()) {
-            return Err(wrong("to", format!("must be a list of 1 to {RECIPIENTS_MAX} mail addresses")));
+            return Err(wrong("to", format!("must be a list of 1 to {RECIPIENTS_MAX} email addresses")));
         }
         texts.into_iter().map(|text| mailbox("to", text)).collect()
     }
@@ -145,11 +145,11 @@ impl Settings<'_> {
         self.require_all(&["host", "from", "to"])?;
         let host = self.required("host")?;
         if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
-            return Err(wrong("host", "must be the name of the mail server, without a port, like smtp.example.org"));
+            return Err(wrong("host", "must be the mail server's hostname without a port, such as smtp.example.org"));
         }
         let port = self.get("port").map(|port| port.as_str().map_or_else(|| port.to_string().parse(), str::parse));
         let port: Option<std::num::NonZeroU16> =
-            port.transpose().map_err(|_| wrong("port", "must be from 1 to 65535"))?;
+            port.transpose().map_err(|_| wrong("port", "must be between 1 and 65535"))?;
         let port = port.map(u16::from);
         let (tls, usual_port) = match self.text("tls")? {
             None if port == Some(465) => (Tls::Implicit, 465),
@@ -161,11 +161,12 @@ impl Settings<'_> {
         let login = match (self.text("user")?, self.secret("password")?) {
             (None, None) => None,
             (Some(_), Some(_)) if tls == Tls::Off => {
-                return Err(wrong("tls", "is `off`, so others could read the password"));
+                return Err(wrong("tls", "is `off`, so the password would be sent unencrypted"));
             }
             (Some(user), Some(password)) => Some((user.to_owned(), password)),
             (user, _) => {
-                return Err(wrong(if user.is_some() { "password" } else { "user" }, "is missing; a login needs both"));
+                return Err(wrong(if user.is_some() { "password" } else { "user" }, "is missing; logging in requires \
+                    both `user` and `password`"));
             }
         };
 
@@ -174,7 +175,7 @@ impl Settings<'_> {
             .as_ref()
             .is_some_and(|pem| !pem.contains("BEGIN CERTIFICATE") || Certificate::from_pem(pem.as_bytes()).is_err())
         {
-            return Err(wrong("ca", "must be the text of a PEM certificate"));
+            return Err(wrong("ca", "must be a certificate in PEM format"));
         }
 
         let (from, to) = (mailbox("from", self.required("from")?)?, self.recipients()?);
@@ -184,7 +185,7 @@ impl Settings<'_> {
 
 fn mailbox(field: &str, text: &str) -> Result<Mailbox, SpecError> {
     let parsed = text.trim().parse().ok().filter(|_| !text.contains(char::is_control));
-    parsed.ok_or_else(|| wrong(field, "has an invalid mail address; write it like ops@example.org"))
+    parsed.ok_or_else(|| wrong(field, "contains an invalid email address; use the form ops@example.org"))
 }
 
 impl Channel {
@@ -207,7 +208,7 @@ impl Channel {
             }
             Some("pagerduty") => {
                 settings.only(&["routing_key", "url"])?;
-                let missing = || wrong("routing_key", "is missing; name the secret that has the integration key");
+                let missing = || wrong("routing_key", "is missing; specify the secret that contains the integration key");
                 let url = match settings.get("url") {
                     Some(_) => settings.address()?,
                     None => Address::Url(PAGERDUTY_URL.to_owned()),

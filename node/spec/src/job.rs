@@ -105,7 +105,7 @@ fn check_length(text: &[u8]) -> Result<(), SpecError> {
     if text.len() - long <= PLAIN_BYTES_MAX {
         return Ok(());
     }
-    Err(SpecError::TooLarge("the job has more than 2 MiB beside its files".to_owned()))
+    Err(SpecError::TooLarge("the job is larger than 2 MiB, excluding its files".to_owned()))
 }
 
 /// Checks the spec of a job that is not part of a batch, so that references by `ref` are errors.
@@ -213,7 +213,7 @@ fn newer_container_field(payload: &str) -> Option<&'static str> {
 /// Checks the format of an idempotency key.
 pub fn check_key(key: &str) -> Result<(), &'static str> {
     let fits = !key.is_empty() && key.chars().count() <= KEY_CHARS_MAX && !key.chars().any(char::is_control);
-    if fits { Ok(()) } else { Err("must have 1 to 256 characters and no control characters") }
+    if fits { Ok(()) } else { Err("must be 1 to 256 characters long, with no control characters") }
 }
 
 /// Adds the idempotency key, and the hash of the spec without it.
@@ -249,14 +249,14 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
     let outline = kind.is_built_in().then(|| Outline::of(text));
     // The check of a copy makes a tree of the whole text.
     if kind == JobKind::Copy && outline.as_ref().is_some_and(|outline| !outline.is_complete) {
-        push(errors, "/payload", "has far more lists and maps than a copy can have; check its fields");
+        push(errors, "/payload", "contains too many lists and maps to be a valid copy; check its fields");
         return None;
     }
     let mut value = outline.map(|outline| outline.tree).unwrap_or_default();
     for named in relais_protocol::secret::references(kind.name(), text) {
         let pointer = named.pointer();
         if named.reference.file && !(kind.runs_program() && named.field == "env") {
-            push(errors, &format!("{pointer}/file"), "is only valid in `env` of an `exec` job; remove it");
+            push(errors, &format!("{pointer}/file"), "is only valid in the `env` of an `exec` job; remove it");
         }
         // The checks of the kind see a text here, as its executor will.
         if let Some(place) = value.pointer_mut(&pointer["/payload".len()..]) {
@@ -276,13 +276,13 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
     Some(text.to_owned())
 }
 
-const TOO_LONG: &str = "is longer than 1 MiB. Store the data elsewhere and put its location into the payload";
+const TOO_LONG: &str = "is larger than 1 MiB. Store the data elsewhere and put its location in the payload";
 
 /// Describes why serde_json refuses a value.
 fn unreadable(error: &serde_json::Error) -> String {
     let text = error.to_string();
     if text.starts_with("recursion limit") {
-        return "is nested deeper than 128 levels".to_owned();
+        return "is nested more than 128 levels deep".to_owned();
     }
     text.split(" at line ").next().unwrap_or_default().to_owned()
 }

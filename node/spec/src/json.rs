@@ -90,7 +90,7 @@ fn of_json(text: &[u8], path: &Path, error: &serde_json::Error) -> SpecError {
             SpecError::field(Cause::Invalid, pointer(path), detail)
         }
         _ if error.to_string().starts_with("recursion limit") => {
-            SpecError::Malformed("the request body is nested deeper than 128 levels".to_owned())
+            SpecError::Malformed("the request body is nested more than 128 levels deep".to_owned())
         }
         _ => SpecError::Malformed(format!("the request body is not valid JSON: {}", why(text, error))),
     }
@@ -106,8 +106,8 @@ fn misspelt_field(message: &str) -> Option<String> {
 /// What JSON has instead of the text that other languages allow at the place of an error.
 const HINTS: [(&[&str], &str); 5] = [
     (&["'", "\u{201c}", "\u{201d}", "\u{201e}"], "strings need straight double quotes"),
-    (&["//", "/*", "#"], "JSON has no comments"),
-    (&["NaN", "nan", "Infinity", "-Infinity", "inf"], "JSON has no such number; use null or a string"),
+    (&["//", "/*", "#"], "JSON doesn't allow comments"),
+    (&["NaN", "nan", "Infinity", "-Infinity", "inf"], "JSON doesn't support NaN or infinity; use null or a string"),
     (&["True", "False", "None", "undefined"], "write true, false or null"),
     (&["+", "."], "write numbers like 0.5, without a plus sign"),
 ];
@@ -117,8 +117,7 @@ pub fn why(text: &[u8], error: &serde_json::Error) -> String {
     if let Err(invalid) = std::str::from_utf8(text) {
         let byte = text[invalid.valid_up_to()];
         return format!(
-            "it has the byte 0x{byte:02X}, which is not UTF-8 text; send it as UTF-8 (it may be in an old code page, \
-             such as Windows-1252)"
+            "byte 0x{byte:02X} is not valid UTF-8; convert the text to UTF-8 (it may use a legacy encoding such as Windows-1252)"
         );
     }
     let line = text.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
@@ -129,12 +128,13 @@ pub fn why(text: &[u8], error: &serde_json::Error) -> String {
         HINTS.iter().find(|(begins, _)| begins.iter().any(|begin| rest.starts_with(begin.as_bytes())))
     });
     let hint = found.map(|(_, hint)| *hint).next();
-    let hint = hint.or_else(|| error.is_eof().then_some("the text ends too early; NDJSON needs each job on one line"));
+    let hint = hint.or_else(|| error.is_eof().then_some("the input ends unexpectedly; in NDJSON, each job must be on a \
+        single line"));
     let hint = hint.or_else(|| {
         error
             .to_string()
             .starts_with("key must be a string")
-            .then_some("names need double quotes; a shell may have removed them")
+            .then_some("keys need double quotes; a shell may have removed them")
     });
     hint.map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}"))
 }

@@ -144,7 +144,7 @@ pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, Spec
         push(
             &mut errors,
             "/start_deadline",
-            "must be longer than the delays of a run, or runs expire before they may start",
+            "must be longer than a run's total delay, or runs would expire before they can start",
         );
     }
     match (name, times, job) {
@@ -170,7 +170,7 @@ pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, Spec
 fn duration(text: Option<&str>, pointer: &str, errors: &mut FieldErrors) -> Option<u64> {
     let ms = parse_duration_ms(text?).map_err(|why| push(errors, pointer, &why)).ok()?;
     if ms < 1_000 {
-        push(errors, pointer, "must be 1s or more");
+        push(errors, pointer, "must be at least 1s");
         return None;
     }
     Some(ms)
@@ -207,9 +207,9 @@ fn times(raw: RawPreview, now: UnixMs, errors: &mut FieldErrors) -> Option<Times
             return Some(Times { text, time_zone, fields, timetable });
         }
         Ok(_) if fields.skip_dates().is_some() => {
-            ("/skip_dates", "leave no time at which the schedule runs".to_owned())
+            ("/skip_dates", "exclude every scheduled time, so the schedule would never run".to_owned())
         }
-        Ok(_) => ("/cron", format!("`{text}` never runs, because no date matches; check day, month and weekday")),
+        Ok(_) => ("/cron", format!("`{text}` never runs, because no date matches; check the day, month and weekday fields")),
         Err(error @ CronError::Text(_)) => ("/cron", error.to_string()),
         Err(error @ CronError::Zone(_)) => ("/time_zone", error.to_string()),
     };
@@ -226,7 +226,7 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field:
         push(
             errors,
             &format!("/skip_dates/{index}"),
-            "must be a date like 2026-12-31, or a day of each year like 12-31",
+            "must be a date like 2026-12-31, or an annual date like 12-31",
         );
         return None;
     }
@@ -237,10 +237,10 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field:
 
 fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {
     if matches!(&array.size, GroupSize::Inputs(lines) if lines.len() > INPUTS_BYTES_MAX) {
-        push(errors, "/job/array/inputs", "is longer than 64 KiB, the limit in a schedule; use `count` and a file");
+        push(errors, "/job/array/inputs", "exceeds 64 KiB, the limit in a schedule; use `count` and a file");
     }
     if spec.kind() == JobKind::Copy && increments_identity(&spec.payload).is_some() {
-        let detail = "makes several jobs, but only a single one can continue where the last run has ended; remove it";
+        let detail = "creates several jobs, but an incremental copy must be a single job; remove it";
         push(errors, &format!("/job{}", array.pointer(spec)), detail);
     }
 }
@@ -259,7 +259,7 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     }
     description::job::check_context(text.get(), Context::Schedule, "/job", errors);
     if valid.spec.fields.debounce().is_some_and(|debounce| debounce.max_wait_ms.is_none()) {
-        push(errors, "/job/debounce", "needs `max_wait` in a schedule, or each job could replace the one before it");
+        push(errors, "/job/debounce", "requires `max_wait` in a schedule, otherwise each job could replace the one before it");
     }
     Some(valid)
 }

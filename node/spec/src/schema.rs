@@ -85,20 +85,21 @@ macro_rules! schemas {
 
 schemas! {
     pub enum:
-    Missed = one_of("The handling of times that were missed because there was no dispatcher: `skip` them, run `once`, \
-                     or run `all`.",
+    Missed = one_of("How to handle scheduled times that were missed while there was no dispatcher: `skip` them, run \
+        `once`, or run `all` of them.",
         &MissedName::ALL.map(MissedName::as_str));
-    Overlap = one_of("The handling of a scheduled time while the previous job is still running: `allow` both, `forbid` \
-                      the new one, `replace` the old one, or `queue` the new one behind it.", &OverlapName::ALL.map(OverlapName::as_str));
-    OnDisconnect = one_of("The reaction of a node that loses the connection to the cluster while it runs the job.",
+    Overlap = one_of("What to do when a run is due while the previous job is still running: `allow` both, `forbid` the \
+        new one, `replace` the old one, or `queue` the new one behind it.", &OverlapName::ALL.map(OverlapName::as_str));
+    OnDisconnect = one_of("What a node does with a running job when it loses its connection to the cluster.",
         &["stop", "continue"]);
-    UniqueScope = one_of("Where a unique key holds. The default is `cluster`.", &["cluster", "queue"]);
-    OnConflict = one_of("The reaction if another job has the same unique key.", &["return", "reject", "replace"]);
-    OnLost = one_of("The reaction if the node of an attempt is lost.", &["retry", "fail"]);
-    Jitter = one_of("The randomization of the waiting time between attempts.", &["full", "none"]);
-    Condition = one_of("How the other job must end.", &["succeeded", "finished", "failed"]);
-    Placement = one_of("The choice among the suitable nodes: `spread` over all, `pack` on few, or `every` node one \
-                        job. With `every_or_fail`, a matching node that takes no jobs is a failure.",
+    UniqueScope = one_of("The scope of a unique key. The default is `cluster`.", &["cluster", "queue"]);
+    OnConflict = one_of("What to do if another job has the same unique key.", &["return", "reject", "replace"]);
+    OnLost = one_of("What to do if the node running an attempt is lost.", &["retry", "fail"]);
+    Jitter = one_of("Whether to randomise the delay between attempts.", &["full", "none"]);
+    Condition = one_of("The required outcome of the other job.", &["succeeded", "finished", "failed"]);
+    Placement = one_of("How to choose among the eligible nodes: `spread` jobs across all of them, `pack` jobs onto as \
+        few as possible, or run one job on `every` node. With `every_or_fail`, a matching node that isn't accepting \
+        jobs counts as a failure.",
         &["spread", "pack", "every", "every_or_fail"]);
     Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a kind that one of your nodes offers.",
         "^(?!copy$)[a-z][a-z0-9._-]{0,63}$", "exec");
@@ -107,63 +108,62 @@ schemas! {
         "description": "A size in KiB, MiB, GiB, TiB, or bytes without a unit. `G`, `GB` and `Gi` mean GiB.",
         "example": "512MiB"});
     Cron = json!({"type": "string", "format": "relais-cron", "maxLength": 200, "example": "0 30 2 * * *",
-        "description": "A cron expression: minute, hour, day, month and weekday, optionally with seconds before \
-                        them."});
+        "description": "A cron expression: minute, hour, day, month and weekday, optionally preceded by seconds."});
     TimeZone = json!({"type": "string", "format": "relais-time-zone", "example": "Europe/Paris",
         "description": "A name from the IANA time zone database."});
     SkipDate = json!({"type": "string", "format": "relais-skip-date", "pattern": "^([0-9]{4}-)?[0-9]{2}-[0-9]{2}$",
-        "example": "12-25", "description": "A date like `2026-12-31`, or a day of each year like `12-31`."});
-    FinalError = text("An error after which the job is not retried: a type of error, `exit:CODE` or `worker:TYPE`.",
+        "example": "12-25", "description": "A date like `2026-12-31`, or an annual date like `12-31`."});
+    FinalError = text("An error that prevents a retry: an error type, `exit:CODE` or `worker:TYPE`.",
         "^(exit|signal|timeout|spawn|http|worker|exit:\\+?0*(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])|worker:[A-Za-z0-9._-]{1,64})$",
         "exit:2");
     Anything = json!({"type": "object", "description": "Any object, at most 64 KiB."});
     Labels = json!({"type": "object", "maxProperties": 16, "additionalProperties": {"type": "string", "maxLength": 200},
         "propertyNames": {"type": "string", "minLength": 1, "maxLength": 200}, "example": {"team": "data"},
-        "description": "Labels by key. Keys can't contain `:` or `=`, and neither keys nor values can contain control \
-                        characters."});
+        "description": "Key-value labels. Keys can't contain `:` or `=`, and neither keys nor values can contain \
+            control characters."});
     Resources = json!({"type": "object", "maxProperties": 16, "example": {"gpu": 1},
         "propertyNames": {"type": "string", "pattern": "^[a-z][a-z0-9_]{0,31}$"},
         "additionalProperties": {"type": "integer", "minimum": 1, "maximum": 1024},
-        "description": "How many units of each counted resource the job gets."});
-    Image = text("The image of a container. The node must allow it.", "^(?!.*\\.\\.)[A-Za-z0-9][A-Za-z0-9._/:@-]{0,499}$",
+        "description": "The number of units of each countable resource to reserve for the job."});
+    Image = text("A container image. The node must allow it.", "^(?!.*\\.\\.)[A-Za-z0-9][A-Za-z0-9._/:@-]{0,499}$",
         "docker.io/library/python:3.13");
     Mounts = json!({"type": "array", "maxItems": 64, "items": {"type": "string", "pattern": "^/"},
         "example": ["/srv/models:/models:ro"],
-        "description": "The paths of the node that the container sees, as `SOURCE[:TARGET][:ro]`. The node must allow them."});
+        "description": "Paths on the node to mount in the container, as `SOURCE[:TARGET][:ro]`. The node must allow them."});
     InstanceCount = json!({"description": "The number of instances, or `every` for one on each suitable node.",
         "anyOf": [{"type": "integer", "minimum": 1, "maximum": 100}, {"type": "string", "enum": ["every"]}]});
-    TcpCheck = json!({"description": "The port that must take a connection, or `true` for that of the service.",
+    TcpCheck = json!({"description": "The port that must accept connections, or `true` for the service's port.",
         "anyOf": [{"type": "integer", "minimum": 1, "maximum": 65535}, {"type": "boolean", "enum": [true]}]});
-    Payload = json!({"description": "The input of the job, at most 1 MiB. Its format depends on the kind; kinds of \
-                                     your own may use any \
-                                     format.", "anyOf": [{"$ref": "#/components/schemas/ExecPayload"},
+    Payload = json!({"description": "The job's input, at most 1 MiB. Its format depends on the kind; custom kinds can \
+        use any format.", "anyOf": [{"$ref": "#/components/schemas/ExecPayload"},
         {"$ref": "#/components/schemas/HttpPayload"}, {"$ref": "#/components/schemas/NoopPayload"},
         {"type": ["object", "array", "string", "number", "boolean"]}]});
     DefinitionName = text("The name of a secret, a connection or a channel.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
     ParamSpec = json!({"type": "object", "additionalProperties": false,
-        "description": "A parameter. Without a default, each run must give its value.",
+        "description": "A parameter. If it has no default, every run must provide a value.",
         "properties": {
-            "type": one_of("`string` by default.", &["string", "integer", "number", "boolean", "date", "list"]),
-            "description": {"type": "string", "description": "What it is for."},
-            "choices": {"description": "The allowed values. In a list, they hold for each item.",
+            "type": one_of("The parameter's type; `string` by default.",
+                &["string", "integer", "number", "boolean", "date", "list"]),
+            "description": {"type": "string", "description": "What the parameter is for."},
+            "choices": {"description": "The allowed values. For a list parameter, they apply to each item.",
                 "type": "array", "items": {"type": ["string", "number", "boolean"]}},
-            "default": {"description": "The value of a run that gives none.", "anyOf": [
+            "default": {"description": "The value to use when a run doesn't provide one.", "anyOf": [
                 {"type": ["string", "number", "boolean"]},
                 {"type": "array", "items": {"type": ["string", "number", "boolean", "object"]}}]}}});
-    TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [
+    TextOrSecret = json!({"description": "A string, or a reference to a secret that contains the value.", "anyOf": [
         {"type": "string"},
         {"type": "object", "required": ["secret"], "additionalProperties": false, "properties": {
             "secret": {"$ref": "#/components/schemas/DefinitionName"},
-            "prefix": {"type": "string", "description": "Text in front of the value, such as `Bearer `."},
+            "prefix": {"type": "string", "description": "Text to prepend to the value, such as `Bearer `."},
             "file": {"type": "boolean", "description":
-                "The variable of an `exec` job gets the path of a file in memory, in place of the value."}}}]});
+                "In an `exec` job, sets the variable to the path of an in-memory file that contains the value."}}}]});
 }
 
 schemas!(
     impl Time,
     "Time",
     json!({"type": "string", "format": "date-time", "example": "2026-11-23T02:00:00.000Z",
-    "description": "RFC 3339, from 1970 on. Responses use UTC with milliseconds."})
+    "description": "An RFC 3339 timestamp, no earlier than 1970. Responses use UTC with milliseconds."})
 );
 schemas!(
     impl Duration,
@@ -177,5 +177,5 @@ schemas!(
     impl Id,
     "Id",
     json!({"type": "string", "format": "uuid",
-    "example": "019aac5e-7d00-7c21-8c2f-4a4f0a2b6c11", "description": "The id of a job or group, a UUID of version 7."})
+    "example": "019aac5e-7d00-7c21-8c2f-4a4f0a2b6c11", "description": "A job or group ID (a version 7 UUID)."})
 );

@@ -174,7 +174,7 @@ fn count(given: Option<Json>, errors: &mut FieldErrors) -> Option<u32> {
         given.as_u64().and_then(|number| u32::try_from(number).ok()).filter(|number| (1..=COUNT_MAX).contains(number));
     if number.is_none() && given != "every".into() {
         let detail =
-            format!("must be a number from 1 to {COUNT_MAX}, or `every`; `relais services stop` stops all instances");
+            format!("must be a number from 1 to {COUNT_MAX}, or `every`; to stop all instances, use `relais services stop`");
         push(errors, "/count", &detail);
     }
     number
@@ -186,7 +186,7 @@ fn duration(text: Option<String>, pointer: &str, range: RangeInclusive<u64>, err
         push(
             errors,
             pointer,
-            &format!("must be from {} to {}", duration_text(*range.start()), duration_text(*range.end())),
+            &format!("must be between {} and {}", duration_text(*range.start()), duration_text(*range.end())),
         );
     }
     Some(ms)
@@ -215,7 +215,7 @@ impl RawHealth {
             (None, Some(tcp), None) if tcp.as_bool() == Some(true) => port.map(Probe::Tcp).ok_or(no_port),
             (None, Some(other), None) => {
                 let port = other.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
-                port.map(Probe::Tcp).ok_or(("/health/tcp", "must be a port, or `true` for the port of the service"))
+                port.map(Probe::Tcp).ok_or(("/health/tcp", "must be a port, or `true` for the service's port"))
             }
             (None, None, Some(words)) => {
                 let fits = words.len() <= 100 && words.iter().all(|word| word.len() <= 10_000 && !word.contains('\0'));
@@ -224,7 +224,7 @@ impl RawHealth {
                     .then_some(Probe::Command(words))
                     .ok_or(("/health/command", "must be a program and up to 99 arguments"))
             }
-            _ => Err(("/health", "must have exactly one of `http`, `tcp`, `command` and `notify`")),
+            _ => Err(("/health", "must have exactly one of `http`, `tcp`, `command` or `notify`")),
         };
         let probe = probe.map_err(|(pointer, detail)| push(errors, pointer, detail)).ok()?;
         Some(HealthCheck { probe, every_ms, timeout_ms, failures, start_period_ms })

@@ -5,12 +5,12 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// A hint that an accepted value may be a mistake.
+/// A warning that a value was accepted but may be a mistake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Warning {
-    /// The JSON pointer of the field. `/name` is also the name in the path of the request.
+    /// The JSON pointer to the field. `/name` can also refer to the name in the request path.
     pub pointer: String,
-    /// What the value means, and what may be meant instead.
+    /// What the value means, and what you may have intended instead.
     pub detail: String,
 }
 

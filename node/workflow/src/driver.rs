@@ -170,7 +170,7 @@ impl Driver {
     #[must_use]
     pub fn fail_current_run(self, source: &impl Source) -> Option<Record> {
         let run = source.ledger().job(self.current?)?;
-        let why = "Relais has met an internal error while it decided the next step; the log of the dispatcher has the details";
+        let why = "an internal error occurred while choosing the next step; see the dispatcher's log for details";
         Some(record(&run, RunChange::End(failure::verdict(why.to_owned()))))
     }
 

@@ -154,17 +154,17 @@ impl Operator {
             _ => (left == Number && right == Number).then_some(Number),
         };
         let advice = self.advice();
-        result.ok_or_else(|| format!("an operator can't take {} and {}; {advice}", left.words(), right.words()))
+        result.ok_or_else(|| format!("the operator can't be applied to {} and {}; {advice}", left.words(), right.words()))
     }
 
     /// Says what to write if the types of its values don't fit.
     fn advice(self) -> &'static str {
         match self {
             Self::Or => {
-                "`or` takes only true or false; for a fallback, write `a | default(b)` or `a if a != '' else b`"
+                "`or` accepts only true or false; for a fallback, write `a | default(b)` or `a if a != '' else b`"
             }
-            Self::And => "`and` takes only true or false; compare the value, as in `a != ''`",
-            _ => "convert one with `| int`, `| float` or `| string`",
+            Self::And => "`and` accepts only true or false; compare the value, as in `a != ''`",
+            _ => "convert one of them with `| int`, `| float` or `| string`",
         }
     }
 }
@@ -172,7 +172,7 @@ impl Operator {
 /// Returns a value as it appears in a text. Lists and maps appear as JSON.
 pub(crate) fn text_of(value: &Json) -> Result<Cow<'_, str>, String> {
     if value.is_null() {
-        return Err("its value is null; give it another one with `| default('')`".to_owned());
+        return Err("its value is null; provide a fallback with `| default('')`".to_owned());
     }
     Ok(value.as_str().unwrap_or(value.text().into()))
 }

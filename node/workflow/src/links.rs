@@ -161,7 +161,7 @@ impl<'a> Graph<'a> {
 
     fn errors_of(&self, own: &Workflow, mention: &Mention<'_>, other: &Workflow) -> Vec<String> {
         if let Some(cycle) = self.cycle(&own.name, mention) {
-            return vec![format!("makes a cycle: {cycle}")];
+            return vec![format!("creates a cycle: {cycle}")];
         }
 
         let step = match mention.relation {
@@ -171,7 +171,8 @@ impl<'a> Graph<'a> {
         };
         let levels = self.levels(&other.name);
         if levels.len() > DEPTH_MAX {
-            return vec![format!("leads to more than {DEPTH_MAX} levels of children; call some of them side by side")];
+            return vec![format!("nests sub-workflows more than {DEPTH_MAX} levels deep; call some of them from the \
+                same parent instead")];
         }
         if let Some(followed) = own
             .after
@@ -180,7 +181,7 @@ impl<'a> Graph<'a> {
             .map(|followed| &followed.name)
             .find(|name| levels.iter().flatten().any(|child| child == name))
         {
-            return vec![format!("makes a cycle: `{}` starts `{followed}`, and also follows it", own.name)];
+            return vec![format!("creates a cycle: `{}` calls `{followed}` and is also triggered by it", own.name)];
         }
         wrong_params(step, other)
     }
@@ -244,7 +245,7 @@ impl<'a> Graph<'a> {
     fn missing(&self, name: &str) -> String {
         match nearest(name, self.0.keys().copied()) {
             Some(near) => format!("there is no workflow `{name}`; did you mean `{near}`?"),
-            None => format!("there is no workflow `{name}`; apply it, too"),
+            None => format!("there is no workflow `{name}`; apply that workflow too"),
         }
     }
 }
@@ -257,7 +258,7 @@ fn wrong_params(step: &Step, child: &Workflow) -> Vec<String> {
 
     let mut errors = wrong_values(&given, child);
     for param in child.params.iter().filter(|param| param.default.is_none() && given.given(&param.name).is_none()) {
-        errors.push(format!("the parameter `{}` of `{}` is missing, and has no default", param.name, child.name));
+        errors.push(format!("parameter `{}` of `{}` is missing, and has no default", param.name, child.name));
     }
     errors
 }
@@ -270,7 +271,7 @@ fn wrong_values(given: &Json, other: &Workflow) -> Vec<String> {
     for param in &other.params {
         let plain = given.given(&param.name).filter(|value| !value.text().contains(OPEN));
         if let Some(Err(why)) = plain.map(|value| param.require(&value)) {
-            errors.push(format!("the parameter `{}` of `{}` {why}", param.name, other.name));
+            errors.push(format!("parameter `{}` of `{}` {why}", param.name, other.name));
         }
     }
     errors

@@ -41,7 +41,7 @@ impl<'de> Visitor<'de> for Ordered {
             && let Some((name, value)) = map.next_entry::<String, Json>()?
         {
             if !names.insert(name.clone()) {
-                return Err(A::Error::custom(format!("has `{name}` twice")));
+                return Err(A::Error::custom(format!("contains `{name}` twice")));
             }
             self.0.push((name, value));
         }

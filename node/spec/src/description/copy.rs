@@ -14,30 +14,31 @@ pub(super) fn payload() -> Type {
 
     record(vec![
         Field::new("from", source(), "The source.").required(),
-        Field::new("to", target(), "The target.").required(),
-        Field::new("cursor", cursor(), "Names the position of an incremental copy, which then outlasts edits."),
-        Field::new("mode", mode, "`sync` also deletes in the target, and `move` in the source. `check` only compares."),
-        Field::new("existing", existing, "What happens if the target has a file already."),
+        Field::new("to", target(), "The destination.").required(),
+        Field::new("cursor", cursor(), "Names an incremental copy's cursor, so that its position survives edits to the copy."),
+        Field::new("mode", mode, "`sync` also deletes extra files from the destination, `move` deletes the source \
+            files, and `check` only compares."),
+        Field::new("existing", existing, "What to do if a file already exists at the destination."),
         Field::new("verify", verify, "How each copied file is verified."),
-        Field::new("layout", layout, "Whether the files keep their folders, go into one folder, or become one file."),
-        Field::new("skip", skip(), "The problems with single files that don't fail the job."),
-        Field::new("delete", delete(), "The guards of `sync`."),
-        Field::new("limits", limits(), "What the copy may use."),
-        Field::new("shards", integer(1..=256), "The files are spread over so many jobs."),
-        Field::new("dry_run", flag(), "The job changes nothing, and reports what it would do."),
+        Field::new("layout", layout, "Whether to keep the folder structure, flatten it, or merge all files into one."),
+        Field::new("skip", skip(), "Which per-file errors to skip instead of failing the job."),
+        Field::new("delete", delete(), "Safeguards for the deletions that `sync` makes."),
+        Field::new("limits", limits(), "Resource limits for the copy."),
+        Field::new("shards", integer(1..=256), "The number of jobs to spread the files across."),
+        Field::new("dry_run", flag(), "Reports what the job would do without changing anything."),
     ])
-    .named("CopyPayload", "The payload of the kind `copy`, which copies files or rows.")
+    .named("CopyPayload", "The payload of a `copy` job, which copies files or rows.")
 }
 
 fn cursor() -> Type {
     let after = record(vec![Field::new("after", text(), "The step that merges the data.").required()]);
     let commit = either(vec![choice(&["step", "run"]), after]);
     record(vec![
-        Field::new("name", text(), "Identifies the cursor in the whole cluster.").required(),
+        Field::new("name", text(), "The name that identifies the cursor across the cluster.").required(),
         Field::new(
             "commit",
             commit,
-            "When the cursor moves: with the copy (`step`), at the end of a successful `run`, or `after` a step of the workflow.",
+            "When the cursor advances: with the copy (`step`), when the run succeeds (`run`), or after a given step (`after`).",
         ),
     ])
 }
@@ -50,20 +51,20 @@ fn count() -> Type {
 #[must_use]
 pub fn filter() -> Vec<Field> {
     let window = record(vec![
-        Field::new("since", plain("string"), "A time, a date, an age such as `24h`, or `last_success`."),
-        Field::new("until", plain("string"), "A time, a date, or an age."),
+        Field::new("since", plain("string"), "A timestamp, a date, an age such as `24h`, or `last_success`."),
+        Field::new("until", plain("string"), "A timestamp, a date, or an age such as `24h`."),
     ]);
     vec![
-        Field::new("include", texts(), "Only files that match one of these patterns count."),
-        Field::new("exclude", texts(), "Files that match one of these patterns are left out."),
-        Field::new("modified", window, "Only files that were modified in this window count."),
+        Field::new("include", texts(), "Includes only files that match one of these patterns."),
+        Field::new("exclude", texts(), "Excludes files that match any of these patterns."),
+        Field::new("modified", window, "Includes only files modified within this time window."),
     ]
 }
 
 fn of_source_and_target() -> Vec<Field> {
     vec![
-        Field::new("connection", text(), "The connection of the store or the database."),
-        Field::new("path", text(), "The path in the connection, on the node, or among the files of the run."),
+        Field::new("connection", text(), "The storage or database connection."),
+        Field::new("path", text(), "A path within the connection, on the node, or among the run's artifacts."),
         Field::new("table", one_or_more(), "The table, as `orders`, `sales.orders` or `[sales, orders]`."),
     ]
 }
@@ -74,23 +75,24 @@ fn source() -> Type {
         Field::new("parts", integer(1..=16).with("default", 4), "The number of ranges."),
     ]);
     let since = record(vec![
-        Field::new("column", text(), "The column that tells new rows from those of earlier runs.").required(),
+        Field::new("column", text(), "The column used to detect rows added since the previous run.").required(),
         // A copy begins anew if this changes, so a number must stay a number.
-        Field::new("after", json(), "The first run begins after this value."),
+        Field::new("after", json(), "The first run reads only rows after this value."),
         Field::new(
             "lookback",
             either(vec![count(), plain("string")]),
-            "Reads so much again, for rows that commit late: a time like `10m`, or a number of values.",
+            "How far back to re-read, to catch rows that commit late: a duration such as `10m`, or a number for an \
+             integer column.",
         ),
     ]);
 
     let own = vec![
-        Field::new("url", text(), "A file or a folder on a web server."),
-        Field::new("query", text(), "In place of `table`: a SELECT statement."),
-        Field::new("params", map(json()), "The values for the names like `:day` in the query."),
+        Field::new("url", text(), "The URL of a file or directory on a web server."),
+        Field::new("query", text(), "A SELECT statement to use instead of `table`."),
+        Field::new("params", map(json()), "Values for the query's named parameters, such as `:day`."),
         format(&["csv", "ndjson", "parquet", "xlsx"], for_reading()),
         Field::new("split", split, "Reads the rows in parallel."),
-        Field::new("since", since, "Reads only the rows that earlier runs have not read."),
+        Field::new("since", since, "Reads only rows that are new since the previous run."),
     ];
     record([of_source_and_target(), filter(), own].concat())
 }
@@ -99,21 +101,21 @@ fn target() -> Type {
     let columns = map(either(vec![text(), plain("null")]));
     let own = vec![
         format(&["csv", "ndjson", "parquet"], for_writing()),
-        Field::new("create", flag(), "Creates the table if it is missing."),
-        Field::new("replace", flag(), "Deletes the rows that the table has."),
-        Field::new("upsert", one_or_more(), "The columns by which a row finds the row that it updates."),
-        Field::new("columns", columns, "The columns that have another name in the table. `null` leaves one out."),
+        Field::new("create", flag(), "Creates the table if it doesn't exist."),
+        Field::new("replace", flag(), "Replaces the table's existing rows."),
+        Field::new("upsert", one_or_more(), "The key columns used to match existing rows and update them."),
+        Field::new("columns", columns, "Maps source columns to different names in the table. Use `null` to omit a column."),
         Field::new(
             "bad_rows",
             text(),
-            "The folder for the rows that can't be copied. Without it, such a row fails the job.",
+            "The folder for rows that can't be copied. If omitted, any bad row fails the job.",
         ),
         Field::new(
             "max_bad_rows",
             count(),
-            "More bad rows fail the job. By default it fails only if all rows are bad.",
+            "The maximum number of bad rows before the job fails. By default, it fails only if every row is bad.",
         ),
-        Field::new("allow_inexact", flag(), "A column may become text in a file, and a value may be rounded."),
+        Field::new("allow_inexact", flag(), "Allows lossy conversions: writing a column to a file as text, or rounding a value."),
     ];
     record([of_source_and_target(), own].concat())
 }
@@ -121,14 +123,14 @@ fn target() -> Type {
 fn format(types: &[&str], further: Vec<Field>) -> Field {
     let types = choice(types);
     let settings = vec![
-        Field::new("type", types.clone(), "The type of the files."),
-        Field::new("delimiter", text(), "The character between the fields of CSV, or `tab`; `,` by default."),
-        Field::new("header", flag().with("default", true), "Whether the first line of CSV names the columns."),
-        Field::new("null", verbatim(), "The field of CSV that means NULL; by default an empty one."),
+        Field::new("type", types.clone(), "The file format."),
+        Field::new("delimiter", text(), "The CSV field delimiter: a character, or `tab`; `,` by default."),
+        Field::new("header", flag().with("default", true), "Whether the first CSV line contains the column names."),
+        Field::new("null", verbatim(), "The CSV value that represents NULL; an empty field by default."),
     ];
 
     let value = either(vec![types, record([settings, further].concat())]);
-    Field::new("format", value, "The format of files with rows; by default that of their extension.")
+    Field::new("format", value, "The format of the data files. By default, it is inferred from the file extension.")
 }
 
 fn for_reading() -> Vec<Field> {
@@ -136,32 +138,32 @@ fn for_reading() -> Vec<Field> {
         Field::new(
             "encoding",
             text(),
-            "The encoding of a text file without a byte order mark, like `windows-1252`; UTF-8 by default.",
+            "The encoding of text files that have no byte order mark, such as `windows-1252`; UTF-8 by default.",
         ),
-        Field::new("decimal", choice(&[".", ","]), "The decimal mark in CSV; `.` by default."),
-        Field::new("date", text(), "How dates are written, like `%d.%m.%Y`; ISO 8601 by default."),
-        Field::new("skip_lines", integer(0..=10_000), "The number of lines above the header."),
+        Field::new("decimal", choice(&[".", ","]), "The decimal separator in CSV files; `.` by default."),
+        Field::new("date", text(), "The date format, such as `%d.%m.%Y`; ISO 8601 by default."),
+        Field::new("skip_lines", integer(0..=10_000), "The number of lines to skip before the header."),
         Field::new(
             "keep_empty_rows",
             flag(),
-            "Loads a row without any value. By default it is left out, with a warning.",
+            "Loads completely empty rows. By default, they are skipped with a warning.",
         ),
-        Field::new("sheet", text(), "The name of the sheet of a workbook; by default the only one with values."),
+        Field::new("sheet", text(), "The worksheet to read. Optional if only one sheet contains data."),
     ]
 }
 
 fn for_writing() -> Vec<Field> {
     vec![
-        Field::new("rows_per_file", count(), "The most rows in one file."),
-        Field::new("compression", choice(&["none", "gzip", "zstd", "snappy", "lz4"]), "The compression of the files."),
+        Field::new("rows_per_file", count(), "The maximum number of rows per file."),
+        Field::new("compression", choice(&["none", "gzip", "zstd", "snappy", "lz4"]), "The compression format."),
     ]
 }
 
 fn skip() -> Type {
     let reasons = list(choice(&["missing", "forbidden", "changed", "bad_name"]));
     record(vec![
-        Field::new("when", reasons, "The problems for which a file is skipped."),
-        Field::new("max", count(), "The most files that each shard may skip. By default there is no limit."),
+        Field::new("when", reasons, "The errors that cause a file to be skipped."),
+        Field::new("max", count(), "The maximum number of files that each shard can skip; unlimited by default."),
     ])
 }
 
@@ -170,17 +172,18 @@ fn delete() -> Type {
         Field::new(
             "max",
             either(vec![count(), plain("string")]),
-            "The most files to delete, like `100`; `50%` by default.",
+            "The maximum number or percentage of files to delete, such as `100`; `50%` by default.",
         ),
-        Field::new("keep_in", text(), "The folder below the target that receives the deleted files."),
-        Field::new("allow_empty_source", flag(), "Whether a source without files may empty the target."),
+        Field::new("keep_in", text(), "A folder inside the destination that deleted files are moved to."),
+        Field::new("allow_empty_source", flag(), "Whether to proceed when the source is empty, which deletes \
+            everything at the destination."),
     ])
 }
 
 fn limits() -> Type {
     let own = vec![
-        Field::new("files", integer(1..=64).with("default", 16), "So many files are copied at a time by each shard."),
-        Field::new("memory", like::<schema::Size>(), "The memory of each shard; 192MiB by default."),
+        Field::new("files", integer(1..=64).with("default", 16), "The number of files that each shard copies concurrently."),
+        Field::new("memory", like::<schema::Size>(), "The memory limit per shard; 192MiB by default."),
     ];
     record([own, bandwidth()].concat())
 }
@@ -188,17 +191,17 @@ fn limits() -> Type {
 /// Connections have these fields, too.
 pub(super) fn bandwidth() -> Vec<Field> {
     let period = record(vec![
-        Field::new("from", text(), "The time of day at which the limit begins, like `08:00`."),
-        Field::new("to", text(), "The time of day at which it ends."),
-        Field::new("limit", plain("string"), "The limit.").required(),
+        Field::new("from", text(), "The time of day when the limit starts, such as `08:00`."),
+        Field::new("to", text(), "The time of day when the limit ends."),
+        Field::new("limit", plain("string"), "The bandwidth limit during this period.").required(),
     ]);
     let limit = either(vec![plain("string"), list(period)]);
     vec![
-        Field::new("bandwidth", limit, "A limit like `20MiB/s`, or limits by the time of day."),
+        Field::new("bandwidth", limit, "A bandwidth limit such as `20MiB/s`, or a list of limits by time of day."),
         Field::new(
             "time_zone",
             like::<schema::TimeZone>(),
-            "The time zone of those times, or of the sessions of a database.",
+            "The time zone for the `bandwidth` periods, or for database sessions.",
         ),
     ]
 }

@@ -14,18 +14,20 @@ use relais_protocol::date_move::DateMove;
 pub fn calendar() -> Vec<Field> {
     let dates = list(like::<schema::SkipDate>()).with("maxItems", 1_000);
     vec![
-        Field::new("time_zone", like::<schema::TimeZone>(), "The time zone of its times; UTC by default."),
-        Field::new("skip_dates", dates, "The dates that are left out, in that time zone."),
+        Field::new("time_zone", like::<schema::TimeZone>(), "The time zone for scheduled times; UTC by default."),
+        Field::new("skip_dates", dates, "Dates to skip, in the configured time zone."),
     ]
 }
 
 fn times() -> Vec<Field> {
     let own = vec![
-        Field::new("cron", like::<schema::Cron>(), "The times at which it runs."),
-        Field::new("every", duration(), "An interval of whole seconds. The times are its multiples since 1970."),
+        Field::new("cron", like::<schema::Cron>(), "The cron expression that determines when it runs."),
+        Field::new("every", duration(), "A fixed interval in whole seconds. Runs occur at multiples of the interval \
+            since the Unix epoch."),
     ];
     let moves = choice(&DateMove::ALL.map(DateMove::as_str));
-    let move_skipped = Field::new("move_skipped", moves, "Runs a skipped date on the working day before or after it.");
+    let move_skipped = Field::new("move_skipped", moves, "Moves a run that falls on a skipped date to the previous or \
+        next working day.");
     [own, calendar(), vec![move_skipped]].concat()
 }
 
@@ -35,7 +37,7 @@ pub fn overlap() -> Field {
     Field::new(
         "overlap",
         like::<schema::Overlap>(),
-        "What a new run does while another one has not ended; `allow` by default.",
+        "What to do with a new run while another is still active; `allow` by default.",
     )
 }
 
@@ -46,11 +48,11 @@ pub fn timing() -> Vec<Field> {
         Field::new(
             "missed",
             like::<schema::Missed>(),
-            "Which times run after the cluster was down; `skip` by default.",
+            "How to handle runs that were missed while the cluster was down; `skip` by default.",
         ),
         overlap(),
-        Field::new("start_deadline", duration(), "A run that has not started so long after its time expires."),
-        Field::new("random_delay", duration(), "Each run waits for a random part of this time."),
+        Field::new("start_deadline", duration(), "A run expires if it hasn't started this long after its scheduled time."),
+        Field::new("random_delay", duration(), "Delays each run by a random amount, up to this duration."),
     ];
     [times(), own].concat()
 }
@@ -58,18 +60,18 @@ pub fn timing() -> Vec<Field> {
 /// The request for the next times of a schedule.
 #[must_use]
 pub fn preview() -> Type {
-    record(times()).named("SchedulePreviewSpec", "The times of a schedule, without a job.")
+    record(times()).named("SchedulePreviewSpec", "A schedule's timing fields, without a job.")
 }
 
 /// A schedule.
 #[must_use]
 pub fn schedule() -> Type {
     let own = vec![
-        Field::new("job", job(), "The job of each run.").required(),
+        Field::new("job", job(), "The job to run at each scheduled time.").required(),
         alert(),
-        Field::new("paused", flag(), "A paused schedule starts no runs."),
+        Field::new("paused", flag(), "Pauses the schedule, so that it starts no runs."),
     ];
-    let about = "A schedule, with either `cron` or `every`. The other fields of a response are ignored.";
+    let about = "A schedule, with either `cron` or `every`. Response-only fields are ignored.";
     record([timing(), own].concat()).named("ScheduleSpec", about)
 }
 
@@ -85,17 +87,18 @@ pub fn service() -> Type {
             like::<schema::InstanceCount>(),
             "The number of instances: 1 by default, or `every` for one on each suitable node.",
         ),
-        Field::new("port", integer(1..=65_535), "Its port. No two instances with the same port run on one node."),
-        Field::new("health", health(), "The check that tells whether an instance works."),
+        Field::new("port", integer(1..=65_535), "The service's port. Instances that use the same port never run on the \
+            same node."),
+        Field::new("health", health(), "The health check for each instance."),
         Field::new(
             "healthy_for",
             duration(),
-            "A deploy goes on once a new instance was healthy so long; 10s by default.",
+            "How long a new instance must stay healthy before the deploy proceeds; 10s by default.",
         ),
-        Field::new("with", name(), "The service on whose node it runs."),
+        Field::new("with", name(), "Runs this service on the same node as the named service."),
         alert(),
     ]);
-    record(fields).named("ServiceSpec", "A program that is kept running. The other fields of a response are ignored.")
+    record(fields).named("ServiceSpec", "A program that Relais keeps running. Response-only fields are ignored.")
 }
 
 fn health() -> Type {
@@ -104,30 +107,30 @@ fn health() -> Type {
     let failures = integer(1..=1_000).with("default", 3);
 
     record(vec![
-        Field::new("http", path, "A path on the port of the service. A status below 400 is a success."),
+        Field::new("http", path, "A path to request on the service's port. Any status below 400 counts as healthy."),
         Field::new(
             "tcp",
             like::<schema::TcpCheck>(),
-            "A port that must take a connection, or `true` for that of the service.",
+            "A port that must accept connections, or `true` for the service's port.",
         ),
         Field::new(
             "command",
             command,
-            "A program with its arguments. It runs like the instance, and must exit with 0.",
+            "A program and its arguments. It runs in the instance's environment and must exit with code 0.",
         ),
         Field::new("notify", flag(), "The program sends `READY=1` to its `NOTIFY_SOCKET`, as under systemd."),
-        Field::new("every", duration(), "The pause between two checks: 100ms to 1h, by default 5s."),
-        Field::new("timeout", duration(), "The time limit of a check; by default `every`, but from 1s to 5s."),
-        Field::new("failures", failures, "After so many failed checks in a row, the instance is replaced."),
-        Field::new("start_period", duration(), "The additional time that an instance has for its first success."),
+        Field::new("every", duration(), "The interval between checks, from 100ms to 1h; 5s by default."),
+        Field::new("timeout", duration(), "The timeout for each check. Defaults to `every`, clamped to between 1s and 5s."),
+        Field::new("failures", failures, "The number of consecutive failed checks after which the instance is replaced."),
+        Field::new("start_period", duration(), "Extra time for a new instance to pass its first check."),
     ])
-    .named("HealthSpec", "A health check, with one of `http`, `tcp`, `command` and `notify`.")
+    .named("HealthSpec", "A health check, with one of `http`, `tcp`, `command` or `notify`.")
 }
 
 /// The fields of a queue that have text. The API describes its limits, which only it reads.
 #[must_use]
 pub fn queue() -> Type {
-    record(vec![Field::new("user", text(), "The user that its jobs run as."), alert()])
+    record(vec![Field::new("user", text(), "The user that the queue's jobs run as."), alert()])
 }
 
 fn credential(name: &'static str, about: &'static str) -> Field {
@@ -136,14 +139,14 @@ fn credential(name: &'static str, about: &'static str) -> Field {
 
 fn of_connections_and_channels() -> Vec<Field> {
     vec![
-        Field::new("type", plain("string"), "The type, which decides on the other fields.").required(),
+        Field::new("type", plain("string"), "The type, which determines the other available fields.").required(),
         Field::new("queues", texts(), "Only jobs in these queues may use it."),
-        Field::new("host", text(), "The name or the address of the server."),
-        Field::new("port", integer(1..=65_535), "The port of the server."),
-        Field::new("tls", plain("string"), "How the way to the server is encrypted."),
-        Field::new("ca", text(), "The certificate of the server's authority, as PEM."),
-        Field::new("user", text(), "The user at the server."),
-        credential("password", "The password of that user."),
+        Field::new("host", text(), "The server's hostname or IP address."),
+        Field::new("port", integer(1..=65_535), "The server's port."),
+        Field::new("tls", plain("string"), "How the connection to the server is encrypted."),
+        Field::new("ca", text(), "The CA certificate used to verify the server, in PEM format."),
+        Field::new("user", text(), "The username to log in with."),
+        credential("password", "The password to log in with."),
     ]
 }
 
@@ -152,37 +155,38 @@ fn of_connections_and_channels() -> Vec<Field> {
 pub fn connection() -> Type {
     let own = vec![
         Field::new("nodes", labels(), "Only nodes with these labels can reach it."),
-        Field::new("path", text(), "The folder in which all paths begin, or the file of SQLite."),
-        Field::new("timeout", duration(), "How long the server may be silent."),
+        Field::new("path", text(), "The root directory for all paths, or the SQLite database file."),
+        Field::new("timeout", duration(), "How long to wait for the server to respond."),
         Field::new("endpoint", text(), "The URL of the server."),
         credential("token", "The bearer token for a web server."),
-        Field::new("instance", text(), "The named instance of SQL Server, in place of `port`."),
+        Field::new("instance", text(), "The SQL Server named instance, used instead of `port`."),
         Field::new("database", text(), "The name of the database."),
-        Field::new("sql", flag(), "Whether all who may use it can send SQL through it, or nobody."),
-        Field::new("host_key", text(), "The public key of the SFTP server."),
-        credential("private_key", "The key of the SFTP user."),
-        Field::new("in_place", flag(), "Writes each file under its final name, for servers that can't rename."),
+        Field::new("sql", flag(), "`true` lets anyone who can use the connection run SQL, and `false` lets nobody. By \
+            default, only admins can."),
+        Field::new("host_key", text(), "The SFTP server's public host key."),
+        credential("private_key", "The SFTP user's private key."),
+        Field::new("in_place", flag(), "Writes files directly under their final names, for servers that can't rename files."),
     ];
     let of_s3 = vec![
         Field::new("bucket", text(), "The bucket."),
-        Field::new("region", text(), "The region of the bucket."),
-        Field::new("addressing", choice(&["path", "virtual"]), "Whether the bucket is in the path or in the host."),
-        Field::new("max_parts", plain("integer"), "The most parts that the server takes for one file."),
+        Field::new("region", text(), "The bucket's region."),
+        Field::new("addressing", choice(&["path", "virtual"]), "Whether the bucket name goes in the URL path or the hostname."),
+        Field::new("max_parts", plain("integer"), "The maximum number of parts that the server accepts in a multipart upload."),
         Field::new("encryption", plain("string"), "How the server encrypts new files."),
-        Field::new("kms_key_id", text(), "The key for that encryption."),
+        Field::new("kms_key_id", text(), "The KMS key for server-side encryption."),
         Field::new("storage_class", text(), "The storage class of new files."),
-        credential("access_key_id", "The id of the access key."),
-        credential("secret_access_key", "The secret part of the access key."),
-        credential("session_token", "The token of a temporary access key."),
+        credential("access_key_id", "The access key ID."),
+        credential("secret_access_key", "The secret access key."),
+        credential("session_token", "The session token for temporary credentials."),
     ];
     let of_azure = vec![
         Field::new("account", text(), "The storage account."),
         Field::new("container", text(), "The container."),
-        Field::new("tenant_id", text(), "The tenant of the service principal."),
-        Field::new("client_id", text(), "The id of the service principal."),
-        Field::new("login_endpoint", text(), "The URL at which the service principal signs on."),
-        credential("client_secret", "The secret of the service principal."),
-        credential("access_key", "The key of the storage account."),
+        Field::new("tenant_id", text(), "The service principal's tenant ID."),
+        Field::new("client_id", text(), "The service principal's client ID."),
+        Field::new("login_endpoint", text(), "The URL where the service principal signs in."),
+        credential("client_secret", "The service principal's client secret."),
+        credential("access_key", "The storage account key."),
         credential("sas_token", "A shared access signature."),
     ];
     record([of_connections_and_channels(), own, of_s3, of_azure, copy::bandwidth()].concat())
@@ -193,10 +197,10 @@ pub fn connection() -> Type {
 pub fn channel() -> Type {
     let own = vec![
         credential("url", "The URL that receives the messages."),
-        credential("secret", "The key that signs the calls of a webhook."),
-        credential("routing_key", "The integration key of PagerDuty."),
-        Field::new("from", text(), "The sender of the mails."),
-        Field::new("to", one_or_more(), "The recipients of the mails."),
+        credential("secret", "The key used to sign webhook requests."),
+        credential("routing_key", "The PagerDuty integration key."),
+        Field::new("from", text(), "The sender's email address."),
+        Field::new("to", one_or_more(), "The recipients' email addresses."),
     ];
     record([of_connections_and_channels(), own].concat())
 }

@@ -65,48 +65,50 @@ fn key() -> Type {
 
 fn of_identity() -> Vec<Field> {
     vec![
-        Field::new("name", text().with("maxLength", NAME_CHARS_MAX), "A name for lists, searches and alerts.")
+        Field::new("name", text().with("maxLength", NAME_CHARS_MAX), "A name shown in lists, search results and alerts.")
             .also_without_worker(),
-        Field::new("queue", name(), "The queue, `default` by default. It decides on limits, tokens and secrets.")
+        Field::new("queue", name(), "The job's queue, which determines its limits, permissions and available secrets. \
+            Defaults to `default`.")
             .also_without_worker()
             .also_for_services(),
-        Field::new("labels", labels(), "Labels for filters.")
+        Field::new("labels", labels(), "Labels to filter by.")
             .also_without_worker()
             .also_for_services()
             .also_merged_by(Change::Step),
         Field::new(
             "metadata",
             json_object().shown_as::<schema::Anything>(),
-            "Your own JSON object, which stays with the job.",
+            "An arbitrary JSON object stored with the job.",
         )
         .also_without_worker(),
-        Field::new("idempotency_key", key(), "A repeated request with this key returns the first job.")
+        Field::new("idempotency_key", key(), "Repeating a request with the same key returns the original job instead \
+            of creating another.")
             .not_cloned()
             .not_in(FollowUp, "is not needed, because the follow-up job is submitted only once; remove it")
-            .not_in(Schedule, "would make all jobs of the schedule the same job; remove it")
-            .not_in(Step, "is not for steps: a step is submitted only once anyway; remove it"),
+            .not_in(Schedule, "would deduplicate all of the schedule's runs into a single job; remove it")
+            .not_in(Step, "is not needed in a step, because a step is submitted only once; remove it"),
     ]
 }
 
 fn of_start() -> Vec<Field> {
     vec![
         Field::new("priority", integer(0..=100).with("default", 50), "Jobs with a higher priority start first."),
-        Field::new("delay", duration(), "The job waits so long before it may start.").not_cloned(),
-        Field::new("run_at", like::<schema::Time>(), "The job may start at this time.")
+        Field::new("delay", duration(), "How long to wait before the job can start.").not_cloned(),
+        Field::new("run_at", like::<schema::Time>(), "The earliest time at which the job can start.")
             .not_cloned()
             .not_in(FollowUp, "is a fixed time; use `delay` instead")
             .not_in(Schedule, "is a fixed time, but the schedule determines the time; remove it or use `delay`"),
         Field::new("expires_at", like::<schema::Time>(), "The job expires unless it has started by this time.")
             .not_cloned()
-            .not_in(Schedule, "is a fixed time, and all later jobs would expire at once; use `start_deadline`"),
-        Field::new("requires", requires(), "What the node or the worker must have.")
+            .not_in(Schedule, "is a fixed time, so all later jobs would expire immediately; use `start_deadline`"),
+        Field::new("requires", requires(), "Requirements that the node or worker must meet.")
             .also_for_services()
             .also_merged_by(Change::Clone)
             .also_merged_by(Change::Step),
         Field::new(
             "placement",
             like::<schema::Placement>(),
-            "Which of the suitable nodes gets the job; `spread` by default.",
+            "How to choose among the eligible nodes; `spread` by default.",
         ),
     ]
 }
@@ -118,28 +120,28 @@ fn requires() -> Type {
         Field::new(
             "slots",
             integer(0..=65_535),
-            "The slots that it takes: by default 1, and none for a service. Only the job of a schedule may ask for 0.",
+            "The number of slots it uses; by default 1, or none for a service. Only a schedule's job can request 0.",
         ),
-        Field::new("cpu", cores, "The cores that it reserves."),
-        Field::new("memory", text().shown_as::<schema::Size>(), "The memory that it reserves."),
-        Field::new("labels", labels(), "The labels that its node must have."),
-        Field::new("resources", resources, "The counted resources that it gets, such as GPUs."),
-        Field::new("task", text_of_length(1..=NAME_CHARS_MAX), "The task that its external worker must offer."),
+        Field::new("cpu", cores, "The number of CPU cores to reserve."),
+        Field::new("memory", text().shown_as::<schema::Size>(), "The amount of memory to reserve."),
+        Field::new("labels", labels(), "The labels that the node must have."),
+        Field::new("resources", resources, "The countable resources to reserve, such as GPUs."),
+        Field::new("task", text_of_length(1..=NAME_CHARS_MAX), "The task that the external worker must support."),
     ])
     .named("RequiresSpec", "The resources and labels that a node must have.")
 }
 
 fn of_attempts() -> Vec<Field> {
     vec![
-        Field::new("files", list(file()).with("maxItems", FILES_MAX), "The files in the private folder of the job.")
+        Field::new("files", list(file()).with("maxItems", FILES_MAX), "Files to place in the job's working directory.")
             .only_if(JobKind::runs_program)
             .also_for_services()
             .also_merged_by(Change::Step),
-        Field::new("timeout", duration(), "An attempt is stopped after this time. By default there is no limit."),
+        Field::new("timeout", duration(), "The time limit for each attempt; unlimited by default."),
         Field::new("grace", duration(), "The time between SIGTERM and SIGKILL: 5s by default, 1h at most.")
             .only_if(JobKind::takes_grace)
             .also_for_services(),
-        Field::new("retry", retry(), "What follows a failed or lost attempt.")
+        Field::new("retry", retry(), "The retry policy for failed or lost attempts.")
             .also_merged_by(Change::Clone)
             .also_merged_by(Change::Step),
         Field::new(
@@ -156,16 +158,16 @@ fn file() -> Type {
         Field::new(
             "path",
             text_of_length(1..=1_000),
-            "Its path in the private folder, or `.` for the stored list of a set.",
+            "The path within the job's working directory, or `.` to refer to a stored list of files.",
         )
         .required(),
-        Field::new("content", text(), "Its content, as text."),
-        Field::new("base64", text().with("contentEncoding", "base64"), "Its content, in Base64."),
-        Field::new("mode", octal("^[0-7]{3,4}$").with("default", "0644"), "Its permissions."),
-        Field::new("size", integer(0..=16 << 20), "The size of a file that is stored already."),
-        Field::new("sha256", text().with("pattern", "^[0-9A-Fa-f]{64}$"), "The hash of a file that is stored already."),
+        Field::new("content", text(), "The file's content, as text."),
+        Field::new("base64", text().with("contentEncoding", "base64"), "The file's content, in Base64."),
+        Field::new("mode", octal("^[0-7]{3,4}$").with("default", "0644"), "The file's permissions."),
+        Field::new("size", integer(0..=16 << 20), "The size of a file that is already stored."),
+        Field::new("sha256", text().with("pattern", "^[0-9A-Fa-f]{64}$"), "The hash of a file that is already stored."),
     ])
-    .named("FileSpec", "A file, with its `content`, its `base64`, or its `size` and `sha256` as responses show them.")
+    .named("FileSpec", "A file, specified by `content`, by `base64`, or by the `size` and `sha256` shown in API responses.")
 }
 
 fn retry() -> Type {
@@ -176,27 +178,27 @@ fn retry() -> Type {
         Field::new(
             "max_attempts",
             integer(1..=most).with("default", 1),
-            "The job fails after so many attempts that have failed or timed out.",
+            "The job fails once this many attempts have failed or timed out.",
         ),
-        Field::new("initial_interval", duration(), "The pause before the second attempt; 1s by default."),
-        Field::new("backoff_coefficient", factor, "Each pause is so many times as long as the one before."),
-        Field::new("maximum_interval", duration(), "The longest pause; 10m by default."),
-        Field::new("jitter", like::<schema::Jitter>(), "With `full`, the default, each pause is shortened at random."),
-        Field::new("non_retryable", errors, "The errors after which the job fails at once."),
+        Field::new("initial_interval", duration(), "The delay before the first retry; 1s by default."),
+        Field::new("backoff_coefficient", factor, "The factor by which the delay grows after each retry."),
+        Field::new("maximum_interval", duration(), "The maximum delay between attempts; 10m by default."),
+        Field::new("jitter", like::<schema::Jitter>(), "With `full`, the default, each delay is shortened by a random amount."),
+        Field::new("non_retryable", errors, "Errors that fail the job immediately, without a retry."),
         Field::new(
             "on_lost",
             like::<schema::OnLost>(),
             "Whether the job runs again if its node is lost; `retry` by default.",
         ),
-        Field::new("max_lost", integer(0..=most).with("default", 3), "So many lost attempts are repeated."),
+        Field::new("max_lost", integer(0..=most).with("default", 3), "The maximum number of lost attempts to retry."),
     ])
     .named("RetrySpec", "When to retry a failed or lost attempt.")
 }
 
 fn of_turns() -> Vec<Field> {
     let unique = record(vec![
-        Field::new("key", key(), "The key.").required(),
-        Field::new("for", duration(), "The job holds the key so long; by default until it ends."),
+        Field::new("key", key(), "The unique key.").required(),
+        Field::new("for", duration(), "How long the job holds the key; by default, until it finishes."),
         Field::new(
             "on_conflict",
             like::<schema::OnConflict>(),
@@ -205,64 +207,68 @@ fn of_turns() -> Vec<Field> {
         Field::new(
             "scope",
             like::<schema::UniqueScope>(),
-            "Whether the key holds for all queues, the default, or for the job's own.",
+            "Whether the key applies across all queues (the default) or only within the job's queue.",
         ),
     ])
-    .named("UniqueSpec", "A key that only one job may have at a time.");
+    .named("UniqueSpec", "A key that only one job can hold at a time.");
 
     let concurrency = record(vec![
         Field::new("key", key(), "The key that the jobs share.").required(),
-        Field::new("limit", integer(1..=CONCURRENCY_MAX).with("default", 1), "So many of them run at a time."),
+        Field::new("limit", integer(1..=CONCURRENCY_MAX).with("default", 1), "The maximum number of jobs with this key \
+            that can run concurrently."),
     ])
     .named("ConcurrencySpec", "How many jobs with the same key may run at once.");
 
     let debounce = record(vec![
-        Field::new("key", key(), "The key of the jobs that replace each other.").required(),
-        Field::new("delay", duration(), "The job waits so long for a newer one.").required(),
-        Field::new("max_wait", duration(), "So long after the first of them, the last one is queued in any case."),
+        Field::new("key", key(), "Jobs with the same key replace each other.").required(),
+        Field::new("delay", duration(), "How long the job waits in case a newer one replaces it.").required(),
+        Field::new("max_wait", duration(), "The maximum total delay: this long after the first job was submitted, the \
+            latest one is queued regardless."),
     ])
     .named("DebounceSpec", "A new job with the same key, queue and share replaces the earlier ones.");
 
     vec![
-        Field::new("unique", unique, "Prevents a second job for the same work.")
+        Field::new("unique", unique, "Prevents duplicate jobs for the same work.")
             .not_in(FollowUp, "is not supported, because the follow-up job must always be submitted; remove it"),
-        Field::new("concurrency", concurrency, "Limits how many such jobs run at a time."),
-        Field::new("share", key(), "Within a queue and a priority, the shares take turns. Use one for each tenant."),
-        Field::new("debounce", debounce, "Of several such jobs in a row, only the last one runs.")
-            .not_in(Step, "is not for steps: a step that is replaced would end its run; use `overlap` beside `steps`"),
+        Field::new("concurrency", concurrency, "Limits how many jobs with the same key run concurrently."),
+        Field::new("share", key(), "A fair-share key, such as a tenant. Within a queue and priority, jobs from \
+            different shares take turns."),
+        Field::new("debounce", debounce, "Runs only the last of several jobs submitted in quick succession.")
+            .not_in(Step, "is not supported in a step, because replacing the step would end its run; set `overlap` on \
+                the workflow instead"),
     ]
 }
 
 fn of_relatives() -> Vec<Field> {
     let parent = record(vec![
-        Field::new("id", text().shown_as::<schema::Id>(), "The id of the job."),
+        Field::new("id", text().shown_as::<schema::Id>(), "The ID of the job to wait for."),
         Field::new("ref", text_of_length(1..=100), "The `ref` of a job in the same batch."),
-        Field::new("on", like::<schema::Condition>(), "How that job must end; `succeeded` by default."),
+        Field::new("on", like::<schema::Condition>(), "The required outcome of that job; `succeeded` by default."),
     ])
-    .named("DependencySpec", "A job that must have ended first, by its `id` or by its `ref` in the same batch.");
+    .named("DependencySpec", "A job that must finish first, identified by its `id` or by its `ref` in the same batch.");
 
     let inputs = list(json()).with("minItems", 1).with("maxItems", MEMBERS_MAX);
     let array = record(vec![
         Field::new("count", integer(1..=MEMBERS_MAX), "The number of jobs."),
         Field::new("inputs", inputs, "One input for each job."),
         Field::new("first", integer(0..=1_000_000_000).with("default", 0), "The index of the first job."),
-        Field::new("max_failures", integer(0..=MEMBERS_MAX), "The group is cancelled after more failures."),
+        Field::new("max_failures", integer(0..=MEMBERS_MAX), "The group is cancelled if more than this many jobs fail."),
     ])
     .named("ArraySpec", "The number of jobs in a group, or an input for each of them.");
 
     vec![
-        Field::new("depends_on", list(parent).with("maxItems", DEPENDENCIES_MAX), "The jobs that must end first.")
+        Field::new("depends_on", list(parent).with("maxItems", DEPENDENCIES_MAX), "The jobs that must finish first.")
             .not_cloned()
             .not_in(FollowUp, "is not supported, because the follow-up job already waits for this job; remove it")
-            .not_in(Schedule, "is not supported in schedules, because the parent jobs end only once; remove it")
-            .not_in(Step, "is not for steps: only `needs` orders the steps"),
-        Field::new("ref", text_of_length(1..=100), "In a batch: the name by which other jobs depend on this one.")
+            .not_in(Schedule, "is not supported in schedules, because the jobs it depends on finish only once; remove it")
+            .not_in(Step, "is not supported in a step; use `needs` to order steps"),
+        Field::new("ref", text_of_length(1..=100), "The name that other jobs in the same batch use to depend on this one.")
             .not_cloned()
             .not_in(FollowUp, "is only valid in a batch; remove it")
             .not_in(Schedule, "is only valid in a batch; remove it")
-            .not_in(Step, "is not for steps: `needs` takes the names of steps"),
+            .not_in(Step, "is not supported in a step; `needs` refers to steps by name"),
         // `count` and `inputs` exclude each other.
-        Field::new("array", array, "Makes a group of such jobs.")
+        Field::new("array", array, "Creates a group of similar jobs.")
             .never_merged()
             .not_cloned()
             .not_in(FollowUp, "is not supported; the follow-up must be a single job"),
@@ -272,21 +278,21 @@ fn of_relatives() -> Vec<Field> {
 fn of_end() -> Vec<Field> {
     let webhook = record(vec![
         Field::new("url", or_secret(text()), "An http or https URL of up to 2,048 characters.").required(),
-        Field::new("secret", or_secret(text()), "The key that signs each call: 1 to 256 characters."),
+        Field::new("secret", or_secret(text()), "The key used to sign each request: 1 to 256 characters."),
     ])
-    .named("WebhookSpec", "A webhook that is called when the job ends.");
+    .named("WebhookSpec", "A webhook that is called when the job finishes.");
     let webhook = Field::new("webhook", webhook, "The webhook to call.").required().also_merged_by(Change::Clone);
-    let notify = record(vec![webhook]).named("NotifySpec", "Whom to notify when the job ends.");
+    let notify = record(vec![webhook]).named("NotifySpec", "Where to send a notification when the job finishes.");
 
     vec![
-        Field::new("on_complete", job(), "A job that is submitted when this job or its group has ended.")
+        Field::new("on_complete", job(), "A job to submit when this job or its group finishes.")
             .never_merged()
             .not_in(FollowUp, "can't be nested; for a chain, use a batch with `depends_on`")
-            .not_in(Step, "is not for steps: add a step with `needs: {NAME: finished}`"),
-        Field::new("notify", notify, "Tells another program that the job has ended.").also_merged_by(Change::Clone),
+            .not_in(Step, "is not supported in a step; add another step with `needs: {NAME: finished}`"),
+        Field::new("notify", notify, "Notifies another program when the job finishes.").also_merged_by(Change::Clone),
         alert()
             .also_without_worker()
-            .not_in(Defaults, "is not for the defaults; put it beside `steps`, or into single steps"),
+            .not_in(Defaults, "is not supported in `defaults`; set it on the workflow or on individual steps"),
     ]
 }
 
@@ -295,10 +301,10 @@ fn of_end() -> Vec<Field> {
 pub fn alert() -> Field {
     let channels = list(verbatim().shown_as::<schema::DefinitionName>()).with("maxItems", 16);
     let rule = record(vec![
-        Field::new("to", channels, "The channels. An empty list turns the messages off."),
-        Field::new("late", duration(), "So long after its time, the work must have succeeded; at least 1s."),
+        Field::new("to", channels, "The channels to notify. An empty list turns notifications off."),
+        Field::new("late", duration(), "Alerts if the work hasn't succeeded this long after it was due. The minimum is 1s."),
     ])
-    .named("AlertSpec", "A rule for alerts. What it leaves out comes from the queue, or else from the cluster.");
+    .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue, then from the cluster.");
 
-    Field::new("alert", rule, "The channels to alert, and when work is late.")
+    Field::new("alert", rule, "The channels to alert, and when work counts as late.")
 }

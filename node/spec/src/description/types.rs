@@ -157,8 +157,8 @@ pub fn job() -> Type {
 pub fn or_secret(of_text: Type) -> Type {
     let reference = record(vec![
         Field::new("secret", text().shown_as::<schema::DefinitionName>(), "The name of the secret.").required(),
-        Field::new("prefix", text(), "Text in front of the value, such as `Bearer `."),
-        Field::new("file", flag(), "The variable gets the path of a file in memory, in place of the value."),
+        Field::new("prefix", text(), "Text to prepend to the value, such as `Bearer `."),
+        Field::new("file", flag(), "Sets the variable to the path of an in-memory file that contains the value."),
     ]);
     either(vec![of_text, reference]).shown_as::<schema::TextOrSecret>()
 }

@@ -34,8 +34,8 @@ fn rows_twice(raw: &RawSpec<'_>) -> Option<Warning> {
 
     let detail = match copy.load() {
         Some(load) if !load.upsert.is_empty() => return None,
-        Some(_) => "reads rows again, so the table would get them twice; add `upsert` with the columns of its key",
-        None => "reads rows again, so the folder gets them twice; its readers must drop the duplicates",
+        Some(_) => "re-reads rows, which would duplicate them in the table; add `upsert` with the table's key columns",
+        None => "re-reads rows, so the exported files will contain duplicates; whatever reads those files must deduplicate them",
     };
     Some(Warning::new("/payload/from/since/lookback", detail))
 }
@@ -51,7 +51,7 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
     if raw.kind()? != JobKind::Http {
         return None;
     }
-    let detail = "has {\"secret\": …}, which is sent as that text; a secret can stand only in `headers` and `url`";
+    let detail = "contains {\"secret\": …}, which is sent as literal text; secrets can only be used in `headers` and `url`";
     has_reference(Json::parse(payload).ok()?.member("body")?).then(|| Warning::new("/payload/body", detail))
 }
 

@@ -20,7 +20,7 @@ const PATH_BYTES_MAX: usize = 1_000;
 const PART_BYTES_MAX: usize = 255;
 /// The error for files that are too large together.
 pub(super) const FILES_TOO_LONG: &str =
-    "are longer than 16 MiB together. Store large data elsewhere, and let the job fetch it";
+    "exceed 16 MiB in total. Store large data elsewhere and have the job fetch it";
 
 /// A file of a new job.
 #[derive(Clone, Debug)]
@@ -43,13 +43,13 @@ pub(super) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Vec<NewFile> 
         return Vec::new();
     };
     if raw.kind().is_some_and(|kind| !kind.runs_program()) {
-        push(errors, "/files", "is only supported for jobs of kind `exec`; workers of other kinds get no files");
+        push(errors, "/files", "is only supported for jobs of kind `exec`; other kinds of job don't receive files");
         return Vec::new();
     }
     let has_cwd = |payload: &str| matches!(serde_json::from_str(payload), Ok(WorkingFolder { cwd: Some(_) }));
     if raw.payload.is_some_and(|payload| has_cwd(payload.get())) {
-        let detail = "can't be combined with `cwd`, because files are placed in the private folder of the job; remove \
-                      `cwd` from the payload";
+        let detail = "can't be combined with `cwd`, because files are placed in the job's private directory; remove \
+            `cwd` from the payload";
         push(errors, "/files", detail);
     }
     let read = |(index, file): (usize, &crate::json::Object<RawFile<'_>>)| {
@@ -75,7 +75,7 @@ fn read_file(raw: &RawFile<'_>, pointer: &str, errors: &mut FieldErrors) -> Opti
     }
     let mode = raw.mode.as_ref().map_or(Some(DEFAULT_MODE), |mode| parse_mode(&mode.0));
     if mode.is_none() {
-        push(errors, &format!("{pointer}/mode"), "must be permissions in octal digits, from 0000 to 0777");
+        push(errors, &format!("{pointer}/mode"), "must be an octal file mode from 0000 to 0777");
     }
     let content = match (&raw.content, &raw.base64) {
         (Some(_), Some(_)) => {
@@ -102,17 +102,17 @@ fn read_file(raw: &RawFile<'_>, pointer: &str, errors: &mut FieldErrors) -> Opti
         (None, Some(named), Some(size)) => (size, named),
         _ if errors.len() > before => return None,
         _ => {
-            let detail = "has no content; add `content` with text, or `base64`. For a file that another job has, `size` \
-                          and `sha256` are enough";
+            let detail = "has no content; add `content` with text, or `base64`. To reuse a file from another job, \
+                specify its `size` and `sha256`";
             push(errors, pointer, detail);
             return None;
         }
     };
     if named.is_some_and(|named| named != sha256) {
-        push(errors, &format!("{pointer}/sha256"), "is not the hash of this content; correct or remove it");
+        push(errors, &format!("{pointer}/sha256"), "doesn't match the content's hash; correct or remove it");
     }
     if raw.size.is_some_and(|named| named != size) {
-        push(errors, &format!("{pointer}/size"), "is not the length of this content; correct or remove it");
+        push(errors, &format!("{pointer}/size"), "doesn't match the content's length; correct or remove it");
     }
     let file = JobFile { path: path.to_owned(), mode: mode?, size, sha256 };
     (errors.len() == before).then_some(NewFile { file, content })
@@ -124,16 +124,16 @@ pub fn path_error(path: &str) -> Option<&'static str> {
         return Some("is missing; it must be a relative path, such as `report.py` or `lib/table.py`");
     }
     if path.starts_with('/') {
-        return Some("must be relative: files are placed in the private folder of the job");
+        return Some("must be relative: files are placed in the job's private directory");
     }
     if path.contains(char::is_control) {
         return Some("must not contain control characters");
     }
     if path.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-        return Some("must not contain `.`, `..` or empty parts");
+        return Some("must not contain `.`, `..` or empty components");
     }
     let is_long = path.len() > PATH_BYTES_MAX || path.split('/').any(|part| part.len() > PART_BYTES_MAX);
-    is_long.then_some("is too long: a path may have 1000 bytes, and each of its parts 255")
+    is_long.then_some("is too long: the limit is 1000 bytes per path and 255 bytes per component")
 }
 
 fn parse_mode(text: &str) -> Option<u32> {
@@ -191,13 +191,13 @@ fn check_places(files: &[NewFile], errors: &mut FieldErrors) {
     let mut places: HashMap<&str, usize> = HashMap::new();
     for (index, new) in files.iter().enumerate().filter(|(_, new)| !new.file.is_set()) {
         if let Some(first) = places.insert(&new.file.path, index) {
-            push(errors, &format!("/files/{index}/path"), &format!("is also the path of /files/{first}"));
+            push(errors, &format!("/files/{index}/path"), &format!("duplicates the path of /files/{first}"));
         }
     }
     for (index, new) in files.iter().enumerate() {
         let mut folders = new.file.path.match_indices('/').map(|(end, _)| &new.file.path[..end]);
         if let Some(other) = folders.find_map(|folder| places.get(folder)) {
-            let detail = format!("needs a folder where /files/{other} is a file; rename one of them");
+            let detail = format!("uses /files/{other} as a directory, but that is a file; rename one of them");
             push(errors, &format!("/files/{index}/path"), &detail);
         }
     }
@@ -211,10 +211,10 @@ pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mu
     let list: Vec<JobFile> = files.iter().map(|new| new.file.clone()).collect();
     let bytes = list_bytes(&list);
     if bytes > LIST_BYTES_MAX {
-        push(errors, "/files", "has paths of more than 256 KiB together; put the files into an archive");
+        push(errors, "/files", "has paths that exceed 256 KiB in total; put the files in an archive");
     } else if is_group && payload.len() + bytes > ARRAY_PAYLOAD_BYTES_MAX {
-        let detail = "is too long for a group: its list and the payload may have 64 KiB, because each job has a copy. \
-                      Put the files into an archive";
+        let detail = "is too large for a group: the file list and payload are limited to 64 KiB in total, because each \
+            job gets a copy. Put the files in an archive";
         push(errors, "/files", detail);
     }
     Some(field::Files(list))

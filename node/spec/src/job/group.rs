@@ -43,7 +43,7 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
     let every = raw.placement.as_ref().is_some_and(|placement| matches!(&*placement.0, "every" | "every_or_fail"));
     let shards = payload.and_then(|payload| shards(raw.kind()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
-        push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");
+        push(errors, "/payload/shards", "already creates an array; either remove it, or remove `array` and `placement: every`");
     }
     let array = match (&raw.array, every) {
         (Some(_), true) => {
@@ -62,13 +62,13 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
         push(errors, "/debounce", "is only valid for a single job; remove it");
     }
     if raw.notify.is_some() {
-        push(errors, "/notify", "is not supported for each job of a group; put it into `on_complete`");
+        push(errors, "/notify", "is not supported for the individual jobs in a group; move it to `on_complete`");
     }
     if raw.payload.is_some_and(|payload| payload.get().len() > ARRAY_PAYLOAD_BYTES_MAX) {
         push(
             errors,
             "/payload",
-            "is longer than 64 KiB, the limit for a group, because each job has a copy; use a file instead",
+            "exceeds 64 KiB, the limit for a group, where each job gets a copy; use a file instead",
         );
     }
     Some(array)
@@ -120,7 +120,7 @@ fn lines(inputs: &[&str], errors: &mut FieldErrors) -> Option<String> {
         push(
             errors,
             "/array/inputs",
-            "is longer than 2 MiB in total; store the data in files and use their names as inputs",
+            "exceeds 2 MiB in total; store the data in files and use their names as inputs",
         );
         return None;
     }
@@ -139,7 +139,7 @@ pub(super) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option
     check_context(text, Context::FollowUp, "/on_complete", errors);
     if let Some(array) = &follows.array {
         let pointer = format!("/on_complete{}", array.pointer(&follows.spec));
-        push(errors, &pointer, "makes several jobs, but the follow-up must be a single job; remove it");
+        push(errors, &pointer, "creates several jobs, but the follow-up must be a single job; remove it");
     }
     Some(follows)
 }

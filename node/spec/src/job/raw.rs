@@ -102,7 +102,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawFiles<'a> {
                 let mut files = Vec::new();
                 while let Some(file) = items.next_element()? {
                     if files.len() == FILES_MAX {
-                        let detail = "has more than 1000 files; put them into an archive, and let the job unpack it";
+                        let detail = "has more than 1000 files; put them in an archive and have the job unpack it";
                         return Err(A::Error::custom(detail));
                     }
                     files.push(file);

@@ -41,7 +41,7 @@ pub fn ref_pointer(index: usize) -> String {
 fn reference(text: &Text<'_>, pointer: impl FnOnce() -> String, errors: &mut FieldErrors) -> String {
     let fits = !text.0.is_empty() && text.0.chars().count() <= REF_CHARS_MAX && !text.0.chars().any(char::is_control);
     if !fits {
-        push(errors, &pointer(), "must have 1 to 100 characters and no control characters");
+        push(errors, &pointer(), "must be 1 to 100 characters long, with no control characters");
     }
     text.0.to_string()
 }
@@ -70,7 +70,7 @@ pub(super) fn read(
         match (&one.id, &one.reference) {
             (Some(id), None) => match id.0.parse::<JobId>() {
                 Ok(job) => known.push(Dependency { job, on }),
-                Err(_) => push(errors, &format!("/depends_on/{index}/id"), "is not a job id"),
+                Err(_) => push(errors, &format!("/depends_on/{index}/id"), "is not a valid job ID"),
             },
             (None, Some(name)) => local.parents.push((reference(name, || ref_pointer(index), errors), on, index)),
             _ => push(errors, &POINTERS[index], "must have either `id` or `ref`"),

@@ -31,8 +31,8 @@ const BACKOFF_MAX: f64 = 1_000.0;
 
 /// Returns why `kind` is invalid, if it is.
 pub(crate) fn kind_error(kind: &str) -> Option<String> {
-    let text = "must be exec, http, noop, copy, external, or a kind that one of your nodes offers: 1 to 64 characters of \
-                a-z 0-9 . _ -, beginning with a letter";
+    let text = "must be exec, http, noop, copy, external, or a kind that one of your nodes offers: 1 to 64 characters \
+        from a-z 0-9 . _ -, starting with a letter";
     (!is_valid_kind(kind)).then(|| text.to_owned())
 }
 
@@ -91,11 +91,11 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         push(
             errors,
             "/requires/resources",
-            "is only for jobs that run on a node; limit external jobs with `concurrency`",
+            "is only valid for jobs that run on a node; limit external jobs with `concurrency`",
         );
     }
     if let Some(task) = options.requires.fields.task() {
-        let wrong = if is_external { task_error(task) } else { Some("is only for jobs of the kind `external`") };
+        let wrong = if is_external { task_error(task) } else { Some("is only valid for `external` jobs") };
         wrong.into_iter().for_each(|why| push(errors, "/requires/task", why));
     }
     let spec = JobSpec {
@@ -115,7 +115,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
 pub fn task_error(name: &str) -> Option<&'static str> {
     let is_valid =
         (1..=NAME_CHARS_MAX).contains(&name.len()) && !name.contains(|c: char| c.is_control() || c.is_whitespace());
-    (!is_valid).then_some("must be the name of a task: 1 to 200 bytes, without spaces")
+    (!is_valid).then_some("must be a task name: 1 to 200 bytes, without spaces")
 }
 
 fn name(name: Option<&Text<'_>>, errors: &mut FieldErrors) -> String {
@@ -160,7 +160,7 @@ fn expiry(text: Option<&Text<'_>>, start: StartTime, errors: &mut FieldErrors) -
 fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
     let ms = duration(text?, "/timeout", errors)?;
     if ms == 0 {
-        push(errors, "/timeout", "must be longer than 0; to run without a time-out, omit it");
+        push(errors, "/timeout", "must be longer than 0; to run without a timeout, omit it");
     }
     Some(ms)
 }
@@ -171,7 +171,7 @@ fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Grace> {
     if !raw.kind().is_some_and(JobKind::takes_grace) {
         push(errors, "/grace", "is only valid for the kinds `exec` and `copy`, which run a process; remove it");
     } else if ms > GRACE_MS_MAX {
-        push(errors, "/grace", "must be 1h or less");
+        push(errors, "/grace", "must be at most 1h");
     }
     Some(field::Grace(ms))
 }
@@ -193,7 +193,7 @@ fn retry(raw: &RawRetry<'_>, errors: &mut FieldErrors) -> RetryPolicy {
     }
     let coefficient = raw.backoff_coefficient.unwrap_or(2.0);
     if !(1.0..=BACKOFF_MAX).contains(&coefficient) {
-        push(errors, "/retry/backoff_coefficient", "must be from 1 to 1000");
+        push(errors, "/retry/backoff_coefficient", "must be between 1 and 1000");
     }
     RetryPolicy {
         max_attempts: bounded(raw.max_attempts, "/retry/max_attempts", 1, maximum, 1, errors) as u16,
@@ -246,7 +246,7 @@ fn metadata(metadata: Option<&RawValue>, errors: &mut FieldErrors) -> String {
     let Some(metadata) = metadata else { return String::new() };
     let text = metadata.get();
     if text.len() > METADATA_BYTES_MAX {
-        push(errors, "/metadata", "is longer than 64 KiB");
+        push(errors, "/metadata", "is larger than 64 KiB");
         return String::new();
     }
     match Json::parse(text) {
@@ -300,8 +300,8 @@ fn cpu_millis(cores: f64, errors: &mut FieldErrors) -> u32 {
     let millis = (cores * 1_000.0).round();
     let is_whole = (cores * 1_000.0 - millis).abs() < 1e-6;
     if !is_whole || !(1.0..=f64::from(CPU_MILLIS_MAX)).contains(&millis) {
-        let detail = "must be a number of cores from 0.001 to 65536 with at most three decimals; omit it if the job \
-                      needs no reserved cores";
+        let detail = "must be a number of cores from 0.001 to 65536 with at most three decimal places; omit it if the \
+            job needs no reserved cores";
         push(errors, "/requires/cpu", detail);
         return 0;
     }
@@ -310,7 +310,7 @@ fn cpu_millis(cores: f64, errors: &mut FieldErrors) -> u32 {
 
 fn memory_bytes(text: &Text<'_>, errors: &mut FieldErrors) -> u64 {
     match parse_bytes(&text.0) {
-        Ok(0) => push(errors, "/requires/memory", "must be more than 0; omit it if the job needs no reserved memory"),
+        Ok(0) => push(errors, "/requires/memory", "must be greater than 0; omit it if the job needs no reserved memory"),
         Ok(bytes) => return bytes,
         Err(why) => push(errors, "/requires/memory", &why),
     }
@@ -336,7 +336,7 @@ pub(crate) fn unique(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<Un
     let on_conflict = one_of(raw.on_conflict.as_deref(), "/unique/on_conflict", &known, errors);
     let for_ms = raw.window.as_ref().and_then(|text| duration(text, "/unique/for", errors));
     if for_ms == Some(0) {
-        push(errors, "/unique/for", "must be longer than 0; to hold the key until the job ends, omit it");
+        push(errors, "/unique/for", "must be longer than 0; to hold the key until the job finishes, omit it");
     }
     Some(Unique { key: key(raw.key.as_ref(), "/unique/key", errors)?, for_ms, on_conflict })
 }
@@ -361,7 +361,7 @@ fn debounce(job: &RawSpec<'_>, has_parents: bool, errors: &mut FieldErrors) -> O
         }
     }
     if raw.delay.is_none() {
-        push(errors, "/debounce/delay", "is missing; it says how long the job waits for a newer one, like 5s");
+        push(errors, "/debounce/delay", "is missing; specify how long the job waits for a newer one, such as 5s");
     }
 
     let key = key(raw.key.as_ref(), "/debounce/key", errors)?;
@@ -375,7 +375,7 @@ fn debounce(job: &RawSpec<'_>, has_parents: bool, errors: &mut FieldErrors) -> O
 
 fn key(text: Option<&Text<'_>>, pointer: &str, errors: &mut FieldErrors) -> Option<String> {
     let Some(text) = text else {
-        push(errors, pointer, &format!("is missing; it must have 1 to {KEY_CHARS_MAX} characters"));
+        push(errors, pointer, &format!("is missing; it must be 1 to {KEY_CHARS_MAX} characters long"));
         return None;
     };
     if let Err(why) = check_key(&text.0) {
@@ -426,7 +426,7 @@ fn url_error(url: &str) -> Option<String> {
         return Some(format!("is longer than {URL_CHARS_MAX} characters"));
     }
     if relais_protocol::redaction::has_hidden_password(url) {
-        return Some("has a redacted password from an API response; replace it with the real one".to_owned());
+        return Some("contains a redacted password from an API response; replace it with the real one".to_owned());
     }
     match parse_url(url) {
         Err(error) => Some(format!("is not a valid URL: {error}")),
@@ -437,7 +437,7 @@ fn url_error(url: &str) -> Option<String> {
 
 fn secret_error(secret: &str) -> Option<String> {
     if secret.is_empty() || secret.chars().count() > SECRET_CHARS_MAX {
-        return Some(format!("must have 1 to {SECRET_CHARS_MAX} characters; to send unsigned messages, omit it"));
+        return Some(format!("must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit it"));
     }
     if secret == relais_protocol::redaction::HIDDEN {
         return Some("is a redacted value from an API response; replace it with the real value".to_owned());

@@ -114,24 +114,24 @@ impl Search<'_> {
                 (format!("{{{{ {inner:.60} }}}}"), format!("write `${{{{ {expression:.60} }}}}`{place}"))
             }
             (Placeholder::Template(inner), Origin::Definition) => {
-                (format!("{{{{ {inner:.60} }}}}"), format!("only workflows have expressions; for the date, use {date}"))
+                (format!("{{{{ {inner:.60} }}}}"), format!("only workflows support expressions; for the date, use {date}"))
             }
             (Placeholder::Expression, _) => {
-                ("${{ … }}".to_owned(), format!("only workflows have expressions; for the date, use {date}"))
+                ("${{ … }}".to_owned(), format!("only workflows support expressions; for the date, use {date}"))
             }
             (Placeholder::Variable("RELAIS_DATE"), _) => ("$RELAIS_DATE".to_owned(), format!("use {date}")),
             (Placeholder::Variable(name), _) => (
                 format!("${name:.60}"),
-                "only a shell expands variables, so write its value or use it in a script".to_owned(),
+                "only a shell expands variables, so write out the value or use the variable in a script".to_owned(),
             ),
             (Placeholder::OfCopy(name), _) => (
                 (*name).to_owned(),
-                format!("only the paths of a copy have this placeholder; for the date, use {date}"),
+                format!("this placeholder only works in a copy's paths; for the date, use {date}"),
             ),
         };
 
         let way_out = match self.origin {
-            Origin::Step if !is_code => format!(". If you mean this text, write `${{{{ '{text}' }}}}`"),
+            Origin::Step if !is_code => format!(". For the literal text, write `${{{{ '{text}' }}}}`"),
             Origin::Step | Origin::Definition => String::new(),
         };
         format!("`{text}` won't be expanded; {advice}{way_out}")

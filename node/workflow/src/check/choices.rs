@@ -19,10 +19,10 @@ const CHECKED_BYTES_MAX: usize = 8 << 20;
 /// What a small job counts as, for the time of its check.
 const JOB_BYTES_MIN: usize = 1 << 10;
 
-const FREE_HOST: &str = "only `vars` and parameters with `choices` can choose the host; another expression may \
-                                    stand behind the `/` or `?` that ends the host";
-const FREE_VALUE: &str = "can't have an expression with a free value, which must not choose what runs, where, or \
-                                     with which rights; use `vars`, or a parameter with `choices`";
+const FREE_HOST: &str = "the host can only come from `vars` or a parameter with `choices`; other expressions must come \
+    after the `/` or `?` that follows the host";
+const FREE_VALUE: &str = "can't use an unrestricted value, because this field controls what runs, where, or with which \
+    permissions; use `vars` or a parameter with `choices`";
 
 /// Returns the parameters of an expression, if it reads nothing but variables and parameters with listed values.
 fn listed_params(expression: &Expr, step: &Step) -> Option<Vec<String>> {
@@ -108,7 +108,8 @@ impl<'a> Variants<'a> {
         let Some(pointer) = self.first_pointer() else { return Ok(()) };
         *checked_bytes += self.count().min(COMBINATIONS_MAX) * self.job.text().len().max(JOB_BYTES_MIN);
         if self.count() > COMBINATIONS_MAX || *checked_bytes > CHECKED_BYTES_MAX {
-            let why = "the `choices` have too many combinations to check them all; let one parameter choose from a map in `vars`";
+            let why = "the `choices` have too many combinations to validate; use a single parameter to select from a \
+                map in `vars`";
             return Err(SpecError::field(Cause::Invalid, pointer, why));
         }
         (0..self.count()).try_for_each(|number| self.job(number).map(drop))

@@ -7,10 +7,10 @@ use crate::expression::template::{self, OPEN, Place, paths_in};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 
-const FREE_TABLE: &str = "can't have an expression with a free value, which could choose any table; add a list like \
-                          `allowed_names: [sales.*]` to the step, or use `vars` or a parameter with `choices`";
-const VALUE_IN_SQL: &str = "a value here would become SQL; write `:name` in the query, and put the expression into \
-                            `params`";
+const FREE_TABLE: &str = "can't use an unrestricted value, because it could select any table; add a list like \
+    `allowed_names: [sales.*]` to the step, or use `vars` or a parameter with `choices`";
+const VALUE_IN_SQL: &str = "a value inserted here would run as SQL; write `:name` in the query and put the expression \
+    in `params`";
 /// A value follows these, and no name.
 const BEFORE_VALUES: [&str; 8] = ["=", "<", ">", " like", " limit", " top", " between", " in ("];
 
@@ -26,7 +26,7 @@ pub(super) fn check(workflow: &Workflow, step: &Step, pointer: &str, errors: &mu
         let why = match place {
             Place::Sql if stands_for_value(&text) => VALUE_IN_SQL.to_owned(),
             _ if patterns.is_some() || is_listed(workflow, step, part) => return,
-            Place::Sql => format!("{VALUE_IN_SQL}. If it is a table or a column, add `{FIELD}: [sales.*]` to the step"),
+            Place::Sql => format!("{VALUE_IN_SQL}. If the value is a table or column name, add `{FIELD}: [sales.*]` to the step"),
             _ => FREE_TABLE.to_owned(),
         };
         let in_job = path.iter().fold(String::new(), |parent, name| member_pointer(&parent, name));
@@ -38,7 +38,7 @@ pub(super) fn check(workflow: &Workflow, step: &Step, pointer: &str, errors: &mu
     if !are_texts || patterns.text().contains(OPEN) {
         push(errors, &member_pointer(pointer, FIELD), "must be a list of names or patterns, like [sales.*, stage_*]");
     } else if !chooses_names {
-        push(errors, &member_pointer(pointer, FIELD), "only limits the expressions in `table` and `query`; remove it");
+        push(errors, &member_pointer(pointer, FIELD), "only applies to expressions in `table` and `query`; remove it");
     }
 }
 

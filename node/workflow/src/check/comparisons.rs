@@ -90,16 +90,16 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
             (!writes_result).then(|| {
                 let states = STATES.join(", ");
                 format!(
-                    "`result` is only what a step writes to $RELAIS_RESULT_FILE; `steps.{}.state` is one of {states}",
+                    "`result` only contains what a step writes to $RELAIS_RESULT_FILE; `steps.{}.state` is one of {states}",
                     of.step
                 )
             })
         }
         Expr::Call(function, _) if function.name == "lower" && text != text.to_lowercase() => {
-            Some("the other side is in lower case".to_owned())
+            Some("the other side is always lowercase".to_owned())
         }
         Expr::Call(function, _) if function.name == "upper" && text != text.to_uppercase() => {
-            Some("the other side is in upper case".to_owned())
+            Some("the other side is always uppercase".to_owned())
         }
         _ if subject.path()? == ["run", "date"] && text.parse::<jiff::civil::Date>().is_err() => {
             Some("`run.date` is a date like 2026-12-31".to_owned())

@@ -14,8 +14,8 @@ pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) 
     check_name(load, errors);
     check_commit(load, errors);
     if copy.write == Write::Replace && erases_staged_rows(load) {
-        let why = "would delete the rows that another item or step has just staged; remove it, and empty the table in a step \
-                   before them";
+        let why = "would delete the rows that another item or step has just staged; remove it, and empty the table in \
+            an earlier step";
         push(errors, &step.pointer("/payload/to/replace"), why);
     }
 }
@@ -52,9 +52,10 @@ fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
     let reads = |roots: &[&str]| paths_in(&name.into()).iter().any(|path| roots.contains(&path[0].as_str()));
 
     let why = if reads(&["run", "steps", "index"]) {
-        "could differ from run to run, and each new name takes everything again; use only `params`, `vars` and `item`"
+        "could differ from run to run, and each new name would copy everything again; use only `params`, `vars` and `item`"
     } else if step.has_list() && !reads(&["item"]) {
-        "is the same for all items, so each would skip what another has read; add `${{ item }}` or a field of it"
+        "is the same for all items, so each item would skip data that another has read; include `${{ item }}` or one \
+         of its fields"
     } else {
         return;
     };
@@ -70,7 +71,7 @@ fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldE
                 format!("`{name}` must come after this step; add `{}` to its `needs`", step.name)
             }
             Ok(merge) if merge.handles_failure => {
-                format!("`{name}` only runs after a failure; name the step that merges")
+                format!("`{name}` only runs after a failure; specify the step that merges the data")
             }
             Ok(_) => return,
         },
@@ -119,10 +120,10 @@ impl Incremental<'_> {
         let cleaner = workflow.steps.iter().filter(runs_after_failure).find(|other| other.visibly_empties(copy));
 
         let cause = match cleaner {
-            Some(other) if copy.is_load() => format!("`{}` empties its table in each run", other.name),
+            Some(other) if copy.is_load() => format!("`{}` empties its table on every run", other.name),
             _ if self.later().next().is_none() => return None,
             _ if copy.write == Write::Replace => "each run replaces the rows in its table".to_owned(),
-            _ if copy.target.is_artifact => "its files reach only the steps of the same run".to_owned(),
+            _ if copy.target.is_artifact => "its files are only available to steps in the same run".to_owned(),
             _ => return None,
         };
         Some(format!("{cause}, so the data may not survive if a later step fails; {}", self.advice()))
@@ -130,8 +131,8 @@ impl Incremental<'_> {
 
     fn stuck_cursor(&self) -> Option<String> {
         if self.later().next().is_none() {
-            let why = "no step comes after this copy, and its cursor does not wait for a workflow that calls or follows this \
-                       one; put the steps that use the data here";
+            let why = "no step follows this copy, and its cursor doesn't wait for calling or downstream workflows; \
+                move the steps that use the data into this workflow";
             return Some(why.to_owned());
         }
 
@@ -139,7 +140,8 @@ impl Incremental<'_> {
         let optional = consumers.iter().find(|step| step.has_condition() || step.tolerates_failure())?;
         (self.cursor.commit == CommitPoint::Run && consumers.len() > 1).then(|| {
             format!(
-                "whenever `{}` is skipped or fails, the cursor stays and the other steps get the same data again; {}",
+                "whenever `{}` is skipped or fails, the cursor doesn't advance and the other steps receive the same \
+                 data again; {}",
                 optional.name,
                 self.advice()
             )
@@ -154,8 +156,8 @@ impl Incremental<'_> {
         let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
         let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
         Some(format!(
-            "`{}` replaces the rows of `{refilled}` in each run, so they are lost if `{}` still needs them and fails; in that \
-             case, name the last step that merges in `commit`",
+            "`{}` replaces the rows in `{refilled}` on every run, so they are lost if `{}` still needs them and fails; \
+             in that case, set `commit` to the last step that merges the data",
             steps[merge].name, steps[later].name
         ))
     }
@@ -168,7 +170,7 @@ impl Incremental<'_> {
     }
 
     fn cause_of_repeat(&self) -> &'static str {
-        if self.cursor.has_lookback { "`lookback` reads rows again" } else { "the rows of a failed run come again" }
+        if self.cursor.has_lookback { "`lookback` re-reads rows" } else { "rows from a failed run are read again" }
     }
 
     /// Returns whether rows can come again after a step has succeeded. They can't once the cursor has moved.
@@ -196,7 +198,7 @@ impl Incremental<'_> {
         let is_emptied = stage.workflow.steps.iter().zip(&stage.step.before).any(may_empty);
         (stage.copy.write == Write::Append && !is_emptied && self.may_repeat(stage.at)).then(|| {
             format!(
-                "{}, and `{}` would load them twice; give it `upsert`, or empty its table in a step before it",
+                "{}, and `{}` would load them twice; add `upsert` to that step, or empty its table in an earlier step",
                 self.cause_of_repeat(),
                 stage.step.name
             )
@@ -211,7 +213,7 @@ impl Incremental<'_> {
             has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
 
         (self.cursor.has_lookback || is_dated && self.load.copy.reads_rows).then(|| {
-            format!("{}, so two files have them; their readers must drop the duplicates", self.cause_of_repeat())
+            format!("{}, so they end up in two files; whatever reads those files must deduplicate them", self.cause_of_repeat())
         })
     }
 
@@ -225,8 +227,8 @@ impl Incremental<'_> {
         let is_folder = source.path.ends_with('/') || !source.path.contains('.');
         let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;
         Some(format!(
-            "`{name}` also moves away the files that this step has left or that arrive after it; move the files first, and \
-             read them from their new folder"
+            "`{name}` also moves files that this step skipped or that arrive after it runs; move the files first, then \
+             read them from their new location"
         ))
     }
 
@@ -242,9 +244,9 @@ impl Incremental<'_> {
         let value = workflow.values_behind(step, &chosen_by).into_iter().find(|path| !is_told_apart(path))?.join(".");
 
         let advice = match copy.cursor_name() {
-            Some(_) => format!("put `${{{{ {value} }}}}` into its name"),
+            Some(_) => format!("include `${{{{ {value} }}}}` in the cursor's name"),
             None => format!("add `{}`", workflow.cursor_line(step, copy, "")),
         };
-        Some(format!("all values of `{value}` share one cursor, so each skips what another has read; {advice}"))
+        Some(format!("all values of `{value}` share one cursor, so a run with one value skips data read for another; {advice}"))
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn check_value(value: &Json, path: &[&str], names: Names<'_>, places:
     template::walk(value, path, &mut |path, part| {
         let room = ERRORS_MAX.saturating_sub(errors.len());
         for (name, _) in part.members().filter(|(name, _)| name.contains(OPEN)).take(room) {
-            push(&mut errors, &member_pointer(&pointer(path), &name), "a key can't have an expression");
+            push(&mut errors, &member_pointer(&pointer(path), &name), "a key can't contain an expression");
         }
         if room > 0
             && let Some(string) = part.as_str()
@@ -121,8 +121,8 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
     let (found, rest) = match path {
         [name @ ("item" | "index"), ..] if !names.roots.contains(name) => {
             return Err(format!(
-                "`{name}` only exists in a step with `for_each`, and not in its `if`, which applies to all items. To leave \
-                 items out, have an earlier step return the list that you want"
+                "`{name}` is only available in a step with `for_each`, and not in its `if`, which applies to the whole \
+                 step. To filter items, have an earlier step return the list that you want"
             ));
         }
         // The variables were checked when their values were put in.
@@ -141,24 +141,24 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
             (Some(param.ok_or_else(|| unknown("parameter", name, known()))?.json_type()), rest)
         }
         ["headers", name, ..] if Hook::PRIVATE_HEADERS.iter().any(|private| private.eq_ignore_ascii_case(name)) => {
-            return Err(format!("the header `{name}` has credentials, so a workflow can't read it"));
+            return Err(format!("the header `{name}` contains credentials, so a workflow can't read it"));
         }
         ["headers", _, rest @ ..] => (Some(Type::String), rest),
         ["run"] | ["run", "previous_time" | "last_success_time"] => (None, &[][..]),
         ["run", name, rest @ ..] if OF_RUN.contains(name) => (Some(Type::String), rest),
-        ["run", name, ..] => return Err(unknown("field of `run`", name, OF_RUN)),
+        ["run", name, ..] => return Err(unknown("`run` field", name, OF_RUN)),
         ["steps", name, field, rest @ ..] => {
             let has_items = (names.step)(name)?;
             match (*field, has_items) {
                 ("state" | "error", _) => (Some(Type::String), rest),
                 ("result", false) => (None, rest),
                 ("results", true) => (Some(Type::List), rest),
-                ("result", true) => return Err(format!("the step `{name}` has items; use `steps.{name}.results`")),
-                ("results", false) => return Err(format!("the step `{name}` has no items; use `steps.{name}.result`")),
-                _ => return Err(unknown("field of a step", field, ["state", "result", "results", "error"])),
+                ("result", true) => return Err(format!("step `{name}` runs once per item; use `steps.{name}.results`")),
+                ("results", false) => return Err(format!("step `{name}` doesn't run per item; use `steps.{name}.result`")),
+                _ => return Err(unknown("step field", field, ["state", "result", "results", "error"])),
             }
         }
-        ["steps", ..] => return Err("name the step and its field, like `steps.load.result`".to_owned()),
+        ["steps", ..] => return Err("specify a step and a field, such as `steps.load.result`".to_owned()),
         _ => (None, &[][..]),
     };
     match (found, rest) {

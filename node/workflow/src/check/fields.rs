@@ -10,13 +10,13 @@ pub(super) const ERRORS_MAX: usize = 200;
 /// Checks the name of a parameter.
 pub(super) fn check_name(name: &str, pointer: &str, errors: &mut FieldErrors) {
     if !is_name(name, "_") {
-        push(errors, pointer, "a name has 1 to 64 characters of a-z 0-9 _ and starts with a letter");
+        push(errors, pointer, "a name must start with a letter and contain 1 to 64 characters from a-z 0-9 _");
     }
 }
 
 pub(super) fn check_step_name(name: &str, pointer: &str, errors: &mut FieldErrors) {
     if !is_name(name, "_-") {
-        push(errors, pointer, "a name has 1 to 64 characters of a-z 0-9 _ - and starts with a letter");
+        push(errors, pointer, "a name must start with a letter and contain 1 to 64 characters from a-z 0-9 _ -");
     }
 }
 

@@ -23,7 +23,7 @@ fn check_name(name: &Json, pointer: &str, errors: &mut FieldErrors) {
     match name.as_str() {
         None => push(errors, pointer, "must be the name of a workflow"),
         Some(name) if name.contains(OPEN) => {
-            push(errors, pointer, "an expression can't choose the workflow; write a step with `if` for each one");
+            push(errors, pointer, "the workflow name can't be an expression; add a step with `if` for each workflow");
         }
         Some(name) => {
             if let Err(why) = ScheduleName::parse_as(DefinitionKind::Workflow, &name) {
@@ -62,22 +62,22 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
 
     let names = After::names_in(given);
     if !names.is_list() || !(1..=FOLLOWED_MAX).contains(&names.count()) {
-        let why = format!("must name 1 to {FOLLOWED_MAX} workflows, like {{workflows: [sales, stock]}}");
+        let why = format!("must list 1 to {FOLLOWED_MAX} workflows, like {{workflows: [sales, stock]}}");
         return push(errors, POINTER, &why);
     }
     names.items().for_each(|item| check_followed(&item, POINTER, errors));
     let followed = &workflow.after.workflows;
     if !followed.is_empty() && followed.iter().all(Followed::is_shifted) {
-        push(errors, POINTER, "needs a workflow without `shift`, from which the follower gets its time");
+        push(errors, POINTER, "requires at least one workflow without `shift`, which determines this workflow's scheduled time");
     }
     // The end of one run starts a follower only once, but would then be needed for two of its times.
     if followed.iter().any(|one| followed.iter().any(|other| one.name == other.name && one.shift != other.shift)) {
-        push(errors, POINTER, "names a workflow with two shifts; use a `wait` step for one of them");
+        push(errors, POINTER, "lists the same workflow with two different shifts; use a `wait` step for one of them");
     }
 
     let values = &workflow.after.params;
     if !(values.is_null() || values.is_map()) || values.text().contains(OPEN) {
-        push(errors, "/on/after/params", "must be a map of plain values; a `wait` step gets the result of another run");
+        push(errors, "/on/after/params", "must be a map of literal values; to read another run's result, use a `wait` step");
     } else if let Err(wrong) = params::resolve(&workflow.params, values) {
         errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under(POINTER));
     }
@@ -92,7 +92,7 @@ fn check_followed(item: &Json, pointer: &str, errors: &mut FieldErrors) {
     check_fields(item, pointer, &["workflow", "shift", "params"], errors);
     check_times(item, pointer, errors);
     if item.text().contains(OPEN) {
-        push(errors, pointer, "must have plain values; a `wait` step can have expressions");
+        push(errors, pointer, "must contain only literal values; to use expressions, add a `wait` step");
     } else if let Err(why) = same_work::check_choice(&item.get("params")) {
         push(errors, pointer, &why);
     }
@@ -120,7 +120,8 @@ pub(super) fn check_step(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         Wait::Time if work.given("duration").is_some() == work.given("until").is_some() => {
             push(errors, &at_work, "must have exactly one of workflow, file, duration, until");
         }
-        Wait::Time if step.has_list() => push(errors, &format!("{pointer}/for_each"), "is not for a wait for a time"),
+        Wait::Time if step.has_list() => push(errors, &format!("{pointer}/for_each"), "can't be used when waiting for \
+            a time or duration"),
         Wait::Time => {}
     }
     let params = work.get("params");

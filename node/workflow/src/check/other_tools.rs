@@ -8,25 +8,25 @@ use relais_spec::Warning;
 const WORDS: [(&str, &str, &str); 26] = [
     ("name id dagid", "steps", "write `workflow: NAME`"),
     ("schedule scheduleinterval cron trigger triggers", "steps", "write `on: {schedule: \"0 2 * * *\"}`"),
-    ("timezone catchup", "steps", "put `time_zone` and `missed` into `on.schedule`"),
+    ("timezone catchup", "steps", "put `time_zone` and `missed` in `on.schedule`"),
     ("tasks jobs activities templates", "steps", "write `steps`, a map from names to steps"),
     ("inputs parameters arguments", "steps", "write `params`"),
     ("variables", "steps", "write `vars`"),
     ("maxactiveruns concurrency", "steps", "write `overlap: queue` or `overlap: forbid`"),
     ("retries retry", "steps", "write `defaults: {retry: 3}`"),
-    ("defaultargs env environment queue image shell files", "steps", "put the fields for all steps into `defaults`"),
+    ("defaultargs env environment queue image shell files", "steps", "put fields shared by all steps in `defaults`"),
     ("email mailon notify notifications onfailure onfailurecallback", "alert", "write `alert: {to: [CHANNEL]}`"),
     ("cron", "schedule", "write `schedule: \"0 2 * * *\"`"),
-    ("workflowdispatch manual", "schedule", "remove it, since `relais run` starts any workflow"),
+    ("workflowdispatch manual", "schedule", "remove it, since `relais run` can start any workflow"),
     ("workflowrun", "schedule", "write `after: NAME`"),
     ("depends dependson dependencies after upstream", "needs", "write `needs: [STEP]`"),
-    ("triggerrule runif", "needs", "write `needs: {STEP: failed}`, or `finished` for any end"),
+    ("triggerrule runif", "needs", "write `needs: {STEP: failed}`, or `finished` for any outcome"),
     ("retries maxretries retrypolicy retrystrategy", "retry", "write `retry: 3`"),
     ("retrydelay", "retry", "write `retry: {max_attempts: 3, initial_interval: 5m}`"),
     ("script bashcommand bash cmd commands", "run", "write `run`"),
     ("when condition precondition preconditions", "if", "write `if`"),
     ("matrix strategy withitems withparam loop expand", "for_each", "write `for_each`"),
-    ("artifacts outputs", "keep", "write `keep` for files; a value goes into the file in RELAIS_RESULT_FILE"),
+    ("artifacts outputs", "keep", "write `keep` for files; to return a value, write it to $RELAIS_RESULT_FILE"),
     ("continueonerror continueon softfail ignoreerrors", "allow_failure", "write `allow_failure: true`"),
     ("timeoutminutes timeoutsec executiontimeout dagruntimeout", "timeout", "write `timeout: 30m`"),
     ("workingdirectory workingdir workdir dir", "cwd", "write `cwd`"),
@@ -61,7 +61,7 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
     let text = step.own.text().replace(' ', "").replace("${{", "");
     PLACEHOLDERS.iter().find_map(|(theirs, ours)| {
         let found = theirs.split(' ').find(|one| text.contains(one))?;
-        let detail = format!("has `{found}`, which is a placeholder of another tool and gets no value; write {ours}");
+        let detail = format!("contains `{found}`, a placeholder from another tool that Relais doesn't expand; write {ours}");
         Some(Warning::new(&format!("/steps/{}", step.name), detail))
     })
 }

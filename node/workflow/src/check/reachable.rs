@@ -52,7 +52,7 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
         } else if search.is_needless_or(at) {
             warnings.push(Warning::new(
                 &pointer("if"),
-                "this condition always holds; did you mean `and` in place of `or`?",
+                "this condition is always true; did you mean `and` instead of `or`?",
             ));
         }
     }
@@ -103,15 +103,15 @@ impl Search<'_> {
         let name = |other: usize| self.workflow.steps[other].name.as_str();
         if let Some(other) = self.ends.iter().position(|ends| *ends == 0) {
             let why = format!(
-                "all its needs must hold, but together they ask that `{}` has failed and has not; remove one, or use `finished`",
+                "its `needs` require `{}` both to fail and not to fail; remove one of them, or use `finished`",
                 name(other)
             );
             return Some(("needs", why));
         }
 
         if self.condition(at).is_some_and(|own| !self.can_all_be(true, &[own])) {
-            let why = "its `if` is false for all values of the parameters, and for all states that its `needs` allow; correct \
-                       the one or the other";
+            let why = "its `if` is false for every parameter value and every state that its `needs` allow; fix the \
+                `if` or the `needs`";
             return Some(("if", why.to_owned()));
         }
 
@@ -122,7 +122,7 @@ impl Search<'_> {
             return None;
         }
         let names = names.join("`, `");
-        Some(("needs", format!("the conditions of `{names}` never hold together; to join branches, use `not_failed`")))
+        Some(("needs", format!("the conditions of `{names}` can't all be true at once; to join branches, use `not_failed`")))
     }
 
     /// Finds `a != 1 or a != 2`. Other conditions that always hold may just list all choices.

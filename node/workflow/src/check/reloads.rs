@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The words by which a script or a command shows that it moves or copies a file.
 const MOVES: [&str; 5] = ["mv", "cp", "move", "moveto", "rename"];
-const LEAVE_OUT_OLD_FILES: &str = "to leave out the files that were loaded, set `modified.since` to the present time";
+const LEAVE_OUT_OLD_FILES: &str = "to skip files that were already loaded, set `modified.since` to the current time";
 
 /// Returns the root of the connection with a name, as a text that ends with `/`. The root of a local folder is its path.
 type Roots<'a> = &'a dyn Fn(&str) -> String;
@@ -47,13 +47,14 @@ impl<'a> WatchedFolder<'a> {
         let file = self.sample_file();
         let warning = |step: &Step| match step.kind {
             StepKind::Copy if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
-                let detail = "this is in the watched folder, so the file starts another run there; choose another folder, or \
-                              leave it out of `on.files` by `exclude` or `recursive: false`";
+                let detail = "this is inside the watched folder, so the copied file will trigger another run; choose \
+                    another folder, or add `exclude` or `recursive: false` to `on.files`";
                 Some(Warning::new(&step.pointer("/payload/to"), detail))
             }
             kind if kind.runs_program() && !workflow.has_chosen_folders && self.may_move_file(step) => {
-                let detail = "if this step puts the file into a folder below the watched one, the file starts another run; \
-                              add `recursive: false` or `exclude` to `on.files`, or `recursive: true` if it does not";
+                let detail = "if this step puts the file in a subfolder of the watched folder, it will trigger another \
+                    run; add `recursive: false` or `exclude` to `on.files`, or set `recursive: true` to silence this \
+                    warning";
                 Some(Warning::new(&step.pointer("/payload/command"), detail))
             }
             _ => None,
@@ -73,17 +74,17 @@ impl<'a> WatchedFolder<'a> {
         let is_taken_now = |folder: String| !self.scan.filter.excludes_folder(folder.trim_matches('/'));
 
         let (field, cause) = if self.root != before.root {
-            ("/connection", "with this connection, the files that are there may count as new")
+            ("/connection", "with this connection, existing files may count as new")
         } else if self.place != before.place && before.place.starts_with(&self.place) {
-            ("/path", "this folder has more files than the one before, also those that were moved there")
+            ("/path", "this folder covers more files than the previous one, including any that were moved there")
         } else if self.place == before.place && folders_left_out.any(is_taken_now) {
-            ("", "files that were left out count from now on, also those that were moved away after their run")
+            ("", "previously excluded files are now included, even those that were moved after being processed")
         } else {
             return None;
         };
         Some(Warning::new(
             &format!("/on/files{field}"),
-            format!("{cause}, and each starts a run; {LEAVE_OUT_OLD_FILES}"),
+            format!("{cause}, and each one will trigger a run; {LEAVE_OUT_OLD_FILES}"),
         ))
     }
 
@@ -93,7 +94,7 @@ impl<'a> WatchedFolder<'a> {
         let has_same_files = self.place == other.place && self.fields.get("include") == other.fields.get("include");
         (has_same_files && self.scan.since <= other.scan.since).then(|| {
             let name = &other.watch.workflow;
-            let cause = format!("the files that the workflow `{name}` has taken start runs of this new one, too");
+            let cause = format!("files that workflow `{name}` already processed will also trigger runs of this new workflow");
             Warning::new("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
         })
     }

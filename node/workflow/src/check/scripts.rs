@@ -32,7 +32,7 @@ pub(super) fn check_name_of_shell(fields: &Json, pointer: &str, errors: &mut Fie
     let Some(shell) = fields.given("shell") else { return };
     let name = shell.as_str().unwrap_or(shell.text().into());
     if !SHELLS.contains(&&*name) {
-        let why = format!("{} (for another program, begin the script with `#!`)", unknown("shell", &name, SHELLS));
+        let why = format!("{} (to use another interpreter, start the script with `#!`)", unknown("shell", &name, SHELLS));
         push(errors, &format!("{pointer}/shell"), &why);
     }
 }
@@ -42,9 +42,9 @@ pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         return;
     }
     let why = match step.script() {
-        None => "is only for a step with `run`; remove it".to_owned(),
+        None => "is only valid in a step with `run`; remove it".to_owned(),
         Some(script) if script.has_first_line() && !script.follows_shell() => {
-            format!("the first line of the script asks for `{:.80}`; remove that line, or `shell`", script.program())
+            format!("the script's `#!` line already specifies `{:.80}`; remove either that line or `shell`", script.program())
         }
         Some(_) => return check_name_of_shell(&step.own, pointer, errors),
     };
@@ -56,15 +56,15 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
     let code = code_of(&script.text);
     let is_plain_sh = ["sh", "dash", "ash"].contains(&script.program());
     let advice = match (script.has_first_line(), is_plain_sh) {
-        (false, _) => "add `shell: bash`, or `shell: sh` if you mean it",
-        (true, true) => "replace its first line by `shell: bash`, or by `shell: sh` if you mean it",
-        (true, false) => "add `set -o pipefail` to the script, or `set +o pipefail` if you mean it",
+        (false, _) => "add `shell: bash`, or `shell: sh` to silence this warning",
+        (true, true) => "replace the `#!` line with `shell: bash`, or with `shell: sh` to silence this warning",
+        (true, false) => "add `set -o pipefail` to the script, or `set +o pipefail` to silence this warning",
     };
     let mentions_pipefail = code.contains("pipefail")
         || script.has_first_line() && script.text.trim_start().lines().take(1).any(|line| line.contains("pipefail"));
 
     let trouble = if is_plain_sh && let Some(syntax) = bash_syntax(&code) {
-        format!("`{}` is bash's syntax, but this script runs in `sh`, which may misread it and go on", syntax.trim())
+        format!("`{}` is bash syntax, but this script runs in `sh`, which may misinterpret it without failing", syntax.trim())
     } else if has_pipe(&code) && !mentions_pipefail {
         "if a command before a pipe (`|`) fails, this step still succeeds".to_owned()
     } else {

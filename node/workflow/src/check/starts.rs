@@ -62,7 +62,7 @@ pub(super) fn check_overlap(workflow: &Workflow, given: &Json, errors: &mut Fiel
         return None;
     }
     if workflow.times.fields().given("overlap").is_some_and(|other| other != *given) {
-        push(errors, "/overlap", "differs from `on.schedule.overlap`, which means the same; remove one of them");
+        push(errors, "/overlap", "differs from `on.schedule.overlap`, which is the same setting; remove one of them");
     }
 
     let name = given.as_str().unwrap_or(given.text().into());
@@ -86,7 +86,7 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
         push(errors, AT_PARAMS, "must be a map");
     }
     for param in params.iter().filter(|param| param.default.is_none() && given.given(&param.name).is_none()) {
-        push(errors, AT_PARAMS, &format!("needs `{}`, which has no default", param.name));
+        push(errors, AT_PARAMS, &format!("must set `{}`, which has no default", param.name));
     }
 
     let names = Names { roots: &["body", "headers"], params, step: &|_| Err(String::new()) };
@@ -95,7 +95,7 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
     if let Some(condition) = fields.given("if") {
         errors.extend(check_value(&condition, &["on", "webhook", "if"], names, &|_| Ok(Place::Json)));
         if let Some(Err(why)) = known_type(&condition, names).map(|known| known.require(Type::Boolean)) {
-            push(errors, "/on/webhook/if", &format!("{why}; write the whole value as one `${{{{ … }}}}`"));
+            push(errors, "/on/webhook/if", &format!("{why}; write the whole value as a single `${{{{ … }}}}` expression"));
         }
     }
 
@@ -106,7 +106,8 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
 
 /// Warns of expressions in the parameters of a schedule or a watched folder. Variables are already put in.
 pub(super) fn warnings(on: &Json) -> Vec<Warning> {
-    const DETAIL: &str = "is passed as it is written, because an expression here can only read `vars`; move the expression into the step that needs its value";
+    const DETAIL: &str = "is passed as literal text, because expressions here can only read `vars`; move the \
+        expression into the step that needs its value";
 
     let mut warnings = Vec::new();
     for start in ["schedule", "files"] {

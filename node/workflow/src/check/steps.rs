@@ -50,7 +50,8 @@ pub(super) fn check_all<'a>(workflow: &'a Workflow, defaults: &Json, errors: &mu
             && let Some(other) = new_data_of(step).and_then(|data| incremental_copies.insert(data, &step.name))
         {
             let why = format!(
-                "takes the same new data as `{other}`, so only one of them would get it; give each a `cursor` with its own name"
+                "reads the same new data as `{other}`, so only one of them would receive it; give each step a `cursor` \
+                 with a different name"
             );
             push(&mut found, &step.pointer("/payload"), &why);
         }
@@ -166,13 +167,13 @@ fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 }
 
 fn check_fields_fit_kind(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let advice = if step.kind == StepKind::Child { "put it into the steps of that workflow" } else { "remove it" };
+    let advice = if step.kind == StepKind::Child { "set it on the sub-workflow's steps instead" } else { "remove it" };
 
     for field in fields_in(Context::Step).filter(|field| !field.fits(step.kind.job_kind())) {
         // A wait has no attempts, and takes this as its own limit.
         let is_limit_of_wait = field.name == "timeout" && step.wait().is_some();
         if step.own.given(field.name).is_some() && !is_limit_of_wait {
-            let why = format!("is not for a step with `{}`; {advice}", step.kind.name());
+            let why = format!("is not supported in a step with `{}`; {advice}", step.kind.name());
             push(errors, &member_pointer(pointer, field.name), &why);
         }
     }
@@ -187,17 +188,17 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let wait = step.work();
     check_fields(&wait, &format!("{pointer}/wait"), &names_within(StepKind::FileWait), errors);
     if !wait.get("file").is_map() {
-        push(errors, &format!("{pointer}/wait/file"), "must be like {connection: partner, path: outbox/done}");
+        push(errors, &format!("{pointer}/wait/file"), "must be a map like {connection: partner, path: outbox/done}");
     }
     if step.own.given("retry").is_some() {
         push(
             errors,
             &format!("{pointer}/retry"),
-            "is not for a wait, which looks again until its time-out; use `every`",
+            "is not supported in a `wait` step, which polls until it times out; use `every`",
         );
     }
     if step.own.given("timeout").is_some() && wait.given("timeout").is_some() {
-        push(errors, &format!("{pointer}/timeout"), "means the same as `wait.timeout`; remove one of them");
+        push(errors, &format!("{pointer}/timeout"), "is the same setting as `wait.timeout`; remove one of them");
     }
 }
 
@@ -206,7 +207,7 @@ fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &m
 
     if step.kind == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
         let why =
-            "no step before this one keeps files; add `keep` to the step that writes them, and put it into `needs`";
+            "no earlier step produces artifacts; add `keep` to the step that writes the files, and list that step in `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
     }
 }
@@ -217,7 +218,7 @@ fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
         push(errors, &format!("{pointer}/exclude_starter"), "must be true or false");
     }
     if !work.get("text").is_string() {
-        push(errors, &format!("{pointer}/text"), "must be the question that a person answers");
+        push(errors, &format!("{pointer}/text"), "must be the question to ask the approver");
     }
 
     let are_names = |by: Json| by.item(0).is_some() && by.items().all(|name| name.is_string());
@@ -230,7 +231,7 @@ fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
 fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer: &str, errors: &mut FieldErrors) {
     let earlier_step = |name: &str| match workflow.steps.iter().position(|other| other.name == name) {
         Some(other) if step.before[other] => Ok(workflow.steps[other].has_items),
-        Some(_) => Err(format!("the step `{name}` does not come before this one; add it to `needs`")),
+        Some(_) => Err(format!("this step doesn't depend on `{name}`; add it to `needs`")),
         None => Err(unknown("step", name, workflow.steps.iter().map(|other| other.name.as_str()))),
     };
     let names = Names { roots: &["params", "run", "steps"], params: &workflow.params, step: &earlier_step };
@@ -241,7 +242,8 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
         if found.is_empty()
             && let Some(Err(why)) = known_type(&value, names).map(|known| known.require(needed))
         {
-            push(&mut found, &format!("/{field}"), &format!("{why}; write the whole value as one `${{{{ … }}}}`"));
+            push(&mut found, &format!("/{field}"), &format!("{why}; write the whole value as a single `${{{{ … }}}}` \
+                expression"));
         }
         errors.extend(SpecError::Fields(Cause::Invalid, found).errors_under(pointer));
     }
@@ -258,7 +260,7 @@ fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     for (field, count, least) in [("parallel", step.parallel, 1), ("max_failures", step.max_failures, 0)] {
         let is_valid = step.has_list() && count.is_some_and(|count| (least..=MEMBERS_MAX).contains(&count));
         if step.own.given(field).is_some() && !is_valid {
-            let why = format!("must be an integer from {least} to {MEMBERS_MAX}, beside `for_each`");
+            let why = format!("must be an integer from {least} to {MEMBERS_MAX}, and requires `for_each`");
             push(errors, &format!("{pointer}/{field}"), &why);
         }
     }
@@ -275,13 +277,13 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
         }
     }
     if step.own.given("keep").is_some_and(|value| !value.is_list()) {
-        refuse("keep", "must be a list of files and folders");
+        refuse("keep", "must be a list of files and directories");
     }
     if !keep.is_empty() && !step.has_folder() && !step.delivers() {
-        refuse("keep", "is only for a step with `run` or `command`, and without `cwd`");
+        refuse("keep", "is only valid in a `run` or `command` step without `cwd`");
     }
     if step.has_list() && step.kind == StepKind::Approval {
-        refuse("for_each", "is not for an approval");
+        refuse("for_each", "is not supported in an approval step");
     }
     if step.has_list() && job.rest.given("array").is_some() {
         refuse("for_each", "can't be combined with `array`");
@@ -298,7 +300,7 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
 
 fn kept_path_error(path: &str) -> Option<&'static str> {
     if path.contains('$') {
-        return Some("can't have a variable or an expression; use a pattern like out/*.csv");
+        return Some("can't contain variables or expressions; use a pattern like out/*.csv");
     }
     path_error(path.trim_end_matches('/')).or_else(|| data::pattern_error(path))
 }
@@ -358,7 +360,8 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
         if let Some((other, _)) = step.needs.iter().find(may_fail) {
             let other = &steps[*other].name;
             let detail = format!(
-                "if `{other}` fails, this step is skipped and the run still succeeds; to go on, write `needs: {{{other}: ran}}`"
+                "if `{other}` fails, this step is skipped and the run still succeeds; to run it anyway, write `needs: \
+                 {{{other}: ran}}`"
             );
             warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));
         }
@@ -368,7 +371,7 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
             for (name, value) in payload.get(field).members() {
                 let is_private = PRIVATE_WORDS.iter().any(|word| name.to_uppercase().contains(word));
                 if value.is_string() && is_private && warnings.len() < FINDINGS_MAX {
-                    let detail = "everybody who may read the workflow sees this value; write `{secret: NAME}`";
+                    let detail = "anyone who can read the workflow can see this value; write `{secret: NAME}`";
                     let in_job = member_pointer(&format!("/payload/{field}"), &name);
                     warnings.push(Warning::new(&step.pointer(&in_job), detail));
                 }

@@ -82,7 +82,7 @@ impl Pass {
     fn string(&mut self, string: &str, path: &[&str]) -> Result<Option<Json>, String> {
         let in_step: &[&str] = match path {
             [VARS, ..] => {
-                return Err("a variable can't have an expression; write it where the variable is used".to_owned());
+                return Err("a variable can't contain an expression; write the expression where the variable is used".to_owned());
             }
             // Here, `${{` is plain text in a definition without variables.
             ["params" | "description", ..]
@@ -100,7 +100,7 @@ impl Pass {
             ["files", ..] | ["run"] => return Ok(None),
             ["sql" | "copy", .., "query"] if !self.filler.values_in(string).iter().all(is_plain_name) => {
                 return Err(
-                    "in SQL, a variable can only be a name, such as that of a schema; bind other values with `params`"
+                    "in SQL, a variable can only be an identifier, such as a schema name; bind other values with `params`"
                         .to_owned(),
                 );
             }
@@ -110,7 +110,7 @@ impl Pass {
         let Some(value) = self.filler.fill(string)? else { return Ok(None) };
         self.bytes += value.text().len();
         if self.bytes > FILLED_BYTES_MAX {
-            return Err("with its variables, the workflow has more than 2 MiB; move data into its files".to_owned());
+            return Err("the workflow exceeds 2 MiB after its variables are expanded; move data into separate files".to_owned());
         }
         let is_text = WORKFLOW.at(path).is_some_and(|wanted| becomes_text(&value, wanted));
         Ok(Some(if is_text { value.text().into() } else { value }))

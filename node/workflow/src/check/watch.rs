@@ -36,7 +36,7 @@ pub(super) fn check(
     let duration = |every: Json| parse_duration_ms(&every.as_str()?).ok().filter(|ms| *ms >= 1_000);
     let every_ms = given.given("every").map_or(Some(EVERY_MS), duration);
     if every_ms.is_none() {
-        push(errors, "/on/files/every", "must be a duration of 1s or more, such as 5m");
+        push(errors, "/on/files/every", "must be a duration of at least 1s, such as 5m");
     }
 
     let param = given.given("param").unwrap_or_else(|| "file".into()).as_str().unwrap_or_default().into_owned();
@@ -66,12 +66,12 @@ fn check_expectation(given: &Json, read: Option<&Expectation>, errors: &mut Fiel
     }
     check_fields(given, AT, &description::names_at(&["on", "files", "expect"]), errors);
     if given.given("within").is_some() && read.and_then(|read| read.within_ms).is_none_or(|ms| ms < 1_000) {
-        push(errors, &format!("{AT}/within"), "must be a duration of 1s or more, such as 2h");
+        push(errors, &format!("{AT}/within"), "must be a duration of at least 1s, such as 2h");
     }
 
     let calendar = only(given, &["time_zone", "skip_dates"]);
     let Some(cron) = given.given("by") else {
-        return calendar.members().for_each(|(field, _)| push(errors, &format!("{AT}/{field}"), "needs `by`"));
+        return calendar.members().for_each(|(field, _)| push(errors, &format!("{AT}/{field}"), "requires `by`"));
     };
 
     // The deadlines follow the rules for the times of a schedule.
@@ -137,11 +137,11 @@ pub(super) fn reads_param(value: &Json, name: &str) -> bool {
 fn check_params(param: &str, values: &Json, all: &[Param], errors: &mut FieldErrors) -> Json {
     let why = match all.iter().find(|known| known.name == param) {
         None if param == "file" => {
-            "needs a parameter for the path of the file; add `params: {file: {type: string}}`".to_owned()
+            "requires a parameter for the file's path; add `params: {file: {type: string}}`".to_owned()
         }
         None => unknown("parameter", param, all.iter().map(|known| known.name.as_str())),
         Some(known) if known.kind != "string" || known.choices.is_some() => {
-            format!("the parameter `{param}` gets the path of the file, so it must be a string without `choices`")
+            format!("parameter `{param}` receives the file's path, so it must be a string without `choices`")
         }
         Some(_) if !values.is_null() && !values.is_map() => "`params` must be a map".to_owned(),
         Some(_) => {

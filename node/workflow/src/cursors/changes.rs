@@ -73,7 +73,7 @@ fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
     let renamed = || left_behind().find(|before| new.position(&before.step.name).is_err());
     let before = left_behind().find(|before| before.step.name == load.step.name).or_else(renamed)?;
 
-    let anew = "so the next run takes again what earlier runs have taken";
+    let anew = "so the next run copies previously copied data again";
     let keep_step = format!("keep the step's name `{}` until it has run once", before.step.name);
     let column = |load: Load<'_>| load.copy.cursor.as_ref().map(|cursor| cursor.column.clone());
     let table =
@@ -81,17 +81,18 @@ fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
     let has_other_table = table(before).zip(table(load)).is_some_and(|(old, new)| old != new);
 
     match (before.copy.cursor_name(), load.copy.cursor_name()) {
-        (Some(name), _) => Some(format!("this leaves the cursor `{name}` behind, {anew}; to go on, keep that name")),
+        (Some(name), _) => Some(format!("this edit abandons cursor `{name}`, {anew}; to keep the current position, \
+            keep that name")),
         _ if has_other_table || column(before) != column(load) => Some(format!(
-            "with another table or column, its cursor begins anew, {anew}; to begin later, give a value in `since.after`"
+            "changing the table or column resets the cursor, {anew}; to start from a later point, set `since.after`"
         )),
         (None, None) => {
             let line = new.cursor_line(load.step, load.copy, "");
             let also = if before.step.name == load.step.name { String::new() } else { format!(", and {keep_step}") };
-            Some(format!("this edit starts its cursor anew, {anew}; to go on, add `{line}` before that run{also}"))
+            Some(format!("this edit resets the cursor, {anew}; to keep the current position, add `{line}` before that run{also}"))
         }
         (None, Some(_)) if before.step.name == load.step.name || has_same_ends(before, load) => None,
-        (None, Some(_)) => Some(format!("its cursor begins anew, {anew}; to go on, {keep_step}")),
+        (None, Some(_)) => Some(format!("this edit resets the cursor, {anew}; to keep the current position, {keep_step}")),
     }
 }
 
@@ -99,13 +100,13 @@ fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     let workflow = &other.name;
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
         None if has_same_ends(twin, load) => Some(format!(
-            "this takes again what the workflow `{workflow}` has taken; if that is only renamed, first add `{}` there and \
-             run it once, and then use the same line here",
+            "this step will copy data that workflow `{workflow}` has already copied; if you are renaming that \
+             workflow, first add `{}` to it and run it once, then use the same line here",
             other.cursor_line(twin.step, twin.copy, "")
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
-            "the workflow `{workflow}` has the cursor `{name}` for another source or target, so each would skip what the \
-             other has read; choose another name, unless this workflow replaces that one"
+            "workflow `{workflow}` uses cursor `{name}` for a different source or destination, so each would skip data \
+             that the other has read; choose another name, unless this workflow replaces that one"
         )),
         _ => None,
     })

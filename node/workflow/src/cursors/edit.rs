@@ -70,14 +70,14 @@ fn check_value(cursor: &Cursor, before: Option<&str>, value: &str, now: UnixMs) 
     let latest = if cursor.column.is_some() { now.plus(14 * 3_600_000) } else { now };
 
     let why = match time_of(value) {
-        _ if value.is_empty() || value.len() > VALUE_BYTES_MAX => "must have 1 to 200 bytes",
+        _ if value.is_empty() || value.len() > VALUE_BYTES_MAX => "must be 1 to 200 bytes long",
         Some(time) if time > latest => "is in the future, so new data would be missed",
         None if cursor.column.is_none() => {
-            "must be a time like 2026-12-31T23:00:00Z; the files before it count as taken"
+            "must be a time like 2026-12-31T23:00:00Z; older files are treated as already copied"
         }
         // Only SQLite can have other texts.
         None if !is_ordered(value) && before.is_none_or(is_ordered) => {
-            "must be a value of the column: a number, or a time like `2026-12-31 23:00:00`"
+            "must match the column's type: a number, or a time like `2026-12-31 23:00:00`"
         }
         _ => return Ok(()),
     };

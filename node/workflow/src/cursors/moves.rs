@@ -177,14 +177,14 @@ fn explain_pending(
         Some(missing) => {
             if load.named_merge().is_none() {
                 advice =
-                    format!(". If that step doesn't merge, {}", load.workflow.advise_named_merge(load.at, load.copy));
+                    format!(". If that step doesn't merge the data, {}", load.workflow.advise_named_merge(load.at, load.copy));
             }
             missing
         }
         None => "the cursor or its destination was changed after this step".to_owned(),
     };
     Ok(Some(format!(
-        "the cursor `{}` has not moved, because {why}; the next run reads this data again{advice}",
+        "cursor `{}` didn't advance, because {why}; the next run will read this data again{advice}",
         cursor.name
     )))
 }

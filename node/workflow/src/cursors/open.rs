@@ -79,7 +79,7 @@ pub fn open(
     let user = User::of(source, versions, job, spec)?;
     if user.run.is_none() && spec.commit() == Commit::Run {
         return Err(
-            "`commit: run` is only for a step of a workflow; start that workflow, or remove `commit`".to_owned()
+            "`commit: run` is only valid in a workflow step; start that workflow, or remove `commit`".to_owned()
         );
     }
 
@@ -140,7 +140,7 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
         // The database has the position, together with the rows.
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
-        return Err("its workflow was deleted with its cursor; apply it again to copy everything".to_owned());
+        return Err("its workflow was deleted, along with the cursor; apply the workflow again to copy everything".to_owned());
     }
     Ok(())
 }
@@ -191,8 +191,9 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
         }
         Past::Shared(label) => {
             opened.cursor.problem = Some(format!(
-                "this copy may have shared the cursor `{label}` with other values; check what its target has, and run \
-                 `relais cursors set {name} VALUE`, or `relais cursors reset {name}` to copy everything"
+                "this copy may have shared cursor `{label}` across different values; check what the destination \
+                 contains, and run `relais cursors set {name} VALUE`, or `relais cursors reset {name}` to copy \
+                 everything"
             ));
         }
         Past::At(earlier) => {
@@ -224,17 +225,17 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
     let has_moved = opened.position.as_ref().is_some_and(|at| at.set_by.is_none() && at.submitted_at.0 > 0);
     if has_moved && !before.eq_ignore_ascii_case(&now) {
         return Err(format!(
-            "the cursor `{name}` has gone by {before}, but this copy goes by {now}; say where it goes on with \
-             `relais cursors set {name} VALUE`, or copy everything after `relais cursors reset {name}`"
+            "cursor `{name}` tracks {before}, but this copy tracks {now}; set a new position with `relais cursors set \
+             {name} VALUE`, or run `relais cursors reset {name}` to copy everything"
         ));
     }
 
     if let Some((before, now)) = other_table(user, &opened.cursor).filter(|_| has_moved) {
         let position = opened.position.as_ref().and_then(Position::value).unwrap_or_else(|| "VALUE".to_owned());
         return Err(format!(
-            "the cursor `{name}` belongs to the table `{before}`, so this copy would skip data of `{now}`; choose another cursor \
-             name. If the table was only renamed, run `relais cursors set {name} '{position}'`, or load everything after \
-             `relais cursors reset {name}`"
+            "the cursor `{name}` belongs to the table `{before}`, so this copy would skip rows in `{now}`; choose \
+             another cursor name. If the table was only renamed, run `relais cursors set {name} '{position}'`, or \
+             `relais cursors reset {name}` to load everything"
         ));
     }
     Ok(())

@@ -24,7 +24,7 @@ pub(crate) fn check(patterns: Option<&[String]>, copy: Option<&CopyStep>, payloa
     let is_allowed = |name: &str| patterns.iter().any(|pattern| matches(pattern, name));
     let listed = Json::of(&patterns);
     match made.iter().find(|name| !is_allowed(name)) {
-        Some(name) => Err(format!("the name `{name:.200}` is not among the `{FIELD}` {listed:.500}; add it there")),
+        Some(name) => Err(format!("the name `{name:.200}` doesn't match `{FIELD}` {listed:.500}; add it to that list")),
         None => Ok(()),
     }
 }

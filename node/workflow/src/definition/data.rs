@@ -7,7 +7,7 @@ use relais_spec::json::Json;
 /// Returns what is wrong with a pattern in `keep`.
 pub(crate) fn pattern_error(path: &str) -> Option<&'static str> {
     (path.contains('*') && !KeepPattern::new(path).is_pattern())
-        .then_some("is not a pattern; write it like out/*.csv or **/*.csv")
+        .then_some("is not a valid pattern; use one like out/*.csv or **/*.csv")
 }
 
 /// Reads the field `keep_in`.
@@ -19,7 +19,7 @@ pub(crate) fn keep_in(written: &Json) -> Result<Option<KeepIn>, String> {
         return KeepIn::parse(&text).map(Some);
     }
     if written.members().any(|(name, value)| !["connection", "path"].contains(&&*name) || !value.is_string()) {
-        return Err("can have only `connection` and `path`, each a text".to_owned());
+        return Err("accepts only `connection` and `path`, both strings".to_owned());
     }
 
     let parts = ["connection", "path"].map(|name| written.get(name).as_str().unwrap_or_default().into_owned());

@@ -15,26 +15,27 @@ use std::sync::LazyLock;
 /// A workflow.
 pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
     let store = record(vec![
-        Field::new("connection", text(), "The connection of the store.").required(),
-        Field::new("path", text(), "The folder in it."),
+        Field::new("connection", text(), "The storage connection.").required(),
+        Field::new("path", text(), "The folder within the connection."),
     ]);
     let defaults = record(job_fields(Context::Defaults).chain([shell()]).collect());
 
     record(vec![
-        Field::new("workflow", name(), "Its name."),
-        Field::new("description", text(), "What it is for."),
-        Field::new("vars", plain("object"), "The values of `vars.NAME`. `relais apply` adds those of relais.yaml."),
-        Field::new("params", by_name(like::<schema::ParamSpec>(), "_"), "The values that each run can choose."),
-        Field::new("on", starts(), "The triggers, which start it without a person."),
+        Field::new("workflow", name(), "The workflow's name."),
+        Field::new("description", text(), "What the workflow is for."),
+        Field::new("vars", plain("object"), "Variables, available as `vars.NAME`. `relais apply` adds the variables \
+            from relais.yaml."),
+        Field::new("params", by_name(like::<schema::ParamSpec>(), "_"), "The parameters that can be set for each run."),
+        Field::new("on", starts(), "The triggers that start the workflow automatically."),
         documents::overlap(),
         job::alert(),
-        Field::new("timeout", duration(), "A run is stopped after this time."),
+        Field::new("timeout", duration(), "The time limit for each run."),
         Field::new("result", json(), "The value that a run returns to other workflows."),
-        Field::new("keep_in", either(vec![text(), store]), "The store for large artifacts."),
-        Field::new("defaults", defaults, "Fields for all steps that can have them."),
+        Field::new("keep_in", either(vec![text(), store]), "Where to store large artifacts."),
+        Field::new("defaults", defaults, "Default values for every step that supports the field."),
         Field::new("steps", by_name(step(), "_-"), "The steps, by name.").required(),
     ])
-    .named("WorkflowSpec", "A workflow: see the manual.")
+    .named("WorkflowSpec", "A workflow definition. See the documentation for details.")
     .with("example", serde_json::json!({"steps": {"hello": {"run": "echo hello"}}}))
 });
 
@@ -53,7 +54,7 @@ fn job_fields(context: Context) -> impl Iterator<Item = Field> {
     fields_in(context).cloned().map(|mut field| {
         if field.name == "retry" {
             field.value = either(vec![plain("integer").with("minimum", 0), field.value]);
-            field.about = "The number of retries after a failed attempt, or a whole retry policy.";
+            field.about = "The number of retries after a failed attempt, or a full retry policy.";
         }
         field
     })
@@ -67,7 +68,7 @@ fn shell() -> Field {
     Field::new(
         "shell",
         choice(&SHELLS),
-        "The program for `run`; `sh` by default. Only `bash` notices a failure before a pipe.",
+        "The interpreter for `run`; `sh` by default. Unlike `sh`, `bash` detects failures anywhere in a pipeline.",
     )
 }
 
@@ -90,19 +91,21 @@ fn step() -> Type {
     let mut fields = of_kinds();
     fields.extend([
         Field::new("description", text(), "What the step is for."),
-        Field::new("needs", either(vec![one_or_more(), map(need)]), "The steps before it, and how each must end."),
+        Field::new("needs", either(vec![one_or_more(), map(need)]), "The steps that this step depends on, and the \
+            required outcome of each."),
         Field::new("if", condition(), "An expression. If it is false, the step is skipped."),
-        Field::new("for_each", items, "A list. The step has a job for each `item`."),
-        Field::new("parallel", integer(1..=MEMBERS_MAX), "How many items run at a time."),
+        Field::new("for_each", items, "A list to iterate over. The step runs one job per `item`."),
+        Field::new("parallel", integer(1..=MEMBERS_MAX), "The maximum number of items that run concurrently."),
         Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail; none by default."),
-        Field::new("allow_failure", flag(), "The run can succeed although this step fails."),
-        Field::new("keep", one_or_more(), "The artifacts: files, folders and patterns that later steps get."),
-        Field::new("allowed_names", texts(), "The tables and columns that its expressions may name, like `sales.*`."),
+        Field::new("allow_failure", flag(), "Lets the run succeed even if this step fails."),
+        Field::new("keep", one_or_more(), "The files, directories and patterns to pass to later steps as artifacts."),
+        Field::new("allowed_names", texts(), "The table and column names that the step's expressions can produce, such \
+            as `sales.*`."),
         shell(),
         Field::new(
             "without_approval",
             flag(),
-            "The step is meant to start also if an approval before it is not given.",
+            "Confirms that the step should start even if an earlier approval isn't granted.",
         ),
     ]);
     fields.extend(job_fields(Context::Step));
@@ -111,47 +114,50 @@ fn step() -> Type {
 }
 
 fn params() -> Field {
-    Field::new("params", json_object(), "The values of the parameters in these runs.")
+    Field::new("params", json_object(), "The parameter values for the triggered runs.")
 }
 
 fn starts() -> Type {
     let schedule = record([documents::timing(), vec![params()]].concat());
     let webhook = record(vec![
         Field::new("secret", or_secret(text()), "The secret that signs the requests."),
-        Field::new("if", condition(), "An expression on `body` and `headers`. If it is false, no run starts."),
+        Field::new("if", condition(), "An expression that can read `body` and `headers`. If it is false, no run starts."),
         params(),
     ]);
     let followed = record(vec![
-        Field::new("workflow", text(), "Its name.").required(),
-        Field::new("shift", plain("string"), "With `-1d`, its run of the day before counts."),
-        Field::new("params", either(vec![json_object(), plain("string")]), "The parameters of that run, or `any`."),
+        Field::new("workflow", text(), "The workflow's name.").required(),
+        Field::new("shift", plain("string"), "Shifts which run to match. For example, `-1d` matches the previous day's run."),
+        Field::new("params", either(vec![json_object(), plain("string")]), "The parameters that the upstream run must \
+            have, or `any`."),
     ]);
     let workflows = either(vec![text(), list(either(vec![text(), followed]))]);
-    let after = record(vec![Field::new("workflows", workflows.clone(), "The workflows to follow."), params()]);
+    let after = record(vec![Field::new("workflows", workflows.clone(), "The upstream workflows."), params()]);
 
     record(vec![
-        Field::new("schedule", either(vec![like::<schema::Cron>(), schedule]), "Its times, as those of a schedule."),
-        Field::new("webhook", webhook, "Signed requests to `/v1/hooks/NAME` start it."),
-        Field::new("files", watched_folder(), "Each new file in this folder starts a run."),
-        Field::new("after", either(vec![workflows, after]), "It starts when all of these workflows have succeeded."),
+        Field::new("schedule", either(vec![like::<schema::Cron>(), schedule]), "Starts runs on a schedule."),
+        Field::new("webhook", webhook, "Starts a run for each signed request to `/v1/hooks/NAME`."),
+        Field::new("files", watched_folder(), "Starts a run for each new file in a folder."),
+        Field::new("after", either(vec![workflows, after]), "Starts a run once all of these workflows have succeeded."),
     ])
 }
 
 fn watched_folder() -> Type {
     let deadlines = vec![
-        Field::new("by", like::<schema::Cron>(), "A new file must have come by each of these times."),
-        Field::new("within", duration(), "A new file must come within this time after the last one, or before `by`."),
+        Field::new("by", like::<schema::Cron>(), "The recurring deadline by which a new file must arrive."),
+        Field::new("within", duration(), "A new file must arrive within this long after the previous file, or within \
+            this long before the `by` deadline."),
     ];
     let expect = record([deadlines, documents::calendar()].concat());
 
     let own = vec![
-        Field::new("connection", text(), "The connection of the store.").required(),
-        Field::new("path", text(), "The folder in it."),
-        Field::new("recursive", flag(), "Whether the folders in it count, too; by default they do."),
-        Field::new("every", duration(), "The pause between two scans; 1m by default."),
-        Field::new("quiet", duration(), "A file must stay unchanged so long: 30s by default, 10m at most."),
-        Field::new("expect", expect, "Alerts if no new file has come."),
-        Field::new("param", text(), "The parameter that gets the path of the file; `file` by default."),
+        Field::new("connection", text(), "The storage connection.").required(),
+        Field::new("path", text(), "The folder within the connection."),
+        Field::new("recursive", flag(), "Whether to watch subfolders too; `true` by default."),
+        Field::new("every", duration(), "The interval between scans; 1m by default."),
+        Field::new("quiet", duration(), "How long a file must stay unchanged before it starts a run: 30s by default, \
+            10m at most."),
+        Field::new("expect", expect, "Raises an alert if no new file arrives in time."),
+        Field::new("param", text(), "The parameter that receives the file's path; `file` by default."),
         params(),
     ];
     record([own, copy::filter()].concat())

@@ -35,13 +35,13 @@ impl Expectation {
     pub fn why_overdue(&self, history: &FileHistory) -> Option<String> {
         let FileHistory { defined_at, last_file_at, closed_at, scanned_at } = *history;
         let closed_at = closed_at.unwrap_or(UnixMs(0));
-        let last = last_file_at.map(|at| format!("; the last one came at {at}")).unwrap_or_default();
+        let last = last_file_at.map(|at| format!("; the last one arrived at {at}")).unwrap_or_default();
 
         let Some(deadlines) = &self.deadlines else {
             let within_ms = self.within_ms?;
             let waited_ms = scanned_at.since(last_file_at.unwrap_or(defined_at).max(closed_at));
             return (waited_ms > within_ms)
-                .then(|| format!("no new file has come for {}{last}", duration_text(within_ms)));
+                .then(|| format!("no new file has arrived for {}{last}", duration_text(within_ms)));
         };
 
         let deadline = deadlines.last_before(scanned_at)?;

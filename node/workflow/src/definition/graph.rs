@@ -39,7 +39,7 @@ impl Need {
 /// Reads the field `needs`: a name, a list of names, or a map from names to conditions.
 pub(super) fn read_needs(needs: &Json, pointer: &str, names: &[&str], errors: &mut FieldErrors) -> Vec<(usize, Need)> {
     if needs.count() > names.len() {
-        push(errors, pointer, "names more steps than there are");
+        push(errors, pointer, "lists more steps than the workflow has");
         return Vec::new();
     }
 
@@ -53,7 +53,7 @@ pub(super) fn read_needs(needs: &Json, pointer: &str, names: &[&str], errors: &m
     };
 
     let read = |name: &Json, on: &Json| {
-        let name = name.as_str().ok_or("must name steps, like [fetch, list] or {fetch: finished}")?;
+        let name = name.as_str().ok_or("must list step names, like [fetch, list] or {fetch: finished}")?;
         let on = on.as_str().unwrap_or_default();
         let need = Need::ALL.into_iter().find(|need| need.as_str() == on);
         let need = need.ok_or_else(|| unknown("condition", &on, Need::ALL.map(Need::as_str)))?;

@@ -43,9 +43,9 @@ pub(crate) enum Expressions {
 
 impl Expressions {
     pub(super) const NONE: Self = Self::Refused(
-        "can't have an expression, because a value must not choose what runs, where, or with which rights",
+        "can't contain an expression, because this field controls what runs, where, or with which permissions",
     );
-    pub(super) const IN_SECRET: Self = Self::Refused("an expression can't stand in the reference to a secret");
+    pub(super) const IN_SECRET: Self = Self::Refused("a secret reference can't contain an expression");
 
     pub(super) fn beside_payload(path: &[&str]) -> Self {
         match path {

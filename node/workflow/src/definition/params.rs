@@ -71,7 +71,7 @@ impl Param {
         if let Some(choices) = &self.item_choices
             && let Some(wrong) = value.items().find(|item| choices.items().all(|choice| choice != *item))
         {
-            return Err(format!("has {wrong:.80}, but each item must be one of {choices:.1000}"));
+            return Err(format!("contains {wrong:.80}, but each item must be one of {choices:.1000}"));
         }
 
         match &self.choices {
@@ -98,7 +98,7 @@ pub fn resolve(params: &[Param], given: &Json) -> Result<Json, FieldErrors> {
     let values = complete(params, given)?;
     if values.text().len() > VALUES_BYTES_MAX {
         let mut errors = Vec::new();
-        push(&mut errors, "/params", "is longer than 64 KiB; store the data elsewhere and pass its location");
+        push(&mut errors, "/params", "is larger than 64 KiB; store the data elsewhere and pass its location");
         return Err(errors);
     }
     Ok(values)

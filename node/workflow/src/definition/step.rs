@@ -225,7 +225,7 @@ impl Step {
             && copy.is_incremental()
         {
             let why =
-                "only a single job can continue where the last run has ended; remove `shards`, `array` or `placement`";
+                "an incremental copy must be a single job; remove `shards`, `array` or `placement`";
             return Err(SpecError::field(Cause::Invalid, "/payload", why));
         }
         Ok(valid)
@@ -318,7 +318,7 @@ pub(super) fn read_all(
         Ok(sorted) => sorted,
         Err(cycle) => {
             let path = cycle.iter().map(|at| names[*at]).collect::<Vec<_>>().join(" needs ");
-            push(errors, &pointer(cycle[0]), &format!("makes a cycle: {path}"));
+            push(errors, &pointer(cycle[0]), &format!("creates a cycle: {path}"));
             return (Vec::new(), Vec::new());
         }
     };

@@ -210,7 +210,7 @@ impl OpenRun {
                 (Gate::Start, Admission::Rejected(why)) => decision.fail(why.to_owned()),
                 // Not even a cleanup step may run, because it could remove the other run's data.
                 (Gate::Start, Admission::Blocked(holder)) if run.cancel.is_some() => decision
-                    .skip(Skip::Cancel, &format!("the run was stopped while it waited for a lock of run {holder}")),
+                    .skip(Skip::Cancel, &format!("the run was stopped while waiting for a lock held by run {holder}")),
                 (Gate::Start, Admission::Blocked(holder)) => {
                     if blocked_by.is_some() || !deadlock::depends_on(&source.ledger(), blocked, holder, run.id) {
                         blocked_by = Some(holder);

@@ -29,10 +29,10 @@ impl OpenRun {
         {
             let timeout = duration_text(self.job.spec.fields.timeout().copied().unwrap_or_default());
             let mut message = format!(
-                "not done within its timeout of {timeout}; the step `{}` had not ended",
+                "timed out after {timeout}; step `{}` had not finished",
                 workflow.steps[*stopped].name
             );
-            message.extend(failed.first().map(|at| format!(", and `{}` has failed", workflow.steps[**at].name)));
+            message.extend(failed.first().map(|at| format!(", and `{}` failed", workflow.steps[**at].name)));
             let error = Some(failure::error(ErrorKind::Timeout, message));
             return Verdict { state: StateName::Failed, error, output_tail: Vec::new() };
         }
@@ -60,23 +60,23 @@ impl OpenRun {
         let handler = workflow.position(&step.name).ok().and_then(|at| self.handled_failures.get(&at));
         let mut message = match state.progress {
             Progress::Succeeded if let Some(handler) = handler => format!(
-                "the step `{}` succeeded, but its result only arrived after `{}` had acted on its failure; check that \
-                 step's effects before you continue the run",
+                "step `{}` succeeded, but its result arrived after `{}` had already treated it as failed; check what \
+                 that step did before you retry the run",
                 step.name, workflow.steps[*handler].name
             ),
             Progress::Skipped(_) if self.job.only_step().is_some() => {
-                format!("the step `{}` has not run, because its `if` is false", step.name)
+                format!("step `{}` didn't run, because its `if` is false", step.name)
             }
             Progress::Skipped(_) => {
-                format!("the step `{}` was skipped on one side of a split, although it should run", step.name)
+                format!("step `{}` should have run, but was skipped on one side of a cluster split", step.name)
             }
             _ => format!(
-                "the step `{}` has failed{place}: {}",
+                "step `{}` failed{place}: {}",
                 step.name,
                 state.reason(job.as_ref()).unwrap_or_default()
             ),
         };
-        message.extend((failed.len() > 1).then(|| format!(" ({} steps have failed in all)", failed.len())));
+        message.extend((failed.len() > 1).then(|| format!(" ({} steps failed in total)", failed.len())));
         let end = job.and_then(|mut job| job.attempts.pop()?.end);
         let kind = if state.is_rejected() { ErrorKind::Rejected } else { ErrorKind::Dependency };
         let error = Some(failure::error(kind, message));

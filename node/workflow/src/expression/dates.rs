@@ -10,7 +10,7 @@ use relais_protocol::time::UnixMs;
 
 const PERIODS: [&str; 7] = ["minute", "hour", "day", "week", "month", "quarter", "year"];
 const PATTERN_BYTES_MAX: usize = 200;
-const OUT_OF_RANGE: &str = "the result is not within the years 1 to 9999";
+const OUT_OF_RANGE: &str = "the result is outside the years 1 to 9999";
 
 /// Reads a time, or a date as its start.
 pub(crate) fn parse(text: &str, zone: &str) -> Result<UnixMs, String> {
@@ -60,7 +60,7 @@ impl Amount {
     fn parse(text: &str) -> Result<Self, String> {
         Self::read(text.trim()).ok_or_else(|| {
             format!(
-                "`{text:.60}` is no amount of time; write it like -1d or 1h30m, with the units y, mo, w, d, h, m and s"
+                "`{text:.60}` is not a valid time offset; use a value like -1d or 1h30m, with the units y, mo, w, d, h, m and s"
             )
         })
     }
@@ -108,7 +108,7 @@ pub(crate) fn add(value: &str, by: &str, time_zone: &str) -> Result<String, Stri
     let start = Moment::parse(value, time_zone)?;
     let amount = Amount::parse(by)?;
     if start.is_date && by.trim_matches(|c: char| !c.is_alphabetic()) == "m" {
-        return Err("`m` is unclear for a date; write `mo` for months, or `min` for minutes".to_owned());
+        return Err("`m` is ambiguous for a date; write `mo` for months, or `min` for minutes".to_owned());
     }
 
     let local = amount.after(&start.local).map_err(|_| OUT_OF_RANGE)?;
@@ -117,7 +117,7 @@ pub(crate) fn add(value: &str, by: &str, time_zone: &str) -> Result<String, Stri
 
 /// Writes a date or a time with a pattern of `strftime`.
 pub(crate) fn format(value: &str, pattern: &str, time_zone: &str) -> Result<String, String> {
-    let wrong = || format!("`{pattern:.60}` is no pattern for a date; write it like %Y-%m-%d or %d.%m.%Y %H:%M");
+    let wrong = || format!("`{pattern:.60}` is not a valid date format; use one like %Y-%m-%d or %d.%m.%Y %H:%M");
     // `YYYY-MM-DD` would come out as it is.
     if !pattern.contains('%') || pattern.len() > PATTERN_BYTES_MAX {
         return Err(wrong());

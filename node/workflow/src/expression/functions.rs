@@ -40,7 +40,7 @@ impl Function {
 
     pub(crate) fn check(&self, first: Type) -> Result<(), String> {
         let is_taken = self.takes.is_empty() || self.takes.contains(&first);
-        is_taken.then_some(()).ok_or_else(|| format!("`{}` can't take {}", self.name, first.words()))
+        is_taken.then_some(()).ok_or_else(|| format!("`{}` can't be applied to {}", self.name, first.words()))
     }
 
     pub(super) fn call(&self, values: &[Json], fuel: &Fuel) -> Result<Json, String> {
@@ -131,7 +131,7 @@ fn escaped_bytes(string: &Json) -> usize {
 fn number(value: &Json) -> Result<Json, String> {
     let Some(text) = value.as_str() else { return Ok(value.clone()) };
     let text = text.trim();
-    let float = || finite(text.parse().map_err(|_| format!("`{text:.40}` is no number"))?);
+    let float = || finite(text.parse().map_err(|_| format!("`{text:.40}` is not a number"))?);
     text.parse::<i64>().map_or_else(|_| float(), |whole| Ok(whole.into()))
 }
 
@@ -174,7 +174,7 @@ fn select(list: &Json, attribute: &Json, wanted: bool) -> Result<Json, String> {
 
 fn batch(values: &[Json], _: &Fuel) -> Result<Json, String> {
     let size = usize::try_from(integer(&values[1])?).ok().filter(|size| *size > 0);
-    let size = size.ok_or("the size must be 1 or more")?;
+    let size = size.ok_or("the size must be at least 1")?;
 
     let mut items = values[0].items().peekable();
     let next_batch = || items.peek().is_some().then(|| Json::list(items.by_ref().take(size)));

@@ -6,7 +6,7 @@ use relais_spec::json::Json;
 use serde_json::Number;
 use std::cmp::Ordering;
 
-pub(super) const OUT_OF_RANGE: &str = "it divides by zero, or a number in it is too large";
+pub(super) const OUT_OF_RANGE: &str = "division by zero, or a number is too large";
 /// The error for a missing field looks for a similar name only in a map of up to so many bytes. An expression with
 /// `default` can miss a field for each of its items.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;
@@ -28,7 +28,8 @@ pub(super) fn field(of: &Json, key: &Json) -> Result<Json, String> {
 pub(super) fn item(list: &Json, index: i64) -> Result<Json, String> {
     let count = list.count();
     let position = usize::try_from(if index < 0 { index + count as i64 } else { index }).ok();
-    position.and_then(|position| list.item(position)).ok_or_else(|| format!("a list of {count} has no item {index}"))
+    position.and_then(|position| list.item(position)).ok_or_else(|| format!("a list of length {count} has no item at \
+        index {index}"))
 }
 
 pub(super) fn apply(operator: Operator, left: &Json, right: &Json) -> Result<Json, String> {
@@ -100,7 +101,7 @@ fn calculate(operator: Operator, left: &Json, right: &Json) -> Result<Json, Stri
 }
 
 pub(super) fn integer(value: &Json) -> Result<i64, String> {
-    value.text().parse().map_err(|_| format!("{value:.40} is no integer of 64 bits"))
+    value.text().parse().map_err(|_| format!("{value:.40} is not a 64-bit integer"))
 }
 
 pub(super) fn float(value: &Json) -> f64 {

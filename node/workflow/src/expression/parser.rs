@@ -24,10 +24,10 @@ pub(crate) fn parse(text: &str) -> Result<Expr, String> {
     }
     let text = step_names::with_brackets(text);
     let tree = minijinja::machinery::parse_expr(&text);
-    convert(&tree.map_err(|error| format!("it is no expression: {}", error.detail().unwrap_or("wrong syntax")))?, 0)
+    convert(&tree.map_err(|error| format!("invalid expression: {}", error.detail().unwrap_or("syntax error")))?, 0)
 }
 
-const TOO_LARGE: &str = "it is too long or nested too deeply; let a step work the value out";
+const TOO_LARGE: &str = "the expression is too long or too deeply nested; compute the value in a step instead";
 
 fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
     if depth > DEPTH_MAX {
@@ -55,12 +55,12 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
             _ => return Err("comparisons can't be chained; join them with `and`".to_owned()),
         },
         ast::Expr::IfExpr(choice) => {
-            let otherwise = choice.false_expr.as_ref().ok_or("its `if` needs an `else`")?;
+            let otherwise = choice.false_expr.as_ref().ok_or("`if` requires an `else`")?;
             Expr::If(Box::new([inner(&choice.test_expr)?, inner(&choice.true_expr)?, inner(otherwise)?]))
         }
         ast::Expr::Filter(filter) => match (filter.name, &filter.args[..]) {
             ("default", [CallArg::Pos(other)]) => Expr::Default(optional(&filter.expr)?.into(), inner(other)?.into()),
-            ("default", _) => return Err("`default` takes one value".to_owned()),
+            ("default", _) => return Err("`default` takes exactly one argument".to_owned()),
             (name, given) => call(filter_named(name)?, optional(&filter.expr)?, given, depth)?,
         },
         ast::Expr::Test(test) => match test.name {
@@ -74,7 +74,8 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
                 call(&functions::RANGE, inner(first)?, rest, depth)?
             }
             (ast::Expr::Var(name), []) if ["always", "failure", "success"].contains(&name.id) => {
-                return Err("`needs` says that; write `needs: {STEP: failed}`, or `finished` for any end".to_owned());
+                return Err("status functions aren't supported; write `needs: {STEP: failed}`, or `finished` for any \
+                    outcome".to_owned());
             }
             _ => return Err("the only function is `range(n)`; use a filter, like `name | upper`".to_owned()),
         },
@@ -83,7 +84,7 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
         ast::Expr::Map(map) => {
             let entry = |(key, value)| match inner(key)?.as_string() {
                 Some(key) => Ok((key, inner(value)?)),
-                None => Err("the keys of a map must be strings in quotes".to_owned()),
+                None => Err("map keys must be quoted strings".to_owned()),
             };
             Expr::Map(map.keys.iter().zip(&map.values).map(entry).collect::<Result<_, _>>()?)
         }
@@ -95,7 +96,7 @@ fn value_of(constant: &minijinja::Value) -> Result<Json, String> {
         minijinja::value::ValueKind::String => Ok(constant.as_str().unwrap_or_default().into()),
         minijinja::value::ValueKind::Bool => Ok(constant.is_true().into()),
         minijinja::value::ValueKind::Number if constant.is_integer() => {
-            constant.as_i64().map(Json::from).ok_or_else(|| "a number in it is too large".to_owned())
+            constant.as_i64().map(Json::from).ok_or_else(|| "a number is too large".to_owned())
         }
         minijinja::value::ValueKind::Number => {
             Ok(f64::try_from(constant.clone()).ok().and_then(Number::from_f64).map(Json::from).unwrap_or_default())
@@ -122,7 +123,7 @@ fn not(inner: Expr) -> Expr {
 fn of_operator(kind: &BinOpKind, left: Expr, right: Expr) -> Result<Expr, String> {
     let operator = match kind {
         BinOpKind::Ne => return Ok(not(binary(Operator::Equal, left, right))),
-        BinOpKind::Pow => return Err("there is no operator `**`".to_owned()),
+        BinOpKind::Pow => return Err("the `**` operator isn't supported".to_owned()),
         BinOpKind::Eq => Operator::Equal,
         BinOpKind::Lt => Operator::Less,
         BinOpKind::Lte => Operator::LessOrEqual,
@@ -161,7 +162,8 @@ fn filter_named(name: &str) -> Result<&'static Function, String> {
 }
 
 fn call(function: &'static Function, first: Expr, given: &[CallArg<'_>], depth: usize) -> Result<Expr, String> {
-    let wrong = || format!("write `{}` like `{}({})`", function.name, function.name, function.arguments.join(", "));
+    let wrong = || format!("invalid arguments for `{}`; write \
+        `{}({})`", function.name, function.name, function.arguments.join(", "));
     let mut arguments: Vec<Option<Expr>> = function.arguments.iter().map(|_| None).collect();
     for (position, argument) in given.iter().enumerate() {
         let (position, value) = match argument {

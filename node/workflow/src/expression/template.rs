@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The most bytes that expressions may put into one template. No job takes half as many.
 const RENDERED_BYTES_MAX: usize = 8 << 20;
-const TOO_LONG: &str = "it makes more than 8 MiB; store the data elsewhere, and pass its location";
+const TOO_LONG: &str = "the result exceeds 8 MiB; store the data elsewhere and pass its location";
 /// How an expression begins.
 pub(crate) const OPEN: &str = "${{";
 /// All characters but those that mean nothing in a URL.
@@ -95,7 +95,7 @@ impl Text {
     pub(crate) fn parse(mut rest: &str, place: Place) -> Result<Self, String> {
         let mut parts = Vec::new();
         while let Some((before, after)) = rest.split_once(OPEN) {
-            let end = end_of_expression(after).ok_or("has `${{` without its `}}`")?;
+            let end = end_of_expression(after).ok_or("contains `${{` without a closing `}}`")?;
             let source = after[..end].trim();
             let parsed = expression::parse(source).map_err(|why| named(source, &why))?;
             parts.push((before.to_owned(), parsed, source.to_owned()));
@@ -149,7 +149,7 @@ impl Text {
 
             let value = expression.value(scope).map_err(|why| named(source, &why))?;
             if value.text().contains(OPEN) {
-                return Err(named(source, "its value has an expression itself; write that expression here instead"));
+                return Err(named(source, "its value contains another expression; write that expression here instead"));
             }
             if text.len() + value.text().len() > RENDERED_BYTES_MAX {
                 return Err(named(source, TOO_LONG));
@@ -195,7 +195,7 @@ impl Text {
         if matches!(self.place, Place::Url | Place::Path)
             && path.split(['/', '\\']).any(|part| part == ".." || part == ".")
         {
-            return Err(format!("`{text:.200}` has `..` or `.`, which could lead out of its folder"));
+            return Err(format!("`{text:.200}` contains `..` or `.`, which could escape its directory"));
         }
         Ok(text.into())
     }
@@ -238,12 +238,13 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
         Place::Text | Place::Json | Place::Table => Ok(value.to_owned()),
         Place::Sql => names::check_part(value).map_or_else(refused, |()| Ok(value.to_owned())),
         Place::Url => Ok(utf8_percent_encode(value, ENCODED).to_string()),
-        Place::Path if value.is_empty() => Err("its value is empty, so the path would be the folder above".to_owned()),
+        Place::Path if value.is_empty() => Err("its value is empty, so the path would point to the parent directory".to_owned()),
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
-        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused("has a placeholder of copies"),
+        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused("contains a placeholder that a \
+            copy would expand"),
         Place::Path => Ok(value.to_owned()),
         Place::PathPattern => escape(Place::Pattern, &escape(Place::Path, value)?),
-        Place::Pattern if value.contains('\\') => refused("has a backslash"),
+        Place::Pattern if value.contains('\\') => refused("contains a backslash"),
         Place::Pattern => {
             Ok(value.chars().map(|c| if "*?[]{},".contains(c) { format!("[{c}]") } else { c.into() }).collect())
         }

@@ -29,7 +29,7 @@ impl Type {
     pub(crate) fn words(self) -> &'static str {
         match self {
             Self::Null => "null",
-            Self::Boolean => "true or false",
+            Self::Boolean => "a boolean",
             Self::Number => "a number",
             Self::String => "a string",
             Self::List => "a list",
@@ -39,6 +39,6 @@ impl Type {
 
     /// Refuses a value of this type where another one is needed.
     pub(crate) fn require(self, needed: Self) -> Result<(), String> {
-        if self == needed { Ok(()) } else { Err(format!("{} stands where {} is needed", self.words(), needed.words())) }
+        if self == needed { Ok(()) } else { Err(format!("got {}, but expected {}", self.words(), needed.words())) }
     }
 }

@@ -172,9 +172,9 @@ impl<'a> RunsInPeriod<'a> {
     pub(crate) fn describe(&self, time: UnixMs) -> String {
         match (self.standing(time), self.passed_over) {
             (Standing::NoRun, None) => "there is no such run".to_owned(),
-            (Standing::NoRun, Some(run)) => format!("run {run} has other parameters, so it does not count"),
-            (Standing::Open(run), _) => format!("run {run} has not ended"),
-            (Standing::Unsuccessful(run, state), _) => format!("run {run} has ended as {}", state.as_str()),
+            (Standing::NoRun, Some(run)) => format!("run {run} has different parameters, so it does not count"),
+            (Standing::Open(run), _) => format!("run {run} hasn't finished"),
+            (Standing::Unsuccessful(run, state), _) => format!("run {run} finished with state {}", state.as_str()),
             (Standing::Succeeded(_, run), _) => format!("run {run} has just succeeded"),
         }
     }

@@ -20,12 +20,12 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
     let (step, workflow, table) = (&load.step.name, &filler.name, &load.copy.target.table);
     Some(match load.copy.cursor {
         Some(_) => format!(
-            "the cursor of `{step}` in `{workflow}` moves before `{table}` is merged, so a failed merge loses those rows; put \
-             the copy and the merge into one workflow, and add `commit: {{after: STEP}}` to the cursor"
+            "the cursor for `{step}` in `{workflow}` advances before `{table}` is merged, so a failed merge would lose \
+             those rows; put the copy and the merge in one workflow, and add `commit: {{after: STEP}}` to the cursor"
         ),
         None => format!(
-            "the next run of `{workflow}` can replace the rows in `{table}` before this workflow has used them; put the copy \
-             and the merge into one workflow, or call `{workflow}` from a step here"
+            "the next run of `{workflow}` can replace the rows in `{table}` before this workflow has used them; put \
+             the copy and the merge in one workflow, or call `{workflow}` from a step here"
         ),
     })
 }

@@ -87,7 +87,7 @@ impl<'a> KeptFiles<'a> {
             Some(of_other_item) if of_other_item.content == content => {}
             Some(_) => {
                 return Err(format!(
-                    "two items of `{}` keep different files `{path}`; give each its own name",
+                    "two items of `{}` produced different versions of artifact `{path}`; give each file a unique name",
                     own.name
                 ));
             }
@@ -114,7 +114,8 @@ impl<'a> KeptFiles<'a> {
         match changes.iter().find(|change| change.content != last.content && !is_replaced(change)) {
             None => Ok(last.content),
             Some(other) => Err(format!(
-                "`{}` and `{}` keep different versions of `{path}`; give each file its own name, or order the two steps with `needs`",
+                "`{}` and `{}` produced different versions of artifact `{path}`; give each file a unique name, or \
+                 order the two steps with `needs`",
                 steps[other.step].name, steps[last.step].name
             )),
         }
@@ -122,7 +123,7 @@ impl<'a> KeptFiles<'a> {
 }
 
 fn too_many() -> String {
-    format!("the steps before it keep more than {FILES_MAX} files; move the data by `copy`")
+    format!("earlier steps produced more than {FILES_MAX} artifacts; transfer the data with a `copy` step instead")
 }
 
 /// Returns the files of a job: its own, and the kept ones, which replace those.
@@ -137,7 +138,7 @@ pub(crate) fn joined(own: &[JobFile], kept: BTreeMap<String, JobFile>) -> Result
     let mut folders = all.iter().flat_map(|file| file.path.match_indices('/').map(move |(at, _)| &file.path[..at]));
     if let Some(path) = folders.find(|folder| files.contains(folder)) {
         return Err(format!(
-            "among its files and the kept ones, `{path}` is both a file and a folder; rename one of them"
+            "`{path}` is both a file and a directory among the step's files and artifacts; rename one of them"
         ));
     }
     Ok(all)

@@ -33,9 +33,9 @@ pub fn next_round(
     let wish = Wish { keeps_succeeded: latest == Some(true), ..Wish::default() };
     match rounds::next(source, child, &old, &new, wish) {
         Ok(plan) => Ok((plan.add_to(fields), plan)),
-        Err(PlanError::NothingToDo) => Err("it has succeeded".to_owned()),
+        Err(PlanError::NothingToDo) => Err("it already succeeded".to_owned()),
         Err(PlanError::CannotKeep(step)) => {
-            Err(format!("the success of `{step}` can't stay in the newest version of `{}`", new.name))
+            Err(format!("step `{step}` succeeded, but its result can't be reused in the latest version of `{}`", new.name))
         }
     }
 }

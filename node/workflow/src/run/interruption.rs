@@ -13,7 +13,7 @@ use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, Verdict};
 
-const CAUSE: &str = "another run used the same table or cursor at the same time, as can happen during a split";
+const CAUSE: &str = "another run used the same table or cursor at the same time, as can happen during a cluster split";
 
 /// Returns the changes that end the round, or `None` while a step is open.
 pub(crate) fn end(source: &impl Source, workflow: &Workflow, run: &Job) -> Option<Vec<RunChange>> {
@@ -33,9 +33,9 @@ pub(crate) fn end(source: &impl Source, workflow: &Workflow, run: &Job) -> Optio
     let ended = Job { error: failure::verdict(CAUSE.to_owned()).error, ..run.clone() };
     Some(match rounds::next(source, &ended, workflow, workflow, Wish::default()) {
         Ok(plan) if !is_stopped && is_safe_unasked(source, workflow, run, &plan) => {
-            vec![fail("it loads its data again"), RunChange::Continue(plan.add_to(Fields::default()))]
+            vec![fail("this run will reload its data"), RunChange::Continue(plan.add_to(Fields::default()))]
         }
-        _ => vec![fail("check its destination, then retry it to load its data again")],
+        _ => vec![fail("check the destination, then retry this run to reload its data")],
     })
 }
 

@@ -180,7 +180,8 @@ impl LockTable {
             |caller: &Holder| caller.locks.common_modes(locks).any(|modes| modes == (Mode::ForCursor, Mode::ForCursor));
         if callers.any(shares_cursor) {
             return Admission::Rejected(
-                "the workflow that called this one stages data with the same cursor or destination; give each its own",
+                "the workflow that called this one stages data with the same cursor or destination; use a separate one \
+                 for each workflow",
             );
         }
 

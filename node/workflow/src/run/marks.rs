@@ -15,21 +15,22 @@ use crate::run::state::Progress;
 pub fn check(step: &Step, progress: Progress, plan: &Plan) -> Result<(), String> {
     let name = &step.name;
     if step.kind == StepKind::Approval {
-        return Err(format!("`{name}` is an approval, which only an answer ends; continue the run, and it asks again"));
+        return Err(format!("`{name}` is an approval, so it can only be approved or rejected; retry the run to request \
+            approval again"));
     }
 
     match progress {
         Progress::Failed | Progress::Cancelled | Progress::Broken => {}
-        Progress::Succeeded => return Err(format!("`{name}` is done already")),
-        Progress::Open => return Err(format!("`{name}` has not ended; wait for it, or cancel it")),
+        Progress::Succeeded => return Err(format!("`{name}` is already done")),
+        Progress::Open => return Err(format!("`{name}` hasn't finished; wait for it, or cancel it")),
         Progress::Pending | Progress::Skipped(_) => {
-            return Err(format!("`{name}` has not started; mark the step that has failed, or continue the run"));
+            return Err(format!("`{name}` hasn't started; mark the failed step instead, or retry the run"));
         }
     }
 
     match plan.repeated.iter().find(|repeated| repeated.step == *name).map(|repeated| &repeated.reason) {
         Some(Reason::After(need)) => {
-            Err(format!("`{name}` comes after `{need}`, which is not done; deal with that step first"))
+            Err(format!("`{name}` depends on `{need}`, which isn't done; resolve that step first"))
         }
         _ => Ok(()),
     }
@@ -45,14 +46,14 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
     let mut missing = Vec::new();
     if !has_result && let Some(reader) = later().find(|other| reads_result(other, name)) {
         let what =
-            if step.has_items { "no results of the items that have not succeeded in" } else { "null as the result of" };
-        missing.push(format!("`{}` gets {what} `{name}`", reader.name));
+            if step.has_items { "no results for the unsuccessful items of" } else { "null as the result of" };
+        missing.push(format!("`{}` would receive {what} `{name}`", reader.name));
     }
     if step.keeps_files()
         && let Some(reader) = later().find(|other| other.has_folder())
     {
         missing.push(format!(
-            "`{}` lacks files that `{name}` should keep, or gets them as earlier steps have left them",
+            "`{}` would be missing the artifacts from `{name}`, or would receive older versions from earlier steps",
             reader.name
         ));
     }

@@ -60,14 +60,15 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked => f.write_str("the run continues from here"),
-            Self::Unfinished => f.write_str("it has not succeeded"),
-            Self::Outdated => f.write_str("a merge or a deletion has made its success void"),
+            Self::Asked => f.write_str("the retry starts here"),
+            Self::Unfinished => f.write_str("it didn't succeed"),
+            Self::Outdated => f.write_str("its earlier success was invalidated by a deletion or by the merge after a \
+                cluster split"),
             Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
-            Self::Changed => f.write_str("its definition or its files have changed"),
-            Self::Restarted(cause) => write!(f, "the run loads its data again, because {cause}"),
-            Self::After(need) => write!(f, "it comes after `{need}`"),
+            Self::Changed => f.write_str("its definition or files changed"),
+            Self::Restarted(cause) => write!(f, "the run reloads its data, because {cause}"),
+            Self::After(need) => write!(f, "it depends on `{need}`"),
         }
     }
 }
@@ -287,7 +288,7 @@ fn plan_with<S: Source>(
             |other: usize| step.before[other] && !is_repeated[other] && expected[other] == Progress::Succeeded;
         if repeats_success && step.cleans_up() && wish.from.is_none() && (0..new.steps.len()).any(follows_setup) {
             plan.warnings.push(format!(
-                "if `{}` has cleaned up what an earlier step had prepared, continue from that step",
+                "if `{}` cleaned up something that an earlier step prepared, retry from that earlier step",
                 step.name
             ));
         }
@@ -347,7 +348,7 @@ fn dropped_failures(source: &impl Source, run: &Job, old: &Workflow, new: &Workf
     dropped
         .map(|step| {
             format!(
-                "`{}` has not succeeded, and the newest version drops it; the run can succeed without it",
+                "`{}` didn't succeed and was removed in the latest version; the run can succeed without it",
                 step.name
             )
         })

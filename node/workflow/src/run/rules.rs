@@ -42,11 +42,11 @@ pub(crate) fn gate(workflow: &Workflow, step: &Step, all: &[Progress], cancels: 
     };
     let (name, progress) = (&workflow.steps[*other].name, all[*other]);
     match progress {
-        Progress::Skipped(Skip::Failure) => Gate::Skip(Skip::Failure, format!("a step before `{name}` has failed")),
+        Progress::Skipped(Skip::Failure) => Gate::Skip(Skip::Failure, format!("a step before `{name}` failed")),
         Progress::Cancelled if has_failed(progress) => Gate::Skip(Skip::Failure, format!("`{name}` was cancelled")),
-        _ if has_failed(progress) => Gate::Skip(Skip::Failure, format!("`{name}` has failed")),
+        _ if has_failed(progress) => Gate::Skip(Skip::Failure, format!("`{name}` failed")),
         Progress::Cancelled | Progress::Skipped(Skip::Cancel) => cancelled(),
-        _ if *need == Need::Failed => Gate::Skip(Skip::Condition, format!("`{name}` has not failed")),
+        _ if *need == Need::Failed => Gate::Skip(Skip::Condition, format!("`{name}` didn't fail")),
         _ => Gate::Skip(Skip::Condition, format!("`{name}` was skipped")),
     }
 }

@@ -144,9 +144,9 @@ impl StepState {
         let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
         match (self.progress, &self.group) {
             (Progress::Broken, _) if self.id().is_none() => Some("its job was deleted".to_owned()),
-            (Progress::Broken, _) => Some("the two sides of a split have given it different work or inputs".to_owned()),
+            (Progress::Broken, _) => Some("the two sides of a cluster split gave it different work or inputs".to_owned()),
             (Progress::Failed, Some(group)) => {
-                let mut text = format!("{} of {} items have failed", failed_items(group), group.row.count);
+                let mut text = format!("{} of {} items failed", failed_items(group), group.row.count);
                 if let Some(((index, item), why)) = job.and_then(item_of).zip(of_job) {
                     text += &format!("; {}: {why}", item_in_words(index as usize, item));
                 }
@@ -158,7 +158,7 @@ impl StepState {
             (Progress::Succeeded, Some(group)) => {
                 let reasons: Vec<&str> =
                     group.spec.spec.fields.left_out_nodes()?.iter().map(|(_, why)| why.as_str()).collect();
-                Some(format!("it has not run everywhere: {}", reasons.join(", ")))
+                Some(format!("it didn't run on every node: {}", reasons.join(", ")))
             }
             _ => None,
         }
@@ -318,7 +318,7 @@ pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, 
             if bytes > RESULTS_BYTES_MAX {
                 let name = &step.name;
                 return Err(format!(
-                    "the results of `{name}` have more than 16 MiB; let its items store their data elsewhere"
+                    "the results of `{name}` exceed 16 MiB; have its items store their data elsewhere"
                 ));
             }
 

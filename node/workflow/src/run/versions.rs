@@ -28,14 +28,14 @@ impl Versions {
     /// # Errors
     /// Says why it can't be read.
     pub fn of(&self, source: &impl Source, spec: &JobSpec) -> Result<Arc<Workflow>, String> {
-        let version = spec.role().workflow_run().ok_or("it is no run of a workflow")?.version;
+        let version = spec.role().workflow_run().ok_or("it is not a workflow run")?.version;
         let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = kept().versions.get(&version.sha256) {
             return Ok(known.clone());
         }
 
         let text = Workflow::stored_text(&source.ledger(), version);
-        let text = text.ok_or("the definition of the workflow is not stored any more")?;
+        let text = text.ok_or("the workflow's definition is no longer stored")?;
         let workflow = Arc::new(Workflow::load(&text)?);
 
         let of_steps = workflow.steps.iter().map(|step| ENTRY_BYTES + size_of_val(&*step.needs) + step.before.len());

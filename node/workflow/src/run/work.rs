@@ -158,7 +158,7 @@ impl<S: Source> Decision<'_, S> {
 
         let paths = &self.step.keep;
         if paths.len() > FILES_MAX || Json::of(paths).text().len() > LIST_BYTES_MAX {
-            return Err(format!("keep: it has more than {FILES_MAX} paths or 256 KiB; keep their folder instead"));
+            return Err(format!("keep: the list exceeds {FILES_MAX} paths or 256 KiB; list their parent directory instead"));
         }
         Ok(paths.clone())
     }
@@ -204,8 +204,7 @@ impl<S: Source> Decision<'_, S> {
             self.effort.set(self.effort.get() + value.text().len());
             bytes += value.text().len();
             if bytes > FUEL_BYTES {
-                return Err("the results that it reads have more than 96 MiB together; let the steps before it store \
-                            their data elsewhere"
+                return Err("the results that it reads exceed 96 MiB in total; have the earlier steps store their data elsewhere"
                     .to_owned());
             }
             values.insert(wanted, value);
@@ -407,7 +406,7 @@ impl<S: Source> Decision<'_, S> {
             items.lines.extend([&line, "\n"]);
             if items.lines.len() > INPUTS_BYTES_MAX {
                 return Err(
-                    "for_each: the items and their values have more than 2 MiB; use `| batch(100)`, or shorter items"
+                    "for_each: the items and their values exceed 2 MiB; use `| batch(100)`, or shorter items"
                         .to_owned(),
                 );
             }
@@ -438,7 +437,7 @@ impl<S: Source> Decision<'_, S> {
         let room = if is_group { ARRAY_PAYLOAD_BYTES_MAX.saturating_sub(spec.payload.len()) } else { LIST_BYTES_MAX };
         if list_bytes(&files) > room {
             return Err(format!(
-                "the list of its files has more than {} KiB; put the artifacts into an archive",
+                "its file list exceeds {} KiB; put the artifacts in an archive",
                 room >> 10
             ));
         }
@@ -470,5 +469,5 @@ fn claim_cursor(taken: &mut BTreeSet<String>, payload: &str) -> Result<(), Strin
     if taken.insert(name.to_string()) {
         return Ok(());
     }
-    Err(format!("an earlier item has the cursor {name:.100}, too; add the value in which they differ to `cursor.name`"))
+    Err(format!("an earlier item already uses cursor {name:.100}; add a value that differs between items to `cursor.name`"))
 }

@@ -64,7 +64,8 @@ pub(crate) fn start(
     if let Some(earlier) = earlier_child(source, parent, wait) {
         // Somebody may have continued that child alone, with a version in other queues.
         if !earlier.spec.queues().all(|queue| parent.spec.queues().any(|own| own == queue)) {
-            return Err("its earlier child has got another queue; run this step alone, with --step".to_owned());
+            return Err("its earlier sub-workflow run now uses a different queue; run this step on its own with \
+                --step".to_owned());
         }
 
         let old = versions.of(source, &earlier.spec)?;

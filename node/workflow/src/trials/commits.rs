@@ -51,7 +51,7 @@ pub fn repeated_commit(
                 step.sql.as_ref().is_some_and(|sql| sql.effects.may_write) || commits.iter().any(has_changed_rows);
             found.push(RepeatedCommit {
                 message: format!(
-                    "trial {} has committed `{}`, and this run would commit it again",
+                    "trial {} already committed `{}`, and this run would commit it again",
                     trial.id, step.name
                 ),
                 is_harmful: step.visibly_appends_to().is_some() || writes && !is_merge,
@@ -101,7 +101,8 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
             plan.warnings.push(format!("{cause}; if real runs use that table, they will add the rows again"));
         } else if let Some(merge) = merges.first().filter(|_| real_loads().next().is_some()) {
             plan.warnings.push(format!(
-                "a trial doesn't move the cursor, so the next run gives `{}` the same rows again; make sure it can be repeated",
+                "a trial doesn't move the cursor, so `{}` will receive the same rows again in the next run; make sure \
+                 that step is safe to repeat",
                 merge.name
             ));
         }

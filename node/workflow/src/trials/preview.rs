@@ -122,7 +122,7 @@ impl Known {
                 continue;
             }
 
-            let place = format!("of the step `{}.{}`", owner.name, step.name);
+            let place = format!("of step `{}.{}`", owner.name, step.name);
             cursors.insert(match copy.cursor_name() {
                 // The parameters of a child are not known yet.
                 Some(name) if owner.name != workflow.name => format!("`{name}` {place}"),

@@ -98,10 +98,10 @@ impl TrialPlan {
     fn go_on_from(&mut self, source: &impl Source, new: &Workflow, earlier: Earlier<'_>) -> Result<(), String> {
         let Earlier { run, workflow: old } = earlier;
         if old.name != new.name {
-            return Err(format!("run {} is one of `{}`; name a run of `{}`", run.id, old.name, new.name));
+            return Err(format!("run {} belongs to workflow `{}`; specify a run of `{}`", run.id, old.name, new.name));
         }
         if !run.state.is_terminal() {
-            return Err(format!("run {} has not ended; wait for it, or cancel it", run.id));
+            return Err(format!("run {} hasn't finished; wait for it, or cancel it", run.id));
         }
         check_reused_runs(&source.ledger(), run)?;
 
@@ -129,8 +129,8 @@ impl TrialPlan {
             Err(PlanError::NothingToDo) => Plan::default(),
             Err(PlanError::CannotKeep(step)) => {
                 return Err(format!(
-                    "the success of `{step}` can't stay, because it now has other items, or a need that has yet to run; \
-                     run single steps with --step, or start a trial without --continue"
+                    "the earlier result of `{step}` can't be reused, because its items changed or it depends on a step \
+                     that hasn't run yet; run individual steps with --step, or start a trial without --continue"
                 ));
             }
         };
@@ -144,7 +144,7 @@ impl TrialPlan {
 
             match repeated {
                 Some(repeated) if repeated.repeats_success => {
-                    self.warnings.push(format!("`{}` repeats work that has succeeded: {}", step.name, repeated.reason));
+                    self.warnings.push(format!("`{}` repeats work that already succeeded: {}", step.name, repeated.reason));
                 }
                 None if earlier.step(&step.name).is_some_and(|old| !old.does_the_same(step)) => changed.push(step),
                 _ => {}
@@ -153,7 +153,7 @@ impl TrialPlan {
 
         if !changed.is_empty() {
             let names = listed(&changed);
-            self.warnings.push(format!("these steps or their files have changed, but don't run again: {names}"));
+            self.warnings.push(format!("these steps or their files have changed, but the steps won't run again: {names}"));
         }
         Ok(())
     }
@@ -207,14 +207,14 @@ impl TrialPlan {
         let read = steps_read_by(step);
         if let Some(other) = missing.iter().map(|other| &other.name).find(|other| read.contains(*other)) {
             return Err(format!(
-                "`{name}` reads `steps.{other}`, which this trial does not have; give --continue a run in which `{other}` has \
-                 succeeded"
+                "`{name}` reads `steps.{other}`, which isn't available in this trial; use --continue with a run in \
+                 which `{other}` succeeded"
             ));
         }
 
         if !missing.is_empty() {
             let lacks_files = step.takes_kept_files() && missing.iter().any(|other| other.keeps_files());
-            let what = if lacks_files { "the work and the artifacts" } else { "the work" };
+            let what = if lacks_files { "the results and artifacts" } else { "the results" };
             self.warnings.push(format!("`{name}` runs without {what} of {}", listed(&missing)));
         }
         Ok(())

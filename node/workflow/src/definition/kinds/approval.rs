@@ -13,12 +13,12 @@ pub(super) struct Approval;
 impl Kind for Approval {
     fn field(&self) -> Field {
         let question = record(vec![
-            Field::new("text", text(), "The question.").required(),
-            Field::new("by", texts(), "The tokens, people or groups that may answer."),
-            Field::new("exclude_starter", flag(), "Whoever has started the run can't approve."),
-            Field::new("timeout", duration(), "Without an answer in this time, the step fails."),
+            Field::new("text", text(), "The question to ask the approver.").required(),
+            Field::new("by", texts(), "The tokens, people or groups that can approve or reject."),
+            Field::new("exclude_starter", flag(), "Prevents whoever started the run from approving it."),
+            Field::new("timeout", duration(), "The step fails if nobody responds within this time."),
         ]);
-        Field::new("approval", either(vec![text(), question]), "Waits until a person has answered a question.")
+        Field::new("approval", either(vec![text(), question]), "Waits for a person to approve or reject.")
     }
 
     fn work(&self) -> Work {

@@ -14,13 +14,13 @@ impl Kind for Child {
     fn field(&self) -> Field {
         let call = record(vec![
             Field::new("name", text(), "The name of the workflow.").required(),
-            Field::new("params", either(vec![json_object(), plain("string")]), "The values of its parameters."),
-            Field::new("timeout", duration(), "The run is stopped after this time."),
+            Field::new("params", either(vec![json_object(), plain("string")]), "The sub-workflow's parameter values."),
+            Field::new("timeout", duration(), "The time limit for the sub-workflow's run."),
         ]);
         Field::new(
             "workflow",
             either(vec![text(), call]),
-            "Starts a stored workflow as a sub-workflow, and waits for it.",
+            "Starts a stored workflow as a sub-workflow and waits for it to finish.",
         )
     }
 

@@ -24,7 +24,7 @@ impl Kind for Command {
 
     fn expressions(&self, path: &[&str]) -> Expressions {
         match path {
-            ["command", "0"] => Expressions::Refused("an expression can't choose the program"),
+            ["command", "0"] => Expressions::Refused("the program name can't contain an expression"),
             // Text can't become the reference to a secret, as a map could.
             ["command" | "env", _] | ["stdin"] => Expressions::Free(Place::Text),
             ["env" | "stdin", _, ..] => Expressions::IN_SECRET,

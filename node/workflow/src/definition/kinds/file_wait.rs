@@ -30,17 +30,17 @@ pub(super) struct FileWait;
 impl Kind for FileWait {
     fn field(&self) -> Field {
         let file = record(vec![
-            Field::new("connection", text(), "The connection of the store.").required(),
-            Field::new("path", text(), "A path, or a pattern.").required(),
+            Field::new("connection", text(), "The storage connection.").required(),
+            Field::new("path", text(), "A path or pattern.").required(),
         ]);
         let awaited = record(vec![
             Field::new("file", file, "The file to wait for.").required(),
-            Field::new("every", duration(), "The pause between two polls; by default it grows from 1s to 1m."),
+            Field::new("every", duration(), "The polling interval. By default, it grows from 1s to 1m."),
             Field::new("timeout", duration(), "The step fails after this time; 24h by default."),
             Field::new(
                 "quiet",
                 duration(),
-                "The file must stay unchanged so long; by default 30s, or a shorter `every`.",
+                "How long the file must stay unchanged. Defaults to 30s, or to `every` if that is shorter.",
             ),
         ]);
         Field::new("wait", awaited, "Waits for a file.")

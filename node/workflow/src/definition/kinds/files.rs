@@ -13,12 +13,13 @@ pub(super) struct Files(pub(super) FileAction);
 
 impl Kind for Files {
     fn field(&self) -> Field {
-        let window = ["since", "until"].map(|end| Field::new(end, plain("string"), "A time, a date, or an age."));
+        let window = ["since", "until"].map(|end| Field::new(end, plain("string"), "A timestamp, a date, or an age \
+            such as `24h`."));
         let files = record(vec![
-            Field::new("connection", text(), "The connection of the store.").required(),
-            Field::new("path", text(), "A path, or a pattern.").required(),
-            Field::new("modified", record(window.into()), "Only files that were modified in this window count."),
-            Field::new("quiet", duration(), "New files are watched so long; 30s by default."),
+            Field::new("connection", text(), "The storage connection.").required(),
+            Field::new("path", text(), "A path or pattern.").required(),
+            Field::new("modified", record(window.into()), "Includes only files modified within this time window."),
+            Field::new("quiet", duration(), "How long a new file must stay unchanged to be included; 30s by default."),
         ]);
         let purpose = match self.0 {
             FileAction::List => "Lists files.",

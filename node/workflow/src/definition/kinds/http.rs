@@ -13,7 +13,7 @@ pub(super) struct Http;
 impl Kind for Http {
     fn field(&self) -> Field {
         let request = either(vec![text(), payload::field(JobKind::Http).value]);
-        Field::new("http", request, "Sends a request. A URL alone is a GET request.")
+        Field::new("http", request, "Sends an HTTP request. A plain URL sends a GET request.")
     }
 
     fn work(&self) -> Work {
@@ -28,7 +28,7 @@ impl Kind for Http {
         match path {
             ["url"] => Expressions::Free(Place::Url),
             ["headers", name] if name.eq_ignore_ascii_case("host") => {
-                Expressions::Refused("an expression can't choose the host")
+                Expressions::Refused("the `Host` header can't contain an expression")
             }
             ["headers", _] => Expressions::Free(Place::Text),
             ["headers" | "url", _, ..] => Expressions::IN_SECRET,

@@ -13,7 +13,8 @@ pub(super) struct Run;
 
 impl Kind for Run {
     fn field(&self) -> Field {
-        Field::new("run", text(), "A script for its `shell`, or for the program after `#!`. Values reach it by `env`.")
+        Field::new("run", text(), "A script, run by `shell` or by the interpreter in its `#!` line. Pass values to it \
+            through `env`.")
     }
 
     fn work(&self) -> Work {
@@ -27,8 +28,8 @@ impl Kind for Run {
     fn expressions(&self, path: &[&str]) -> Expressions {
         match path {
             ["command", ..] => Expressions::Refused(
-                "a script can't have an expression, because its value would become code; put it into `env`, and use the \
-                 variable in quotes",
+                "a script can't contain an expression, because its value would run as code; put the expression in \
+                 `env` and use the variable in quotes",
             ),
             _ => Command.expressions(path),
         }

@@ -11,7 +11,7 @@ pub(super) struct Sql;
 
 impl Kind for Sql {
     fn field(&self) -> Field {
-        Field::new("sql", payload::field(JobKind::Sql).value, "Runs statements in a database.")
+        Field::new("sql", payload::field(JobKind::Sql).value, "Runs SQL statements in a database.")
     }
 
     fn work(&self) -> Work {

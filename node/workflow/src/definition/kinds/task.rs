@@ -12,7 +12,8 @@ pub(super) struct Task;
 
 impl Kind for Task {
     fn field(&self) -> Field {
-        let about = "The name of a task; or `name`, `args` and `kwargs`; or any other payload for an external worker.";
+        let about = "Runs a task on an external worker. Accepts a task name, a map of `name`, `args` and `kwargs`, or \
+            any other payload.";
         Field::new("task", either(vec![plain("string"), json_object()]), about)
     }
 

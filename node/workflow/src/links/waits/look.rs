@@ -80,12 +80,12 @@ pub(crate) fn other_workflow(wait: &Job) -> String {
 
 fn stored_workflow<'a>(ledger: &'a Ledger, wait: &Job) -> Result<&'a Schedule, String> {
     let name = other_workflow(wait);
-    ledger.workflow(&name).ok_or_else(|| format!("there is no workflow `{name}`; apply it, and continue this run"))
+    ledger.workflow(&name).ok_or_else(|| format!("there is no workflow `{name}`; apply it, then retry this run"))
 }
 
 /// Returns how the other workflow stands for the time of a wait, and the same in words that can follow "it waits for".
 fn standing(ledger: &Ledger, versions: &Versions, wait: &Job) -> Result<(Standing, String), String> {
-    let own = wait.spec.run().ok_or("it belongs to no run")?;
+    let own = wait.spec.run().ok_or("it doesn't belong to a run")?;
     let zone = &own.time_zone;
     let payload = payload_of(wait);
 
@@ -101,7 +101,7 @@ fn standing(ledger: &Ledger, versions: &Versions, wait: &Job) -> Result<(Standin
     same_work::check_choice(&link.params)?;
     let other = Upstream::new(Catalog { ledger, versions }, stored_workflow(ledger, wait)?, link);
     let runs = RunsInPeriod::read(&other, other.cadence.window(time, zone), time, zone);
-    Ok((runs.standing(time), format!("the success of `{}` for {time}; {}", other.link.name, runs.describe(time))))
+    Ok((runs.standing(time), format!("a successful run of `{}` for {time}; {}", other.link.name, runs.describe(time))))
 }
 
 /// Says what an open wait is waiting for, in words that can follow "it waits for". Returns `None` for other jobs.
@@ -111,13 +111,13 @@ pub fn describe(ledger: &Ledger, versions: &Versions, wait: &Job) -> Option<Stri
         return None;
     }
     if let JobState::Scheduled { at } = wait.state {
-        return Some(format!("the time {at}"));
+        return Some(format!("the clock to reach {at}"));
     }
 
     let name = other_workflow(wait);
     if let Some(child) = wait.child_id() {
         return Some(match ledger.run_entry(child) {
-            Some(_) => format!("its child, run {child} of `{name}`"),
+            Some(_) => format!("run {child} of sub-workflow `{name}`"),
             None => format!("its turn to start `{name}`"),
         });
     }
@@ -169,14 +169,14 @@ impl<S: Source> OpenWait<'_, S> {
         let ledger = self.source.ledger();
         if !ledger.may_link(&self.run.spec, other) {
             return Err(format!(
-                "`{name}` uses a queue that the token which has applied `{}` does not have; apply it with another token",
+                "`{name}` uses a queue that the token used to apply `{}` can't access; apply it with another token",
                 self.workflow.name
             ));
         }
 
         let reaches_queues = self.wait.child_id().is_some() || ledger.waits_reach_queues();
         if reaches_queues && !ledger.reached_queues(other).iter().all(|queue| self.has_queue(queue)) {
-            return Err(format!("`{name}` has got another queue since this run began; continue this run"));
+            return Err(format!("`{name}` now uses a queue that it didn't use when this run started; retry this run"));
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl<S: Source> OpenWait<'_, S> {
         let workflow = self.versions.of(self.source, &other.spec)?;
         match outcome::of(self.source, &workflow, other) {
             Ok(result) => Ok(Look::success(self.wait, &result)),
-            Err(why) => Err(format!("run {} of `{}` has succeeded, but has no result: {why}", other.id, workflow.name)),
+            Err(why) => Err(format!("run {} of `{}` succeeded, but its result is unavailable: {why}", other.id, workflow.name)),
         }
     }
 
@@ -215,7 +215,7 @@ impl<S: Source> OpenWait<'_, S> {
         }
 
         let timeout = duration_text(self.wait.spec.fields.timeout().copied().unwrap_or_default());
-        let message = format!("its timeout of {timeout} has passed while it waited for {awaited}");
+        let message = format!("timed out after {timeout} while waiting for {awaited}");
         Ok(Look::error(self.wait, ErrorKind::Timeout, message, Vec::new()))
     }
 
@@ -244,7 +244,7 @@ impl<S: Source> OpenWait<'_, S> {
     /// The second cancel of the parent also stops the steps of the child that clean up.
     fn stop(&self, child: &Job) -> Option<Record> {
         match child.cancels() {
-            0 => Some(Record::Cancel { job: child.id, reason: "its parent was stopped".to_owned() }),
+            0 => Some(Record::Cancel { job: child.id, reason: "its parent run was stopped".to_owned() }),
             1 if self.run.cancels() > 1 => {
                 let abort = RunRecord { run: child.id, round: child.rerun, cancels: 1, change: RunChange::Abort };
                 Some(Record::Run(Box::new(abort)))
@@ -303,7 +303,7 @@ impl<S: Source> OpenWait<'_, S> {
             return Err(format!("`{child}` would call itself; remove the cycle"));
         }
         if line.len() > DEPTH_MAX {
-            return Err(format!("there would be more than {DEPTH_MAX} levels of children"));
+            return Err(format!("sub-workflows would be nested more than {DEPTH_MAX} levels deep"));
         }
         Ok(())
     }
@@ -349,7 +349,7 @@ impl<S: Source> OpenWait<'_, S> {
     fn continue_child(&self, child: &Job) -> Result<Look, String> {
         let latest = self.run.spec.fields.latest().copied();
         let planned = children::next_round(self.source, self.versions, child, latest);
-        let (mut fields, _) = planned.map_err(|why| format!("its child, run {}, can't go on: {why}", child.id))?;
+        let (mut fields, _) = planned.map_err(|why| format!("sub-workflow run {} can't be retried: {why}", child.id))?;
 
         let spec = child.spec_in(&fields);
         self.authorize(&spec)?;

@@ -223,7 +223,7 @@ pub(crate) fn disturbance(
         return None;
     }
     if !locks::is_undisturbed(&source.ledger(), own, run) {
-        return Some("another run may have used its table or cursor since");
+        return Some("another run may have used its table or cursor in the meantime");
     }
 
     // A parent retries its failed children together.
