@@ -1,4 +1,4 @@
-"""The command `relais-jobs`."""
+"""The `relais-jobs` command."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def _number(low: int, high: int) -> Callable[[str], int]:
 def _label(text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not equals:
-        raise argparse.ArgumentTypeError("must be like zone=eu")
+        raise argparse.ArgumentTypeError("must be KEY=VALUE, such as zone=eu")
     return key, value
 
 
 def _size(text: str) -> int:
     match = re.fullmatch(r"(\d+(?:\.\d+)?) ?([KMG])(B|IB)?", text.upper())
     if not match or float(match[1]) == 0:
-        raise argparse.ArgumentTypeError("must be a size with a unit, like 500MiB or 2GB")
+        raise argparse.ArgumentTypeError("must be a size with a unit, such as 500MiB or 2GB")
 
     base = 1000 if match[3] == "B" else 1024
     power = "KMG".index(match[2]) + 1
@@ -41,7 +41,7 @@ def _size(text: str) -> int:
 
 
 def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="relais-jobs", description="Background tasks for Python on Relais.")
+    parser = argparse.ArgumentParser(prog="relais-jobs", description="Run Python background tasks on Relais.")
     # Celery takes this flag before or after the command.
     parser.add_argument("-A", "--app", dest="celery_app", help=argparse.SUPPRESS)
     commands = parser.add_subparsers(required=True, dest="command")
@@ -50,23 +50,23 @@ def _arguments() -> argparse.Namespace:
         own = commands.add_parser(name, help=about, description=about)
         own.set_defaults(run=run)
         own.add_argument(
-            "app", nargs="?", metavar="MODULE:APP", help="where the object of the class Relais is, like shop.tasks:app"
+            "app", nargs="?", metavar="MODULE:APP", help="import path of the Relais app, such as shop.tasks:app"
         )
-        own.add_argument("--celery", action="store_true", help="MODULE:APP is a Celery application")
+        own.add_argument("--celery", action="store_true", help="treat MODULE:APP as a Celery application")
         own.add_argument(
             "-A", "--app", dest="celery_app", default=argparse.SUPPRESS, metavar="APP", help="short for --celery APP"
         )
         return own.add_argument
 
     add = command(
-        "worker", _work, "Run the tasks of an app. SIGTERM lets running tasks finish; a second one stops them."
+        "worker", _work, "Run an app's tasks. SIGTERM lets running tasks finish; a second SIGTERM stops them."
     )
     add(
         "-c",
         "--concurrency",
         type=_number(1, 10_000),
         metavar="N",
-        help="run so many plain functions at a time, and so many coroutines (default: one for each core, and 100)",
+        help="run up to N plain functions and N coroutines at once (default: one function per core, 100 coroutines)",
     )
     add(
         "-Q",
@@ -74,10 +74,10 @@ def _arguments() -> argparse.Namespace:
         "--queues",
         action="append",
         default=[],
-        help="take only tasks of this queue; can be repeated (default: all, or those that a Celery app declares)",
+        help="only run tasks from this queue; can be repeated (default: all queues, or a Celery app's declared queues)",
     )
     add("--label", action="append", default=[], type=_label, metavar="KEY=VALUE", help="a label that jobs can require")
-    add("--name", help="its name in the cluster (default: HOST:PID)")
+    add("--name", help="the worker's name in the cluster (default: HOST:PID)")
     add(
         "--lease",
         type=_number(3, 3600),
@@ -90,35 +90,43 @@ def _arguments() -> argparse.Namespace:
         type=_number(0, 3600),
         default=5,
         metavar="SECONDS",
-        help="the time that a cancelled task has to end by itself (default: 5)",
+        help="how long a cancelled task gets to finish before it is killed (default: 5)",
     )
     add(
         "--max-tasks",
         "--max-tasks-per-child",
         type=_number(1, 10**9),
         metavar="N",
-        help="replace a process after so many tasks",
+        help="replace each task process after it has run N tasks",
     )
-    add("--max-memory", type=_size, metavar="SIZE", help="replace a process that has more after a task, like 500MiB")
+    add(
+        "--max-memory",
+        type=_size,
+        metavar="SIZE",
+        help="replace a task process if it uses more memory than this after a task, such as 500MiB",
+    )
     add(
         "--preload",
         action=argparse.BooleanOptionalAction,
-        help="import the app once and fork the processes for tasks (default: only with --celery)",
+        help="import the app once, then fork the task processes (default: on with --celery, otherwise off)",
     )
 
     celery_flags.add_to(commands.choices["worker"])
 
-    add = command("apply", _apply, "Store the schedules that an app declares, and remove those that it no longer does.")
+    add = command(
+        "apply", _apply, "Deploy the schedules that an app declares, and delete any that it no longer declares."
+    )
     add(
         "--project",
         metavar="NAME",
-        help="marks the schedules of this app; use the same name each time (default with --celery: the app's name)",
+        help="the project that owns this app's schedules; use the same name every time (default with --celery: the "
+        "app's name)",
     )
-    add("--dry-run", action="store_true", help="only show what would change")
+    add("--dry-run", action="store_true", help="show what would change without changing anything")
 
     given = parser.parse_args()
     if bool(given.app) == bool(given.celery_app):
-        commands.choices[given.command].error("name the application once, as MODULE:APP or with -A")
+        commands.choices[given.command].error("specify the application exactly once, either as MODULE:APP or with -A")
     if given.celery_app:
         given.app, given.celery = given.celery_app, True
     if given.command == "apply" and not (given.project or given.celery):
@@ -128,7 +136,7 @@ def _arguments() -> argparse.Namespace:
 
 def _work(given: argparse.Namespace) -> None:
     if os.name != "posix":
-        raise RelaisError("a worker needs Linux; other systems can only submit")
+        raise RelaisError("workers require Linux; other systems can only submit tasks")
     from .worker import Worker
 
     celery_flags.check(given)

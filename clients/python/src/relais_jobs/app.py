@@ -1,4 +1,4 @@
-"""The client of a cluster, with the tasks of an application.
+"""The cluster client, which also holds an application's tasks.
 
 `Relais`, `Task` and `Call` share a module because their public types refer to each other: an app creates tasks, a task
 creates calls, and `task.app` and `call.task` lead back.
@@ -53,10 +53,10 @@ class Decorator(Protocol):
 
 
 class Relais:
-    """A client. It connects with its first request.
+    """A client for a Relais cluster. It connects on the first request.
 
-    `addr` and `token` default to RELAIS_ADDR and RELAIS_TOKEN, or to the context of `relais login`. `ca` is a file with
-    the certificate authority. A request is repeated for `retry_for` seconds while no node serves it.
+    `addr` and `token` default to RELAIS_ADDR and RELAIS_TOKEN, or to the context saved by `relais login`. `ca` is the
+    path to a CA certificate. If no node is available, requests are retried for `retry_for` seconds.
     """
 
     def __init__(
@@ -79,21 +79,22 @@ class Relais:
         return self.connect()
 
     def use(self, middleware: Middleware) -> None:
-        """Adds middleware. The first one surrounds the later ones."""
+        """Adds middleware. Middleware that is added first wraps any that is added later."""
         if not isinstance(middleware, Middleware):
-            raise TypeError(f"{middleware!r} is no instance of Middleware; write app.use(YourMiddleware())")
+            raise TypeError(f"{middleware!r} is not a Middleware instance; use app.use(YourMiddleware())")
         self.middleware.append(middleware)
 
     def on_process_start(self, hook: Callable[[], R]) -> Callable[[], R]:
-        """Decorates a function that each process of a worker calls before its first task.
+        """Registers a hook that each task process calls before it runs its first task. Use it as a decorator.
 
-        An `async def` runs only in the process of the coroutines, in their loop. What it starts belongs to no task.
+        An `async def` hook runs only in the process that runs coroutine tasks, on their event loop. Anything that the
+        hook starts belongs to the process, not to a task.
         """
         self._start_hooks.append(hook)
         return hook
 
     def on_process_stop(self, hook: Callable[[], R]) -> Callable[[], R]:
-        """Decorates a function or an `async def` for the end of such a process. The last one is called first."""
+        """Registers a hook, plain or `async def`, that runs when a task process exits. Hooks run in reverse order."""
         self._stop_hooks.insert(0, hook)
         return hook
 
@@ -110,7 +111,7 @@ class Relais:
 
         has_loop = any(isinstance(task, CoroutineTask) for task in self.tasks.values())
         if not has_loop and any(map(inspect.iscoroutinefunction, self._start_hooks + self._stop_hooks)):
-            message = "an async hook never runs, since no task is a coroutine; make it a plain function"
+            message = "async hooks won't run because this app has no async tasks; use plain functions instead"
             warnings.warn(message, stacklevel=1)
 
     async def start_loop(self) -> None:
@@ -147,11 +148,14 @@ class Relais:
         schedule: Schedules = (),
         **options: Unpack[Options],
     ) -> Any:
-        """Makes a function a task. Its name is `module.function`, unless you give another."""
+        """Registers a function as a task. `name` defaults to `module.function`."""
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             if "key" in options:
-                raise TypeError("with `key` here, all calls would be one job; use task.options(key=...)")
+                raise TypeError(
+                    "setting `key` in the decorator would make all calls share one job; use task.options(key=...) "
+                    "instead"
+                )
             kind = CoroutineTask if inspect.iscoroutinefunction(function) else PlainTask
             task: Task[..., Any] = kind(self, function, name or name_of(function), options)
             task.schedules = declared(schedule)
@@ -163,44 +167,49 @@ class Relais:
         return register(function) if function else register
 
     def submit(self, spec: Mapping[str, Any], **options: Unpack[Options]) -> Job[Any]:
-        """Submits a job in the form of the HTTP API."""
+        """Submits a job from a spec in the HTTP API's format."""
         if "retry_on" in options:
-            raise TypeError("a job can't carry classes, so only the decorator takes `retry_on`")
+            raise TypeError(
+                "`retry_on` can only be set in the task decorator, because jobs can't store exception classes"
+            )
         return Job(self.transport, submit_one(self.transport, self.middleware, job_options.apply(options, dict(spec))))
 
     def call(
         self, name: str, args: Sequence[Any] = (), kwargs: Json | None = None, **options: Unpack[Options]
     ) -> Job[Any]:
-        """Submits a task whose code is not here."""
+        """Submits a task by name, without importing its code."""
         payload = to_json({"args": list(args), "kwargs": kwargs or {}}, "the call")
         return self.submit(
             {"kind": "external", "name": name, "requires": {"task": name}, "payload": payload}, **options
         )
 
     def command(self, command: Sequence[str], env: Json | None = None, **options: Unpack[Options]) -> Job[Any]:
-        """Submits a program with its arguments, which a node runs."""
+        """Submits a command, given as a list of a program and its arguments, to run on a node."""
         if isinstance(command, str):
-            raise TypeError("a command is a list, like ['sh', '-c', 'echo hello']")
+            raise TypeError("the command must be a list, such as ['sh', '-c', 'echo hello']")
         return self.submit({"kind": "exec", "payload": {"command": list(command), "env": env or {}}}, **options)
 
     def copy(self, source: str | Json, target: str | Json, mode: str = "copy", **options: Unpack[Options]) -> Job[Any]:
-        """Submits a copy. Each end is `connection:path`, an absolute path, a URL, or its fields in the API."""
+        """Submits a copy job.
+
+        `source` and `target` each accept `connection:path`, an absolute path, a URL or a dict of API fields.
+        """
         payload = {"from": _end_of_copy(source), "to": _end_of_copy(target), "mode": mode}
         return self.submit({"kind": "copy", "payload": payload}, **options)
 
     def run(self, workflow: str, params: Json | None = None, *, key: str | None = None) -> Run:
-        """Starts a run of a stored workflow."""
+        """Starts a run of a deployed workflow."""
         path = f"workflows/{quote(workflow, safe='')}:run"
         body = encode({"params": to_json(params or {}, "params")})
         return Run(self.transport, self.transport.send("POST", path, body, key=key or new_key())["id"])
 
     def job(self, id: str) -> Job[Any]:
-        """Returns the handle of a job, without a request."""
+        """Returns a handle for an existing job, without contacting the cluster."""
         return Job(self.transport, id)
 
 
 class Task(Generic[P, R]):
-    """A function with the decorator `app.task`."""
+    """A function decorated with `app.task`."""
 
     def __init__(self, app: Relais, function: Callable[..., Any], name: str, options: Options) -> None:
         functools.update_wrapper(self, function, updated=())  # type: ignore[arg-type]
@@ -228,27 +237,32 @@ class Task(Generic[P, R]):
         return f"<Task {self.name}>"
 
     def does_the_same(self, other: Task[..., Any]) -> bool:
-        """Returns whether a task of the same name is this function again."""
+        """Returns whether `other`, a task with the same name, is just another registration of this function."""
         if self.function is other.function or self._import is not other._import:
             return True
         return _state_of(self.function) == _state_of(other.function)
 
     def options(self, **options: Unpack[Options]) -> Self:
-        """Returns the task with further options."""
+        """Returns a copy of the task with these options merged in."""
         if "retry_on" in options:
-            raise TypeError("a job can't carry classes, so only the decorator takes `retry_on`")
+            raise TypeError(
+                "`retry_on` can only be set in the task decorator, because jobs can't store exception classes"
+            )
 
         changed = copy.copy(self)
         changed._options = job_options.merge(self._options, options)
         return changed
 
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
-        """Returns when the cluster has stored the job."""
+        """Submits the task with these arguments. Returns the job as soon as the cluster has stored it."""
         id = submit_one(self.app.transport, self.app.middleware, self.spec(args, kwargs))
         return Job(self.app.transport, id, self.annotations)
 
     def bind(self, /, *args: Any, **kwargs: Any) -> Call[R]:
-        """Returns a call for a chain, or for a later submit. It has the arguments as they are now."""
+        """Returns a call to use in a chain or submit later.
+
+        The arguments are copied, so later changes have no effect.
+        """
         to_json(args, "args")
         to_json(kwargs, "kwargs")
         return Call(self, snapshot(args), snapshot(kwargs))
@@ -257,7 +271,7 @@ class Task(Generic[P, R]):
         return await in_thread(lambda: self.submit(*args, **kwargs))
 
     def map(self, items: Iterable[Any]) -> Group[R]:
-        """Submits one job for each item, which is its only argument. The cluster stores all of them or none."""
+        """Submits one job per item, with the item as its only argument. Either all jobs are stored or none are."""
         self._check_call(1)
         inputs = [self._dump_item(item, index) for index, item in enumerate(items)]
         if not inputs:
@@ -276,14 +290,17 @@ class Task(Generic[P, R]):
         return await in_thread(lambda: self.map(items))
 
     def spec(self, args: Sequence[Any], kwargs: Json) -> Json:
-        """Returns the job for a call, in the form of the HTTP API."""
+        """Returns the job spec for a call, in the HTTP API's format."""
         self._check_call(len(args), *kwargs.keys())
         args, kwargs = self.annotations.dump(args, kwargs)
         return self._spec({"args": args, "kwargs": kwargs})
 
     def _spec(self, payload: Json) -> Json:
         if not self.does_the_same(self.app.tasks.get(self.name, self)):
-            raise ValueError(f"a later function has taken the name {self.name}, and would run; give each task a `name`")
+            raise ValueError(
+                f"another function was later registered as {self.name} and would run instead; give each task a unique "
+                "`name`"
+            )
 
         job = {"kind": "external", "name": self.name, "requires": {"task": self.name}, "payload": payload}
         return job_options.apply(self._options, job)
@@ -291,21 +308,21 @@ class Task(Generic[P, R]):
 
 class PlainTask(Task[P, R]):
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Calls the function here."""
+        """Calls the function directly, without submitting a job."""
         result: R = self.function(*args, **kwargs)
         return result
 
 
 class CoroutineTask(Task[P, R]):
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
-        """Calls the function here."""
+        """Calls the function directly, without submitting a job."""
         coroutine: Coroutine[Any, Any, R] = self.function(*args, **kwargs)
         return coroutine
 
 
 @dataclass(frozen=True)
 class Call(Generic[R]):
-    """A task with arguments that is not submitted yet. `task.bind` makes it."""
+    """A task and its arguments, not yet submitted. Created by `task.bind`."""
 
     task: Task[..., R]
     args: tuple[Any, ...]
@@ -316,16 +333,16 @@ class Call(Generic[R]):
         return self.task.submit(*self.args, **self.kwargs)
 
     def check(self) -> None:
-        """Raises the errors of a submit that need no cluster."""
+        """Validates the call without contacting the cluster. Raises an error if it is invalid."""
         self.task.spec(self.args, self.kwargs)
 
     def without_input(self) -> Call[R]:
-        """In a chain, the call then only waits for the part before it, and does not get its result."""
+        """Returns a call that waits for the previous part of its chain, but doesn't receive that part's result."""
         return replace(self, takes_input=False)
 
 
 def name_of(function: Callable[..., Any]) -> str:
-    """Returns the same name in a script as in the worker that imports it."""
+    """Returns the default task name, which is the same whether the module is run as a script or imported."""
     module = function.__module__
     if module in ("__main__", "__mp_main__"):
         main = sys.modules[module]
@@ -334,30 +351,30 @@ def name_of(function: Callable[..., Any]) -> str:
 
 
 def _state_of(function: Callable[..., Any]) -> list[object]:
-    """Returns what tells apart two functions that one `def` has made."""
+    """Returns the state that distinguishes two functions created by the same `def`."""
     parts = ("__code__", "__closure__", "__defaults__", "__kwdefaults__", "__self__")
     return [getattr(function, part, None) for part in parts] if hasattr(function, "__code__") else [function]
 
 
 @contextlib.contextmanager
 def _logging_errors() -> Iterator[None]:
-    """One hook that fails must not keep the others from cleaning up."""
+    """Logs errors instead of raising them, so that one failing hook doesn't stop the others from cleaning up."""
     try:
         yield
     except Exception:
-        logging.getLogger("relais_jobs").exception("a hook of on_process_stop has failed")
+        logging.getLogger("relais_jobs").exception("an on_process_stop hook failed")
 
 
 def _check_replacement(old: Task[..., Any], new: Task[..., Any]) -> None:
-    """A module may define a function twice, since the worker then has the later one, too."""
+    """Rejects duplicate names. Redefining a top-level function is fine: the worker also uses the last definition."""
     path = name_of(new.function)
     if name_of(old.function) != path:
-        raise ValueError(f"two tasks have the name {new.name}; give one of them another")
+        raise ValueError(f"two tasks are named {new.name}; rename one of them")
 
     is_top_level = "<" not in path and not inspect.ismethod(new.function)
     if not is_top_level and not old.does_the_same(new):
         raise ValueError(
-            f"two tasks have the name {new.name}, so a worker could run the wrong one; give each a `name`, or use "
+            f"two tasks are named {new.name}, so a worker could run the wrong one; give each a unique `name`, or use "
             "functools.wraps in their decorator"
         )
 

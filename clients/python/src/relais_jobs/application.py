@@ -1,4 +1,4 @@
-"""What the commands need to know of an application. Celery's subclass answers in its own way."""
+"""The interface between the commands and an application. A subclass implements it for Celery."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .worker_config import Config
 
 class Application:
     # How its authors run code in each process for tasks.
-    start_hook = "a function with @app.on_process_start"
+    start_hook = "an @app.on_process_start hook"
 
     def __init__(self, place: str, client: Relais) -> None:
         self.place = place
@@ -29,7 +29,7 @@ class Application:
         self.optional_queue: str | None = None
 
     def configure(self, config: Config) -> Config:
-        """Is called once in each import, before the processes for tasks start. Returns the worker's settings."""
+        """Returns the worker's settings. Called once per import of the app, before the task processes start."""
         return config
 
     def warnings(self) -> list[str]:
@@ -43,7 +43,7 @@ class Application:
         return execution.call(self.client, order, job)
 
     def soft_timeout_error(self, seconds: float) -> Exception:
-        return SoftTimeout(f"not done within its soft_timeout of {seconds:g}s")
+        return SoftTimeout(f"the task exceeded its soft_timeout of {seconds:g}s")
 
     def start_process(self) -> None:
         self.client.start_process()
@@ -52,20 +52,23 @@ class Application:
         self.client.stop_process()
 
     def worker_is_ready(self) -> None:
-        """Is called in a thread of the worker's main process."""
+        """Called on a background thread in the worker's main process, once the worker is ready."""
 
     def worker_is_stopping(self) -> None:
-        """Is called in a thread of the worker's main process, while running tasks finish."""
+        """Called on a background thread in the worker's main process, while running tasks finish."""
 
     def worker_has_stopped(self) -> None:
-        """Is called before the worker exits."""
+        """Called before the worker exits."""
 
     def missing_schedules(self) -> str | None:
-        """Returns a warning if the cluster lacks some."""
+        """Returns a warning if any declared schedules are missing from the cluster."""
         if names := schedules.missing(self.client):
-            return f"the cluster lacks the schedules {', '.join(names)}; run `relais-jobs apply {self.place} --project NAME`"
+            return (
+                f"these schedules are missing from the cluster: {', '.join(names)}; run "
+                f"`relais-jobs apply {self.place} --project NAME`"
+            )
         return None
 
     def apply(self, project: str | None, *, dry_run: bool) -> list[str]:
-        assert project, "only a Celery application has a name of its own"
+        assert project, "only Celery applications have a default project name"
         return schedules.apply(self.client, project, dry_run)

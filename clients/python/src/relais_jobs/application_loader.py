@@ -1,4 +1,4 @@
-"""Loads the application that a command names, whether it uses this library or Celery."""
+"""Loads the application given on the command line, whether it uses this library or Celery."""
 
 from __future__ import annotations
 

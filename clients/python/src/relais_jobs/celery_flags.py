@@ -1,4 +1,4 @@
-"""The flags of `celery worker`, so that an existing command line only needs a new first word."""
+"""Accepts `celery worker` flags, so that an existing command line only needs a different program name."""
 
 from __future__ import annotations
 
@@ -24,14 +24,19 @@ class _Ignored(argparse.Action):
 
 
 def add_to(worker: argparse.ArgumentParser) -> None:
-    add = worker.add_argument_group("flags of `celery worker`").add_argument
-    add("-n", "--hostname", help="its name for Celery, like ledger@%%h (default: celery@HOST)")
-    add("-l", "--loglevel", type=str.upper, choices=LOG_LEVELS, help="the level at which tasks log (default: INFO)")
+    add = worker.add_argument_group("`celery worker` options").add_argument
+    add("-n", "--hostname", help="the worker's Celery node name, such as ledger@%%h (default: celery@HOST)")
+    add("-l", "--loglevel", type=str.upper, choices=LOG_LEVELS, help="the log level for tasks (default: INFO)")
     add("-X", "--exclude-queues", default="", metavar="QUEUES", help="don't consume these queues")
     add("--max-memory-per-child", type=int, metavar="KIB", help="like --max-memory, in KiB")
-    add("--time-limit", type=float, metavar="SECONDS", help="the time limit for tasks that have none")
-    add("--soft-time-limit", type=float, metavar="SECONDS", help="the soft time limit for tasks that have none")
-    add("-P", "--pool", choices=("prefork", "processes"), help="only prefork is available")
+    add("--time-limit", type=float, metavar="SECONDS", help="the time limit for tasks that don't set their own")
+    add(
+        "--soft-time-limit",
+        type=float,
+        metavar="SECONDS",
+        help="the soft time limit for tasks that don't set their own",
+    )
+    add("-P", "--pool", choices=("prefork", "processes"), help="only prefork is supported")
     add("-B", "--beat", action="store_true", help=argparse.SUPPRESS)
     add(*IGNORED_SWITCHES, nargs=0, action=_Ignored, help=argparse.SUPPRESS)
     add(*IGNORED_OPTIONS, action=_Ignored, help=argparse.SUPPRESS)
@@ -39,12 +44,14 @@ def add_to(worker: argparse.ArgumentParser) -> None:
 
 def check(given: argparse.Namespace) -> None:
     if given.beat:
-        raise RelaisError("a worker can't embed beat; remove -B, and run `celery beat` as a separate service")
+        raise RelaisError(
+            "running beat inside a worker isn't supported; remove -B, and run `celery beat` as a separate service"
+        )
 
     for_celery = (given.hostname, given.loglevel, given.exclude_queues, given.time_limit, given.soft_time_limit)
     if any(for_celery) and not given.celery:
         raise RelaisError(
-            "the flags of `celery worker` only apply to a Celery application; add --celery, or remove them"
+            "`celery worker` options only apply to Celery applications; add --celery, or remove those options"
         )
 
 

@@ -1,6 +1,8 @@
-"""Tasks that pass their results on. All their jobs are stored at once and depend on each other, so no process waits.
+"""Chains of tasks that pass results along.
 
-The payload of a later job says in `input` what it takes. Its worker reads that from the jobs on which it depends.
+All of a chain's jobs are stored together and linked by dependencies, so no process has to wait between them. The
+`input` field in a later job's payload describes the input it expects, which the worker reads from the job's
+dependencies.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ INPUT_RETRY = 5
 
 @dataclass(frozen=True)
 class _Output:
-    """What the next part of a chain waits for and gets."""
+    """What the next part of a chain waits for and receives."""
 
     parents: list[Json]
     # "job" or "group" for the result of one parent, or a list with "job" for each parent.
@@ -41,7 +43,7 @@ class _Output:
 
 
 class Chain:
-    """Parts that run one after the other. `chain` and `chord` make it."""
+    """A sequence of parts that run one after another. Created by `chain` and `chord`."""
 
     def __init__(self, parts: Iterable[Part]) -> None:
         self.parts = [part if isinstance(part, (Call, Chain, Handle)) else _side_by_side(part) for part in parts]
@@ -49,20 +51,22 @@ class Chain:
             raise TypeError("a chain needs at least one call")
 
     def check(self) -> None:
-        """Raises the errors of a submit that need no cluster."""
+        """Validates the chain without contacting the cluster. Raises an error if it is invalid."""
         self._plan("")
 
     def _plan(self, key: str) -> _Plan:
         plan = _Plan(key)
         output = plan.add(self, None)
         if output.shape != "job" or "ref" not in output.parents[0]:
-            raise TypeError("a chain must end with one call, which gives its result; add one after the last list")
+            raise TypeError(
+                "a chain must end with a single call, which provides its result; add a call after the last list"
+            )
         if len(plan.specs) > JOBS_MAX:
-            raise ValueError(f"a chain has {JOBS_MAX} calls at most; for more, use chord(task.map(items), call)")
+            raise ValueError(f"a chain is limited to {JOBS_MAX} calls; for more, use chord(task.map(items), call)")
         return plan
 
     def submit(self, *, key: str | None = None) -> SubmittedChain:
-        """Stores all its jobs or none. For 24 hours, a submit with the same `key` returns the first chain."""
+        """Submits all of the chain's jobs atomically. Reusing a `key` within 24 hours returns the original chain."""
         plan = self._plan(key or new_key())
         app = plan.tasks[-1].app
         ids = submit_all(app.transport, app.middleware, plan.specs)
@@ -79,22 +83,25 @@ def _side_by_side(parts: object) -> list[Any]:
     calls = list(parts) if isinstance(parts, Iterable) else [parts]
     for call in calls:
         if not isinstance(call, (Call, Chain)):
-            raise TypeError(f"{call!r} can't be a part of a chain; write task.bind(…)")
+            raise TypeError(f"{call!r} can't be part of a chain; use task.bind(…)")
     return calls
 
 
 def chain(*parts: Part) -> Chain:
-    """Each call gets the result before it as its first argument. A list runs side by side, and passes a list on."""
+    """Creates a chain in which each call receives the previous result as its first argument.
+
+    The calls in a list run in parallel, and the next call receives a list of their results.
+    """
     return Chain(parts)
 
 
 def chord(calls: Iterable[Call[Any] | Chain] | Group[Any], then: Call[Any] | Chain) -> Chain:
-    """Runs `calls` side by side. Then `then` gets the list of their results."""
+    """Creates a chain that runs `calls` in parallel, then passes the list of their results to `then`."""
     return Chain([calls, then])
 
 
 class _Plan:
-    """The jobs of a chain, each after those on which it depends."""
+    """A chain's jobs, in dependency order."""
 
     def __init__(self, key: str) -> None:
         self.key = key
@@ -119,14 +126,14 @@ class _Plan:
             return _Output(before.parents if before else [], [])
         outputs = [self.add(one, before) for one in part]
         if any(one.shape != "job" for one in outputs):
-            raise TypeError("a chain inside a list must end with one call")
+            raise TypeError("a chain inside a list must end with a single call")
         return _Output(
             [one.parents[0] for one in outputs], ["job"] * len(outputs), tuple(one.sources[0] for one in outputs)
         )
 
     def _add_submitted(self, work: Handle[Any], before: _Output | None) -> _Output:
         if before is not None or not isinstance(work, (Job, Group)):
-            raise TypeError("only the first part of a chain can be a submitted job or map; write task.bind(…)")
+            raise TypeError("only the first part of a chain can be a submitted job or map; use task.bind(…)")
         if isinstance(work, EmptyGroup):
             return _Output([], [])
 
@@ -144,10 +151,13 @@ class _Plan:
 
         # The cluster would refuse such a job by itself, and leave half of the chain.
         if "idempotency_key" in spec or "unique" in spec:
-            raise TypeError(f"{call.task.name} has a key of its own; give the chain one with .submit(key=…)")
+            raise TypeError(
+                f"{call.task.name} can't have its own key inside a chain; set a key for the whole chain with "
+                ".submit(key=…)"
+            )
         if before is not None:
             if "depends_on" in spec:
-                raise TypeError("only the first calls of a chain can have `depends_on`")
+                raise TypeError("`depends_on` is only allowed on the first calls in a chain")
             spec["depends_on"] = before.parents
             if before.parents:
                 pauses.add_to(spec)
@@ -165,12 +175,14 @@ def _check_types(call: Call[Any], before: _Output) -> None:
 
     for source in filter(None, dict.fromkeys(before.sources)):
         if annotations.loses_type_of(source):
-            raise TypeError(f"{name} would get bare JSON; annotate its first parameter like the result before it")
+            raise TypeError(
+                f"{name} would receive raw JSON; annotate its first parameter to match the previous task's result"
+            )
         handover.check_link(name, hint, source)
 
 
 class SubmittedChain(Job[Any]):
-    """The last job of a chain. `jobs` has all of them."""
+    """A handle for a submitted chain's last job. `jobs` lists all of the chain's jobs."""
 
     def __init__(self, jobs: list[Job[Any]], earlier: list[Handle[Any]]) -> None:
         super().__init__(jobs[-1]._transport, jobs[-1].id, jobs[-1]._annotations)
@@ -178,7 +190,7 @@ class SubmittedChain(Job[Any]):
         self._all = [*earlier, *jobs]
 
     def cancel(self) -> None:
-        """Cancels all its jobs. It begins with the last, so that none starts meanwhile."""
+        """Cancels all of the chain's jobs, starting with the last so that none can start in the meantime."""
         for work in reversed(self._all):
             work.cancel()
 
@@ -212,9 +224,11 @@ def _task_name(work: Handle[Any], info: Json) -> str:
 
 
 def read_input(transport: Transport, tasks: Mapping[str, Task[..., Any]], shape: Any, parents: list[str]) -> Input:
-    """Returns what the part before a task in a chain has returned. `tasks` are those that this worker has."""
+    """Returns the result of the previous part of a task's chain. `tasks` contains this worker's registered tasks."""
     kinds = shape if isinstance(shape, list) else [shape]
-    gone = "the result of an earlier task of the chain was deleted; raise the retention, and submit the chain again"
+    gone = (
+        "the result of an earlier task in the chain was deleted; increase the retention period and resubmit the chain"
+    )
     if len(parents) < len(kinds):
         raise Fail(gone)
 
@@ -234,7 +248,9 @@ def read_input(transport: Transport, tasks: Mapping[str, Task[..., Any]], shape:
             raise Fail(f"can't read the result of {id}: {error}") from error
 
         if is_masked:
-            raise Fail(f"a secret is masked as {MASK} in the result of {id}; keep its value out of the result")
+            raise Fail(
+                f"the result of {id} contains a secret, which was masked as {MASK}; don't include secrets in results"
+            )
 
         source = task.annotations if task else None
         if kind == "group":

@@ -1,6 +1,6 @@
-"""One connection to a node, over HTTP/1.1.
+"""A single HTTP/1.1 connection to a node.
 
-`http.client` parses each head as a mail message, which costs more CPU time than all the rest of a small task.
+`http.client` parses response headers as an email message, which takes more CPU time than all the rest of a small task.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Response(NamedTuple):
 
 
 class Connection:
-    """It sends one request at a time. Every failure of the network or of the other side is an OSError."""
+    """Sends one request at a time. All network and server failures raise OSError."""
 
     def __init__(
         self, node: Address, tls: ssl.SSLContext | None, connect_limit: float, proxy: Proxy | None = None
@@ -55,9 +55,9 @@ class Connection:
         self._socket.sendall("\r\n".join([*lines, "", ""]).encode())
 
         if not (first := _STATUS_LINE.match(self._read_line())):
-            raise ConnectionError("the answer is not HTTP")
+            raise ConnectionError("the response is not valid HTTP")
         if not first[2].startswith("2"):
-            raise ConnectionError(f"the proxy answers {first[2]}")
+            raise ConnectionError(f"the proxy returned HTTP {first[2]}")
         self._read_headers()
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class Connection:
             self.close()
 
     def exchange(self, method: str, target: str, headers: Mapping[str, str], body: bytes, limit: float) -> Response:
-        """Sends a request and reads its response. Each read and write may take `limit` seconds."""
+        """Sends a request and reads the response. Each read and write times out after `limit` seconds."""
         if self._forwarder:
             target = f"http://{self._host}{target}"
             headers = {**headers, **self._forwarder.headers}
@@ -79,7 +79,7 @@ class Connection:
         lines += [f"{name}: {value}" for name, value in headers.items()]
         for line in lines:
             if not (line.isascii() and line.isprintable()):
-                raise ValueError(f"{line!r} can't be sent in HTTP; use printable ASCII characters")
+                raise ValueError(f"{line!r} can't be sent over HTTP; use printable ASCII characters")
         if self._socket.gettimeout() != limit:
             self._socket.settimeout(limit)
         try:
@@ -95,7 +95,7 @@ class Connection:
 
     def _read_response(self) -> Response:
         if not (first := _STATUS_LINE.match(self._read_line())):
-            raise ConnectionError("the answer is not HTTP")
+            raise ConnectionError("the response is not valid HTTP")
         status, headers = int(first[2]), self._read_headers()
         is_last = first[1] == "0" or "close" in headers.get("connection", "").lower()
         if status < 200 or status in (204, 304):
@@ -117,9 +117,9 @@ class Connection:
             if name in ("\r\n", "\n") and not colon:
                 return headers
             if not (value or name).endswith("\n"):
-                raise ConnectionError("the answer is incomplete")
+                raise ConnectionError("the response is incomplete")
             headers[name.lower()] = value.strip()
-        raise ConnectionError(f"the answer has more than {HEADERS_MAX} headers")
+        raise ConnectionError(f"the response has more than {HEADERS_MAX} headers")
 
     def _read_chunks(self) -> bytes:
         chunks = []
@@ -132,12 +132,12 @@ class Connection:
     def _read_line(self) -> str:
         line = self._reader.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
-            raise ConnectionError("the answer is incomplete")
+            raise ConnectionError("the response is incomplete")
         return line.decode("latin-1").rstrip("\r\n")
 
     def _read_bytes(self, count: int) -> bytes:
         if len(data := self._reader.read(count)) < count:
-            raise ConnectionError("the answer is incomplete")
+            raise ConnectionError("the response is incomplete")
         return data
 
 
@@ -145,4 +145,4 @@ def _size(text: str, base: int) -> int:
     with contextlib.suppress(ValueError):
         if 0 <= (size := int(text, base)) < 1 << 32:
             return size
-    raise ConnectionError(f"the answer has the length {text[:40]!r}")
+    raise ConnectionError(f"the response has an invalid length: {text[:40]!r}")

@@ -1,6 +1,6 @@
-"""Turns values such as a UUID or a dataclass into plain JSON, and restores them by annotations.
+"""Converts values such as UUIDs and dataclasses to plain JSON, and restores them using type annotations.
 
-The JSON names no class. So only the code of a task decides what is built from it.
+The JSON contains no class names, so only the task's own code determines which objects are created from it.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _refuses_guesses = ContextVar("refuses_guesses", default=False)
 
 
 class _Ambiguous(Exception):
-    """It is no `_WRONG_VALUE`, so an outer union does not go on to its next choice."""
+    """Deliberately not in `_WRONG_VALUE`, so that an outer union doesn't move on to its next member."""
 
 
 def _is_model(kind: object) -> bool:
@@ -54,7 +54,7 @@ def _is_model(kind: object) -> bool:
 
 
 def is_restored(kind: Any) -> bool:
-    """Returns whether this is a class whose values are built from JSON, such as a dataclass."""
+    """Returns whether instances of this class are restored from JSON, as dataclasses are."""
     if typing.get_origin(kind) or not isinstance(kind, type):
         return False
     return not typing.is_typeddict(kind) and _class_reader(kind) is not None
@@ -65,7 +65,7 @@ def _fields(value: Any) -> Json:
 
 
 def to_json(value: Any, place: str, depth: int = 0) -> Any:
-    """Raises a TypeError that names the place of what JSON can't hold."""
+    """Converts a value to JSON. Raises a TypeError that points to any part that isn't JSON serializable."""
     if type(value) in _PLAIN:
         return value
     if depth > DEPTH_MAX:
@@ -98,7 +98,7 @@ def to_json(value: Any, place: str, depth: int = 0) -> Any:
 
 
 def _model_json(model: Any) -> Any:
-    """Unset fields stay unset, unless a default such as a new id would then differ."""
+    """Omits unset fields, unless their default, such as a generated id, would be different after restoring."""
     dump = functools.partial(type(model).model_dump, mode="json", by_alias=True, round_trip=True)
     whole = dump(model)
     given = dump(model, exclude_unset=True)
@@ -113,7 +113,7 @@ def _model_json(model: Any) -> Any:
 
 
 def _with_differences(given: Any, whole: Any, again: Any) -> Any:
-    """Returns `given` with those parts of `whole` that `again` does not have."""
+    """Returns `given`, plus the parts of `whole` that differ in `again`."""
     if whole == again:
         return given
     if not all(isinstance(part, dict) for part in (given, whole, again)):
@@ -124,9 +124,9 @@ def _with_differences(given: Any, whole: Any, again: Any) -> Any:
 
 
 def check_arrival(sent: Any, restored: Any, place: str, *, may_be_json: bool = False) -> None:
-    """Raises TypeError if the task would get something else than its caller means.
+    """Raises TypeError if the task would receive a different value than the caller sent.
 
-    With `may_be_json`, a value may also arrive as its bare JSON.
+    With `may_be_json`, a value may also arrive as raw JSON.
     """
     check_part = functools.partial(check_arrival, may_be_json=may_be_json)
     # A member of a `StrEnum` or an `IntEnum` equals its JSON, but is not a member of any other class.
@@ -145,26 +145,37 @@ def check_arrival(sent: Any, restored: Any, place: str, *, may_be_json: bool = F
     elif may_be_json and isinstance(restored, (str, int, float, list, dict)) and not isinstance(restored, Enum):
         return
     elif type(restored) is not type(sent) and not (type(restored) in _SCALARS and isinstance(sent, type(restored))):
-        raise TypeError(f"{place} has the type {type(sent).__name__}, but would arrive as {_advice(restored)}")
+        raise TypeError(f"{place} has type {type(sent).__name__}, but would arrive as {_advice(restored)}")
     elif dataclasses.is_dataclass(sent):
         if to_json(sent, place) != to_json(restored, place) and sent != restored:
-            raise TypeError(f"{place} would arrive changed, since it is built again from its fields; pass plain values")
+            raise TypeError(
+                f"{place} would arrive with a different value after being rebuilt from its fields; pass plain values "
+                "instead"
+            )
         check_part(_fields(sent), _fields(restored), place)
     elif _is_model(type(sent)):
         for name, value in sent:
             if getattr(restored, name, None) != value:
-                raise TypeError(f"{place}.{name} would arrive changed, because its model writes other JSON for it")
+                raise TypeError(
+                    f"{place}.{name} would arrive with a different value, because its model changes it during "
+                    "serialization"
+                )
 
 
 def _advice(restored: Any) -> str:
     name = type(restored).__name__
     if is_restored(type(restored)):
-        return f"{name}; annotate it with its own type, and give the classes of a union different fields or values"
-    return f"{name}; convert it first, or annotate it with that type and import the type outside of TYPE_CHECKING"
+        return (
+            f"{name}; annotate it with its actual type, and make sure that the classes in a union have different "
+            "fields or values"
+        )
+    return (
+        f"{name}; convert it first, or annotate it with its actual type and import that type outside `if TYPE_CHECKING`"
+    )
 
 
 def _resolve(annotation: object, module: str) -> Any:
-    """An annotation whose names exist only for the type checker restores nothing."""
+    """Treats an annotation as `Any` if its names are only defined for the type checker."""
     holder = types.SimpleNamespace(__annotations__={"value": annotation})
     try:
         return typing.get_type_hints(holder, vars(sys.modules[module]))["value"]
@@ -202,7 +213,7 @@ def _reader(hint: Any) -> Reader | None:
 
 def _as_list(value: object) -> list[Any]:
     if not isinstance(value, list):
-        raise TypeError("it is no list")
+        raise TypeError("expected a list")
     return value
 
 
@@ -289,17 +300,18 @@ def _restore(reader: Reader | None, value: Any, place: str) -> Any:
     try:
         return _read(reader, value)
     except _WRONG_VALUE as error:
-        raise TypeError(f"{place} does not fit its annotation: {error}") from error
+        raise TypeError(f"{place} doesn't match its type annotation: {error}") from error
 
 
 def restore_without_guess(hint: Any, value: Any, place: str) -> Any:
-    """Restores JSON that no submit has checked against this annotation."""
+    """Restores JSON that wasn't checked against this annotation at submit time."""
     token = _refuses_guesses.set(True)
     try:
         return _restore(_reader(hint), value, place)
     except _Ambiguous as choices:
         raise TypeError(
-            f"{place} could be {choices}; annotate what the earlier task returns, and import that task in this worker"
+            f"{place} could be {choices}; add a return annotation to the previous task, and import that task in this "
+            "worker"
         ) from None
     finally:
         _refuses_guesses.reset(token)
@@ -312,7 +324,7 @@ def _unwrapped(hint: Any) -> Any:
 
 
 def fits(value: Any, hint: Any) -> bool:
-    """Returns whether the annotation names the type of the value, and those of all its parts."""
+    """Returns whether the value and all of its parts match the annotation."""
     hint = _unwrapped(hint)
     kind = typing.get_origin(hint) or hint
     parts = typing.get_args(hint)
@@ -340,9 +352,15 @@ def fits(value: Any, hint: Any) -> bool:
 
 
 def _check_dicts(sent: Any, restored: Any, hint: Any, place: str) -> None:
-    """A dict may stand for a class. But if the annotation also names such a dict, its author means the dict."""
+    """A dict may stand in for a class, unless the annotation also allows that dict.
+
+    In that case it must stay a dict.
+    """
     if _turns_dict_into_class(sent, restored) and fits(sent, hint):
-        raise TypeError(f"{place} has a dict that would arrive as a class; give the types of its union different fields")
+        raise TypeError(
+            f"{place} contains a dict that would arrive as a class instance; give the types in its union different "
+            "fields"
+        )
 
 
 def _turns_dict_into_class(sent: Any, restored: Any) -> bool:
@@ -364,7 +382,7 @@ def _is_json(value: object) -> bool:
 
 
 class Annotations:
-    """Converts the arguments and the result of a function. It reads the annotations at their first use."""
+    """Converts a function's arguments and result to and from JSON. Annotations are resolved on first use."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._module = getattr(inspect.unwrap(function), "__module__", "")
@@ -387,7 +405,7 @@ class Annotations:
         return _reader(self.result_hint)
 
     def dump(self, args: Sequence[Any], kwargs: Json) -> tuple[list[Any], Json]:
-        """Returns the arguments as JSON. Raises TypeError unless `restore` would bring them back."""
+        """Returns the arguments as JSON. Raises TypeError if `restore` wouldn't reproduce them."""
         if not self._readers and _PLAIN.issuperset(map(type, (*args, *kwargs.values()))):
             return list(args), dict(kwargs)
 
@@ -401,7 +419,7 @@ class Annotations:
         positional = zip(self._positional_names(args, kwargs) if self._readers else (), args, restored_args, strict=False)
         named = zip(kwargs, kwargs.values(), restored_kwargs.values(), strict=True)
         for name, sent, restored in (*positional, *named):
-            _check_dicts(sent, restored, self._hints.get(name), f"the argument {name}")
+            _check_dicts(sent, restored, self._hints.get(name), f"argument `{name}`")
         return json_args, json_kwargs
 
     def restore(self, args: Sequence[Any], kwargs: Json) -> tuple[list[Any], Json]:
@@ -412,7 +430,7 @@ class Annotations:
         rest = next((name for name, one in parameters.items() if one.kind is one.VAR_KEYWORD), "")
 
         def restore(name: str, value: Any) -> Any:
-            return _restore(self._readers.get(name if name in parameters else rest), value, f"the argument {name}")
+            return _restore(self._readers.get(name if name in parameters else rest), value, f"argument `{name}`")
 
         names = self._positional_names(args, kwargs)
         positional = [restore(*pair) for pair in zip(names, args, strict=True)] if names else list(args)
@@ -434,7 +452,7 @@ class Annotations:
         return [names[min(index, len(names) - 1)] for index in range(len(args))]
 
     def dump_result(self, value: Any) -> Any:
-        """Returns the result as JSON. Raises TypeError unless `restore_result` would bring it back."""
+        """Returns the result as JSON. Raises TypeError if `restore_result` wouldn't reproduce it."""
         if _is_json(value):
             json = value
             if self._result_reader is None:
@@ -453,7 +471,7 @@ class Annotations:
         return json
 
     def loses_type_of(self, earlier: Annotations) -> bool:
-        """Returns whether the first parameter would get the bare JSON of the other's result without asking for it."""
+        """Returns whether the first parameter would unintentionally receive the result of `earlier` as raw JSON."""
         first = next(iter(self._signature.parameters.values()), None)
         if first is None or earlier._result_reader is None:
             return False

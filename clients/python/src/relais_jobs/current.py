@@ -1,4 +1,4 @@
-"""The job that a task is running for."""
+"""Gives a running task access to its job."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ PROGRESS_BYTES_MAX, CHECKPOINT_BYTES_MAX = 1 << 10, 4 << 10
 
 
 class CurrentJob:
-    """The job and its attempt.
+    """The running task's job and current attempt.
 
-    `attempt` counts every lease from 1, and `retries` only the earlier attempts that have failed. `fence` grows with
-    each attempt. `secrets` has the values for the option of that name. `args`, `kwargs` and `result` are JSON.
+    `attempt` is the attempt number, starting at 1, and counts every lease. `retries` only counts earlier attempts that
+    failed. `fence` is a fencing token that increases with each attempt. `secrets` contains the values requested with
+    the `secrets` option. `args`, `kwargs` and `result` are in their JSON form.
     """
 
     def __init__(self, order: Json, report: Callable[[str, str], None], is_cancelled: Callable[[], bool]) -> None:
@@ -63,13 +64,13 @@ class CurrentJob:
         return isinstance(error, (Retry, *self.retry_on)) and not isinstance(error, Fail)
 
     def is_hit_by_other_stop(self, error: BaseException) -> bool:
-        """The stop of a coroutine cancels what it awaits, and so reaches all others that await the same."""
+        """Stopping a coroutine cancels whatever it awaits, which also hits other coroutines awaiting the same thing."""
         if not isinstance(error, asyncio.CancelledError) or isinstance(error, SoftTimeout) or self._at_most_once:
             return False
         return self.follows_other_stop() and not self._is_cancelled()
 
     def will_retry(self, error: BaseException) -> bool:
-        """Returns whether another attempt follows if this one ends with `error`."""
+        """Returns whether the job will get another attempt if this one raises `error`."""
         is_stopped = self.has_seen_cancel or self._is_cancelled()
         if self.has_timed_out and (is_stopped or self.is_retryable(error)):
             # The cluster counts this as a timeout, whatever the task has raised.
@@ -82,26 +83,29 @@ class CurrentJob:
         return self.is_retryable(error) and retries.follows(self._policy, retries.type_of(error))
 
     def progress(self, text: object) -> None:
-        """Shows how far the task is, such as "40 %"."""
+        """Reports the task's progress as text, such as "40%"."""
         self._report("progress", printable(str(text)).encode()[:PROGRESS_BYTES_MAX].decode(errors="ignore"))
 
     @property
     def checkpoint(self) -> Any:
-        """The last value that this attempt or an earlier one has saved, or None."""
+        """The last value saved by this attempt or an earlier one, or None."""
         return None if self._checkpoint is None else json.loads(self._checkpoint)
 
     def save_checkpoint(self, value: object) -> None:
-        """Saves up to 4 KiB of JSON in the background. After a crash, the next attempt may get an earlier value."""
+        """Saves up to 4 KiB of JSON in the background. After a crash, the next attempt may see an older value."""
         check(value, "the checkpoint")
         data = encode(value)
         if len(data) > CHECKPOINT_BYTES_MAX:
-            raise ValueError(f"the checkpoint has {len(data)} bytes, but may have 4 KiB; save only a position")
+            raise ValueError(
+                f"the checkpoint is {len(data)} bytes, but the limit is 4 KiB; save only a position, not the data "
+                "itself"
+            )
         self._checkpoint = data.decode()
         self._report("checkpoint", self._checkpoint)
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task should stop. Once it has seen True, what it returns does not count as a success."""
+        """Whether the task should stop. Once the task has read True here, returning no longer counts as a success."""
         self.polls_cancel = True
         self.has_seen_cancel = self.has_seen_cancel or self._is_cancelled()
         return self.has_seen_cancel
@@ -113,8 +117,10 @@ of_process: list[CurrentJob] = []
 
 
 def current_job() -> CurrentJob:
-    """Returns the job of the task that calls it."""
+    """Returns the calling task's job."""
     job = running.get(of_process[0] if of_process else None)
     if job is None:
-        raise RuntimeError("no task is running here; in a test, submit it inside `relais_jobs.testing.local(app)`")
+        raise RuntimeError(
+            "current_job() was called outside a task; in tests, submit the task inside `relais_jobs.testing.local(app)`"
+        )
     return job

@@ -1,4 +1,4 @@
-"""Looks after Django's connections between tasks, as Django does between requests.
+"""Manages Django's connections between tasks, as Django does between requests.
 
 This module is outside `relais_jobs.django` because `Relais` installs the middleware, and that package depends on
 `Relais`. It imports Django, so import it only once Django is known to be in use.
@@ -28,7 +28,7 @@ from .middleware import Middleware
 
 
 class Django(Middleware):
-    """Makes a worker set Django up and find its tasks, and gives each task working connections."""
+    """Makes workers set up Django and discover its tasks, and ensures that each task gets working connections."""
 
     def __init__(self) -> None:
         self._is_in_worker = False
@@ -59,7 +59,7 @@ class Django(Middleware):
             self._of_all_threads.add(connection)
 
     def _ask_for_health_checks(self) -> None:
-        """Only its own thread may use a connection. That thread tests it before its next query, and connects again."""
+        """Connections are tied to a thread, so ask each thread to check its own before the next query."""
         with self._lock:
             for connection in self._of_all_threads:
                 if not connection.in_atomic_block:
@@ -78,7 +78,7 @@ class Django(Middleware):
 
     @contextmanager
     def _around_coroutine(self) -> Iterator[None]:
-        """All coroutines query through one thread. Closing its sound connection would end the cursors of the others."""
+        """All coroutines query through one thread. Closing a healthy connection would break the others' cursors."""
         self._coroutines += 1
         try:
             yield
@@ -96,7 +96,7 @@ class App(Protocol):
 
 
 def adopt(app: App) -> None:
-    """Adds the middleware to an app that uses Django without having said so."""
+    """Adds the middleware to an app that uses Django but didn't add it explicitly."""
     if has_settings() and not has_middleware(app):
         app.middleware.insert(0, Django())
 
@@ -113,9 +113,13 @@ def _check_transactions() -> None:
     """A task whose writes are about to be rolled back has not succeeded."""
     for connection in db.connections.all(initialized_only=True):
         if connection.in_atomic_block:
-            raise Fail(f"the task has left a transaction on {connection.alias!r} open, which is rolled back")
+            raise Fail(
+                f"the task left a transaction open on database {connection.alias!r}, so the transaction was rolled back"
+            )
         if connection.connection is not None and not connection.autocommit and connection.settings_dict["AUTOCOMMIT"]:
-            warnings.warn("the task has left autocommit off; what it has not committed is rolled back", stacklevel=1)
+            warnings.warn(
+                "the task left autocommit disabled; its uncommitted changes will be rolled back", stacklevel=1
+            )
 
 
 def _close_old() -> None:
@@ -132,7 +136,7 @@ def _close_old() -> None:
 
 
 def _close_broken() -> None:
-    """Django makes no health check of a connection that it has taken from a pool."""
+    """Django doesn't run health checks on pooled connections."""
     for connection in db.connections.all(initialized_only=True):
         if connection.errors_occurred and not connection.in_atomic_block and not connection.is_usable():
             connection.close()

@@ -1,4 +1,4 @@
-"""The errors that callers get, and the exceptions by which a task says how to go on."""
+"""Errors raised to callers, and exceptions that a task raises to control what happens next."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ TRACEBACK_TITLE = "The task has raised an exception:\n"
 
 
 class RelaisError(Exception):
-    """The base of the errors of this library."""
+    """Base class for this library's client errors."""
 
 
 class Unreachable(RelaisError):
-    """No node has answered in time. A submit may have been stored: repeat it with the same `key`."""
+    """No node responded in time. The job may still have been stored, so resubmit it with the same `key`."""
 
 
 class RequestRefused(RelaisError):
-    """The cluster has refused a request. `problem` is its answer."""
+    """The cluster rejected a request. `status` is the HTTP status, and `problem` is the response body."""
 
     def __init__(self, status: int, problem: Json) -> None:
         super().__init__(status, problem)
@@ -25,46 +25,46 @@ class RequestRefused(RelaisError):
 
     def __str__(self) -> str:
         fields = "; ".join(f"{error['pointer']} {error['detail']}".strip() for error in self.problem.get("errors", []))
-        return fields or str(self.problem.get("detail", f"the status is {self.status}"))
+        return fields or str(self.problem.get("detail", f"HTTP status {self.status}"))
 
 
 class JobFailed(RelaisError):
-    """A job, a group or a run has failed, was cancelled or has expired. `state` says which."""
+    """A job, group or run failed, was cancelled or expired. `state` says which."""
 
     def __init__(self, id: str, state: str, message: str, traceback: str = "") -> None:
         super().__init__(id, state, message, traceback)
         self.id, self.state, self.message, self.traceback = id, state, message, traceback
 
     def __str__(self) -> str:
-        return f"{self.id} has the state {self.state}: {self.message}\n\n{self.traceback}".rstrip()
+        return f"{self.id} finished in state {self.state}: {self.message}\n\n{self.traceback}".rstrip()
 
 
 class Fail(Exception):
-    """Fails the job for good, also if it has retries left."""
+    """Raise this in a task to fail its job permanently, even if it has retries left."""
 
 
 class InvalidResult(Fail):
-    """The task has done its work, but its result can't be stored. A retry would end in the same way."""
+    """The task finished, but its result can't be stored. It isn't retried, because a retry would fail the same way."""
 
 
 class SoftTimeout(Exception):
-    """Is raised in a task at its `soft_timeout`. The task may catch it, and still succeed."""
+    """Raised inside a task when it reaches its `soft_timeout`. The task can catch it and still succeed."""
 
 
 class Cancelled(BaseException):
-    """Is raised in a plain function that must stop, so that it can clean up. `except Exception` does not catch it."""
+    """Raised inside a plain function that is being stopped, so it can clean up. `except Exception` doesn't catch it."""
 
 
 class Retry(Exception):
-    """Fails this attempt like any exception, but names the time until the next one."""
+    """Fails the current attempt like any other exception, but `after` sets the delay before the retry."""
 
-    def __init__(self, message: str = "the task has asked for a retry", *, after: Duration) -> None:
+    def __init__(self, message: str = "the task requested a retry", *, after: Duration) -> None:
         super().__init__(message)
         self.after = after
 
 
 class Postpone(Exception):
-    """Runs the task again later. It is no failure, and uses none of the retries."""
+    """Raise this in a task to run it again later. It doesn't count as a failure or use up a retry."""
 
     def __init__(self, after: Duration) -> None:
         super().__init__(after)

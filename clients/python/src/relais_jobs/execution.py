@@ -1,4 +1,4 @@
-"""Calls a task, and turns what it returns or raises into the end of its attempt."""
+"""Calls a task, and converts its return value or exception to the attempt's final report."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ log.addHandler(logging.NullHandler())
 
 
 class End(NamedTuple):
-    """The action and the body of the last report about a lease, and a text for the end of the output."""
+    """The action and body of a lease's final report, plus text to append to the job's output."""
 
     action: str
     body: Json
@@ -40,7 +40,7 @@ RELEASE = End("release", {})
 
 
 def order_of(job: Json) -> Json:
-    """Returns what the process of a task needs to know of a leased job."""
+    """Extracts the information that a task process needs from a leased job."""
     payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
     retry = job.get("retry") or {}
     return {
@@ -67,7 +67,7 @@ def order_of(job: Json) -> Json:
 
 
 def fails_for_good(order: Json, end: End) -> bool:
-    """Returns whether no retry follows an attempt that has failed, or else has timed out."""
+    """Returns whether a failed or timed-out attempt is the job's last. Any action but "fail" means a timeout."""
     if end.action != "fail":
         return not retries.follows(order, None)
     return not (end.body.get("retryable", True) and retries.follows(order, end.body["error"]["type"]))
@@ -79,7 +79,7 @@ def adopt_nodes(app: Relais, order: Json) -> None:
 
 
 def soft_timeout(app: Relais, order: Json) -> float | None:
-    """Returns the seconds after which the task gets SoftTimeout."""
+    """Returns the number of seconds until SoftTimeout is raised in the task."""
     own = order["metadata"].get("soft_timeout")
     if isinstance(own, (int, float)):
         return own if own > 0 else None
@@ -139,7 +139,7 @@ async def call_coroutine(app: Relais, order: Json, job: CurrentJob) -> End:
 
 @contextlib.contextmanager
 def _attempt(app: Relais, job: CurrentJob, depth: int = 0) -> Iterator[None]:
-    """Enters the middleware from `depth` on. An exception is logged where it arises, and passes all of them."""
+    """Enters the middleware from index `depth`. Exceptions are logged where they occur, and can't be suppressed."""
     if depth == len(app.middleware):
         try:
             yield
@@ -167,9 +167,9 @@ def _attempt(app: Relais, job: CurrentJob, depth: int = 0) -> Iterator[None]:
 
 def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
     if order["unknown"] or not isinstance(job.args, list) or not isinstance(job.kwargs, dict):
-        raise Fail('the payload of a task must be like {"args": [1], "kwargs": {"to": "a"}}')
+        raise Fail('a task\'s payload must look like {"args": [1], "kwargs": {"to": "a"}}')
     if job.task not in app.tasks:
-        raise LookupError(f"the code has changed, and no longer has the task {job.task}; restart the worker")
+        raise LookupError(f"task {job.task} no longer exists because the code has changed; restart the worker")
 
     task = app.tasks[job.task]
     job.retry_on = task.retry_on
@@ -177,7 +177,7 @@ def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
 
 
 def _too_early(app: Relais, order: Json) -> End | None:
-    """Gives the job back during its pause in a chain. No middleware sees that, since the task has not begun."""
+    """Releases the job if its chain delay hasn't elapsed. Middleware doesn't run, because the task hasn't started."""
     seconds = pauses.time_left(app.transport, order["id"], order["pause"])
     return End("release", {"delay": duration(seconds)}) if seconds > 0 else None
 
@@ -206,7 +206,8 @@ def _storable(task: Task[..., Any], result: object, job: CurrentJob) -> Any:
     if isinstance(result, CoroutineType):
         result.close()
         raise Fail(
-            "the task has returned a coroutine, which never ran; await it, or write its decorator with `async def`"
+            "the task returned a coroutine that was never awaited; await it, or use `async def` for the wrapper in "
+            "its decorator"
         )
 
     try:
@@ -216,7 +217,7 @@ def _storable(task: Task[..., Any], result: object, job: CurrentJob) -> Any:
         raise InvalidResult(str(error)) from None
     if size > RESULT_BYTES_MAX:
         raise InvalidResult(
-            f"the result has {size} bytes, but may have 64 KiB; store it elsewhere, and return its place"
+            f"the result is {size} bytes, but the limit is 64 KiB; store it elsewhere and return a reference to it"
         )
     return json
 
@@ -229,12 +230,12 @@ def _log(error: BaseException, job: CurrentJob) -> None:
     # The app may have switched off all loggers that it does not know.
     log.disabled = False
     if job.will_retry(error):
-        log.warning("%s has failed in job %s, and will be retried", job.task, job.id, exc_info=error)
+        log.warning("%s failed in job %s and will be retried", job.task, job.id, exc_info=error)
     elif job.cancelled:
         # The stop decides how the job ends, and the worker logs that.
-        log.warning("%s has failed in job %s while it was stopped", job.task, job.id, exc_info=error)
+        log.warning("%s failed in job %s while being stopped", job.task, job.id, exc_info=error)
     else:
-        log.error("%s has failed in job %s", job.task, job.id, exc_info=error)
+        log.error("%s failed in job %s", job.task, job.id, exc_info=error)
 
 
 def _raised(error: BaseException, job: CurrentJob) -> End:
@@ -249,10 +250,10 @@ def _raised(error: BaseException, job: CurrentJob) -> End:
     try:
         message = str(error)
     except Exception:  # noqa: BLE001 - this runs code of the task, too
-        message = "its message can't be shown"
+        message = "the exception's message can't be displayed"
 
     if isinstance(error, Retry) and job.retries >= job.max_retries:
-        message += f"; none of its {job.max_retries} `retries` is left"
+        message += f"; no retries left (`retries` is {job.max_retries})"
 
     frames = error.__traceback__
     while frames and frames.tb_frame.f_code.co_filename in (__file__, contextlib.__file__):

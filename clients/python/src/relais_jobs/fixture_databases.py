@@ -1,7 +1,7 @@
-"""Keeps the worker of the fixture `relais_node` away from all databases of Django but those of its test.
+"""Restricts the `relais_node` fixture's worker to the current test's Django databases.
 
-The test describes its databases in a variable of the environment. Each process of the worker reads that variable when it
-imports the library, which is before the project can open a connection.
+The test describes its databases in an environment variable. Each worker process reads the variable when it imports this
+library, before the project can open a connection.
 """
 
 from __future__ import annotations
@@ -22,13 +22,16 @@ _ADDRESS = ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT")
 _PREFIX = "test_"
 
 _NO_TEST_DATABASE = (
-    "the test has no test database for it; mark the test with django_db(transaction=True) and name the alias in its "
-    "`databases`, or call start_worker(…, test_databases=False) if the worker's settings are safe"
+    "this test has no test database for that alias; mark the test with django_db(transaction=True) and list the "
+    "alias in `databases`, or call start_worker(…, test_databases=False) if the worker's settings are safe to use"
 )
-_IN_MEMORY = 'its test database is in the memory of pytest; name a file in DATABASES, like "TEST": {"NAME": "test.db"}'
+_IN_MEMORY = (
+    'the test database is in memory, so only pytest can access it; set a file name in DATABASES, such as "TEST": '
+    '{"NAME": "test.db"}'
+)
 _IN_TRANSACTION = (
-    "the test runs in a transaction, whose rows the worker can't see, and whose rollback would leave those of the worker; "
-    "mark the test with django_db(transaction=True)"
+    "the test runs in a transaction, so the worker can't see the test's rows and the worker's writes wouldn't be "
+    "rolled back; mark the test with django_db(transaction=True)"
 )
 
 
@@ -39,7 +42,7 @@ def loaded_settings() -> Any:
 
 
 def describe() -> str:
-    """Runs in the test, and returns the value of the variable."""
+    """Returns the value for the environment variable. Called in the test process."""
     if loaded_settings() is None:
         return "{}"
 
@@ -75,7 +78,7 @@ def _is_in_memory(connection: Any) -> bool:
 
 
 def _is_open_to_test(connection: Any) -> bool:
-    """An earlier test may have created a database that this one has not asked for, and so would not empty."""
+    """An earlier test may have created a database that this test didn't request, and therefore wouldn't flush."""
     from django.core.exceptions import SynchronousOnlyOperation
 
     try:
@@ -90,7 +93,7 @@ def _is_open_to_test(connection: Any) -> bool:
 
 
 def install() -> None:
-    """Runs in each process that imports the library, and does nothing outside the fixture's worker."""
+    """Runs in every process that imports the library, but does nothing outside the fixture's worker."""
     if VARIABLE not in os.environ or importlib.util.find_spec("django") is None:
         return
 
@@ -140,4 +143,4 @@ class _Guard:
             return
 
         reason = self._of_test.get(connection.alias, {}).get("refusal", _NO_TEST_DATABASE)
-        raise Fail(f"the worker of a test may not use the database {connection.alias!r}: {reason}")
+        raise Fail(f"the test worker isn't allowed to use database {connection.alias!r}: {reason}")

@@ -1,10 +1,11 @@
-"""Lets submits that wait at the same moment share one request.
+"""Batches concurrent submissions into a single request.
 
-A lone caller sends at once. While its request is under way, the next caller opens a batch, which later callers join. The
-caller that has opened a batch also sends it, so there is no thread to start, to flush at exit, or to lose in a fork.
+A lone caller sends immediately. While its request is in flight, the next caller opens a batch, which later callers
+join. The caller that opened a batch also sends it, so there is no background thread to start, flush at exit or lose in
+a fork.
 
-A batch only passes on successes. After anything else, each caller sends its own job alone, and so gets its own error. That
-creates no second job, because each job has an idempotency key.
+A batch only reports successes. On any other outcome, each caller resends its job separately and gets its own error.
+This can't create duplicates, because every job has an idempotency key.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ REFUSAL_PAUSE = 60.0
 
 
 class _Bell:
-    """Wakes one thread. It costs a fraction of a `threading.Event`."""
+    """Wakes one thread. Much cheaper than a `threading.Event`."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -75,7 +76,7 @@ class _Batch:
 
 
 class Gatherer:
-    """Gathers the submits of one process with one token. `send_batch` tries once, and `send_job` as long as it may."""
+    """Batches submissions for one process and token. `send_batch` tries once, while `send_job` retries."""
 
     def __init__(self, send_job: Callable[[bytes], Json], send_batch: Callable[[bytes], Json]) -> None:
         self._send_job = send_job
@@ -91,7 +92,7 @@ class Gatherer:
         self._paused_until = 0.0
 
     def submit(self, body: bytes) -> Json:
-        """Returns the answer for a job with an idempotency key, once the cluster has stored that job."""
+        """Submits a job that has an idempotency key, and returns the response once the cluster has stored it."""
         if len(body) > JOB_BYTES_MAX or time.monotonic() < self._paused_until:
             return self._send_job(body)
 

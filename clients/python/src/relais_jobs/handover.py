@@ -1,6 +1,7 @@
-"""Gives a task in a chain the result of the part before it, with the type that this part has returned.
+"""Passes a result to the next task in a chain, preserving its original type.
 
-The JSON of two classes can be the same. So the worker first restores a result by the annotation of its own task.
+Two classes can have identical JSON, so the worker first restores a result using the annotation of the task that
+returned it.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any, NamedTuple
 
 from .conversion import LISTS, UNIONS, Annotations, check_arrival, fits, is_restored, restore_without_guess
 
-_PLACE = "the result before this task"
+_PLACE = "the previous task's result"
 
 
 class Input(NamedTuple):
@@ -34,7 +35,7 @@ def joined(inputs: list[Input]) -> Input:
 
 
 def argument(given: Input, hint: Any) -> Any:
-    """Returns the value for a parameter with this annotation. Raises TypeError if it would be of another class."""
+    """Returns the value for a parameter with this annotation. Raises TypeError if the value's class would change."""
     if fits(given.returned, hint):
         return given.returned
 
@@ -44,20 +45,20 @@ def argument(given: Input, hint: Any) -> Any:
 
 
 def check_link(name: str, hint: Any, source: Annotations) -> None:
-    """Raises TypeError if the annotations alone show that the task `name` can't take the result of `source`."""
+    """Raises TypeError if the annotations alone show that task `name` can't accept the result of `source`."""
     taken = _classes(hint)
     given = _classes(source.result_hint)
     if not (taken and given and all(map(is_restored, taken + given))):
         return
     if not any(issubclass(kind, tuple(taken)) for kind in given):
         raise TypeError(
-            f"{name} takes {_names(taken)}, but the part before it returns {_names(given)}; "
-            "add that type to the annotation of its first parameter"
+            f"{name} accepts {_names(taken)}, but the previous part of the chain returns {_names(given)}; add that "
+            "type to the annotation of its first parameter"
         )
 
 
 def _classes(hint: Any) -> list[Any]:
-    """Returns what an annotation names inside its lists and unions, apart from None."""
+    """Returns the types in an annotation, flattening lists and unions and omitting None."""
     if typing.get_origin(hint) in (*UNIONS, *LISTS):
         return [kind for part in typing.get_args(hint) for kind in _classes(part)]
     return [] if hint is type(None) else [hint if inspect.isclass(hint) else Any]

@@ -1,4 +1,4 @@
-"""Handles of submitted work: a job, a group of jobs, or the run of a workflow."""
+"""Handles for submitted work: a job, a group of jobs or a workflow run."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TRACEBACK_BYTES_MAX = 256 << 10
 
 
 class Handle(Generic[R]):
-    """Work that the cluster has stored."""
+    """Base class for handles to jobs, groups and workflow runs."""
 
     _collection: str
 
@@ -44,14 +44,14 @@ class Handle(Generic[R]):
         return f"<{type(self).__name__} {self.id}>"
 
     def info(self) -> Json:
-        """Returns it as the API shows it now."""
+        """Fetches the current details from the API."""
         return cast(Json, self._transport.send("GET", self._path))
 
     def state(self) -> str:
         return str(self.info()["state"])
 
     def cancel(self) -> None:
-        """Asks it to stop. Does nothing if it has ended."""
+        """Requests cancellation. Does nothing if the work has already finished."""
         try:
             self._transport.send("POST", f"{self._path}:cancel", b"{}")
         except RequestRefused as refused:
@@ -59,7 +59,10 @@ class Handle(Generic[R]):
                 raise
 
     def result(self, timeout: float | None = None) -> R:
-        """Waits for the end. Raises JobFailed unless that is a success, and TimeoutError after `timeout` seconds."""
+        """Waits for the work to finish and returns its result.
+
+        Raises JobFailed if it didn't succeed, or TimeoutError if it is still unfinished after `timeout` seconds.
+        """
         self._warn_in_task()
         return self._waits.result(Wait(self.id, self._look, timeout))
 
@@ -74,8 +77,8 @@ class Handle(Generic[R]):
 
     def _warn_in_task(self) -> None:
         if (job := running.get(None)) and isinstance(self._transport, HttpTransport):
-            advice = "if all workers wait like this, nothing runs any more; use chain() or chord()"
-            warnings.warn(f"the task {job.task} waits for another job: {advice}", RuntimeWarning, stacklevel=3)
+            advice = "this deadlocks if all workers end up waiting; use chain() or chord() instead"
+            warnings.warn(f"task {job.task} is waiting for another job: {advice}", RuntimeWarning, stacklevel=3)
 
     def _look(self, hold: float, deadline: float) -> Ended[R] | None:
         info: Json = self._transport.send("GET", f"{self._path}?wait={duration(hold)}", wait=hold)
@@ -96,7 +99,7 @@ class Job(Handle[R]):
     _collection = "jobs"
 
     def output(self) -> str:
-        """Returns what its last attempt has written so far."""
+        """Returns the output of the latest attempt so far."""
         return str(self._transport.send("GET", f"{self._path}/logs"))
 
     def _why(self) -> str:
@@ -105,12 +108,12 @@ class Job(Handle[R]):
     def _result(self, info: Json) -> R:
         if info["state"] == "succeeded":
             return cast(R, self._restore(info["result"]))
-        message = (info.get("error") or {}).get("message", "no reason is known")
+        message = (info.get("error") or {}).get("message", "reason unknown")
         traceback = self._traceback(info["attempts"][-1]) if info["attempts"] else ""
         raise JobFailed(info["id"], info["state"], message, traceback)
 
     def _traceback(self, attempt: Json) -> str:
-        """Returns the traceback in the output of an attempt, or else the last 4 KiB of that."""
+        """Returns the traceback from an attempt's output, or the last 4 KiB of output if there is none."""
         tail = output = str(attempt.get("output_tail") or "")
         if tail and TRACEBACK_TITLE not in tail and attempt["outcome"] == "failed" and attempt["worker"]:
             with contextlib.suppress(RelaisError):
@@ -120,7 +123,7 @@ class Job(Handle[R]):
 
 
 class Group(Handle[list[R]]):
-    """The jobs of one `map`. Its result has theirs, in the order of the items."""
+    """The jobs created by one `map` call. The group's result is a list of their results, in item order."""
 
     _collection = "groups"
 
@@ -144,20 +147,20 @@ class Group(Handle[list[R]]):
             for job in (job for job in jobs if job["state"] == "failed"):
                 # This raises the job's own error. A second wait could stand in line behind the wait for this group.
                 Job(self._transport, job["id"])._look(0, deadline=math.inf)
-            raise JobFailed(self.id, info["state"], info["reason"] or "not all of its jobs have succeeded")
+            raise JobFailed(self.id, info["state"], info["reason"] or "some of its jobs didn't succeed")
         if len(jobs) != info["total"] or any(job["state"] != "succeeded" for job in jobs):
-            raise RelaisError(f"some jobs of the group {self.id} were deleted, so their results are unknown")
+            raise RelaisError(f"some jobs in group {self.id} were deleted, so their results are unavailable")
         return [self._restore(job["result"]) for job in jobs]
 
 
 class EmptyGroup(Group[R]):
-    """The group of no items, which the cluster does not store."""
+    """The result of mapping over no items. It isn't stored in the cluster."""
 
     def info(self) -> Json:
         return {"id": self.id, "state": "succeeded", "total": 0}
 
     def cancel(self) -> None:
-        """It has ended, so there is nothing to stop."""
+        """Does nothing, because an empty group has already finished."""
 
     def _look(self, hold: float, deadline: float) -> Ended[list[R]]:
         return Ended([])
@@ -167,15 +170,15 @@ class EmptyGroup(Group[R]):
 
 
 class Run(Handle[Json]):
-    """The run of a workflow. Its result has that of each step, by name."""
+    """A workflow run. Its result is a dict that maps each step's name to that step's result."""
 
     _collection = "runs"
 
     def _result(self, info: Json) -> Json:
         if info["state"] != "succeeded":
-            raise JobFailed(self.id, info["state"], info["error"] or "no reason is known")
+            raise JobFailed(self.id, info["state"], info["error"] or "reason unknown")
         steps = info["steps"].items()
         for name, step in steps:
             if step.get("group") and step["state"] == "succeeded" and step.get("results") is None:
-                raise RelaisError(f"the results of {name} are too long or unreadable; see the group {step['group']}")
+                raise RelaisError(f"the results of step {name} are too large or unreadable; see group {step['group']}")
         return {name: step.get("result") if step.get("results") is None else step["results"] for name, step in steps}

@@ -1,4 +1,4 @@
-"""Recognises the lazy texts of Django, such as those of `gettext_lazy`, without importing Django."""
+"""Recognises Django's lazy strings, such as those from `gettext_lazy`, without importing Django."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def is_lazy_text(value: object) -> bool:
 
 
 def snapshot(value: T) -> T:
-    """Returns a deep copy with the texts in the current language. The value must not contain itself."""
+    """Returns a deep copy, with lazy strings evaluated in the current language. The value must not contain cycles."""
     texts: dict[int, Any] = {id(text): str(text) for text in _lazy_texts(value)}
     return copy.deepcopy(value, texts)
 

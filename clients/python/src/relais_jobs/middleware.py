@@ -1,4 +1,4 @@
-"""Code that an application puts around all its submits and tasks."""
+"""Middleware that wraps all of an application's submissions and task attempts."""
 
 from __future__ import annotations
 
@@ -9,21 +9,25 @@ from .values import Json
 
 
 class Middleware:
-    """Override the methods that you need, and pass an instance to `app.use`.
+    """Base class for middleware. Override the methods that you need, and pass an instance to `app.use`.
 
-    Write `submit` and `run` with `contextlib.contextmanager`. The same `run` serves plain functions and coroutines.
+    Implement `submit` and `run` with `contextlib.contextmanager`. `run` is used for both plain functions and
+    coroutines.
     """
 
     def submit(self, spec: Json) -> AbstractContextManager[object]:
-        """Surrounds the submit of a job. It may change `spec`, and `spec["metadata"]` reaches the task."""
+        """Wraps the submission of a job. It can modify `spec`, and the task can read anything in `spec["metadata"]`."""
         return nullcontext()
 
     def run(self, job: CurrentJob) -> AbstractContextManager[object]:
-        """Surrounds an attempt. It sees each exception and may raise another, but can't turn one into a success."""
+        """Wraps an attempt.
+
+        It sees any exception and can raise a different one, but can't turn a failure into a success.
+        """
         return nullcontext()
 
     def process_started(self) -> None:
-        """Is called in each process of a worker, before its first task."""
+        """Called in each task process before it runs its first task."""
 
     def process_stopping(self) -> None:
-        """Is called before such a process exits, unless it is killed."""
+        """Called before a task process exits, unless the process is killed."""

@@ -1,4 +1,4 @@
-"""Continues the trace of a submit in its task. It needs the package `opentelemetry-api`."""
+"""Propagates OpenTelemetry traces from the caller to the task. Requires the `opentelemetry-api` package."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FLUSH_MILLISECONDS = 2000
 
 
 class OpenTelemetry(Middleware):
-    """Makes a span for each submit, and below it one for each attempt. The default provider is the global one."""
+    """Creates a span for each submission, and a child span for each attempt. Uses the global provider by default."""
 
     def __init__(self, tracer_provider: TracerProvider | None = None) -> None:
         self._provider = tracer_provider
@@ -70,7 +70,7 @@ class OpenTelemetry(Middleware):
 
 @contextmanager
 def _context_of(job: CurrentJob) -> Iterator[None]:
-    """Makes the span and the baggage of the submit the current ones."""
+    """Activates the span and baggage that were current when the job was submitted."""
     # Metadata can have any JSON, but a propagator expects text.
     headers = {name: value for name, value in job.metadata.items() if isinstance(value, str)}
     token = context.attach(propagate.extract(headers, context.Context()))

@@ -1,4 +1,4 @@
-"""The options of a job, and the fields of the API that they stand for."""
+"""Job options, and the API fields that they map to."""
 
 from __future__ import annotations
 
@@ -46,11 +46,14 @@ class Options(TypedDict, total=False):
 
 def check(options: Options) -> Options:
     for name in options.keys() - Options.__annotations__.keys():
-        raise TypeError(f"{name!r} is not an option; use one of {', '.join(Options.__annotations__)}")
+        raise TypeError(f"unknown option {name!r}; valid options are {', '.join(Options.__annotations__)}")
     if isinstance(options.get("retry_backoff"), bool):
-        raise TypeError("`retry_backoff` is the factor between two pauses: 2 by default, and 1 for equal pauses")
+        raise TypeError(
+            "`retry_backoff` must be a number, which multiplies the delay after each retry: 2 by default, or 1 for a "
+            "constant delay"
+        )
     if not isinstance(options.get("debounce") or {}, Mapping):
-        raise TypeError('`debounce` is like {"key": "user-7", "delay": 5, "max_wait": 60}')
+        raise TypeError('`debounce` must be a dict such as {"key": "user-7", "delay": 5, "max_wait": 60}')
     return options
 
 
@@ -63,7 +66,7 @@ def _merged(base: Mapping[str, Any], changes: Mapping[str, Any]) -> Json:
 
 
 def merge(base: Options, changes: Options) -> Options:
-    """Maps such as `fields` and `labels` keep the entries that `changes` does not name."""
+    """Merges options. Dicts such as `fields` and `labels` keep any entries that `changes` doesn't override."""
     return cast(Options, _merged(base, check(changes)))
 
 
@@ -74,7 +77,7 @@ def retried_errors(options: Options) -> tuple[type[BaseException], ...]:
 
     errors = tuple(named) if isinstance(named, Sequence) else (named,)
     if not all(isinstance(error, type) and issubclass(error, BaseException) for error in errors):
-        raise TypeError("`retry_on` takes classes of exceptions, like (ConnectionError, TimeoutError)")
+        raise TypeError("`retry_on` must contain exception classes, such as (ConnectionError, TimeoutError)")
     return errors
 
 
@@ -95,7 +98,10 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
             return {"retry": {"jitter": "full" if value else "none"}}
         case "at_most_once":
             if value and given.get("retries") and "retry_on" not in given:
-                raise TypeError("with `retries`, the task could run twice; name the safe exceptions in `retry_on`")
+                raise TypeError(
+                    "`retries` could run an `at_most_once` task twice; list the exceptions that are safe to retry in "
+                    "`retry_on`"
+                )
             return {"retry": {"on_lost": "fail" if value else "retry"}}
         case "timeout" | "delay":
             return {name: duration(value)}
@@ -117,7 +123,7 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
 
 
 def apply(options: Options, spec: Json) -> Json:
-    """Returns `spec` with the options. It is not changed itself."""
+    """Returns a copy of `spec` with the options applied."""
     if not options:
         return dict(spec)
 

@@ -1,7 +1,7 @@
-"""Counts the `delay` of a later call in a chain from the end of the part before it.
+"""Measures a chained call's `delay` from the moment that the previous part finished.
 
-The cluster counts a delay from the submit. So the job also has its delay in its metadata, and a worker that gets the
-job too early gives it back for the rest of that time. All times come from the clock of the cluster.
+The cluster measures delays from submission, so the job also carries its delay in its metadata. A worker that receives
+the job too early releases it for the remaining time. All times come from the cluster's clock.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def of_lease(job: Json) -> Json | None:
 
 
 def time_left(transport: Transport, id: str, pause: Json) -> float:
-    """Returns the seconds until the job may begin."""
+    """Returns the number of seconds until the job may start."""
     # The token may not be allowed to read, or an earlier job is deleted. The pause is then too long rather than too short.
     with contextlib.suppress(RelaisError):
         ended_at = max(_end_of(transport, parent) for parent in pause["after"])
@@ -57,7 +57,7 @@ def _end_of(transport: Transport, id: str) -> float:
         info = Group(transport, id).info()
 
     if not info.get("finished_at"):
-        raise RelaisError(f"{id} has not ended")
+        raise RelaisError(f"{id} hasn't finished")
     return _time(info["finished_at"])
 
 

@@ -1,4 +1,4 @@
-"""Chooses the proxy for a node, by HTTPS_PROXY, HTTP_PROXY and NO_PROXY."""
+"""Selects the proxy for a node, based on HTTPS_PROXY, HTTP_PROXY and NO_PROXY."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ def proxy_for(node: Address) -> Proxy | None:
         return _parse(text)
     except ValueError:
         # The value may hold a password, so the message leaves it out.
-        raise RelaisError(f"{name} must be like http://host:3128; correct it, or add {node.host} to NO_PROXY") from None
+        raise RelaisError(
+            f"{name} must be a URL such as http://host:3128; correct it, or add {node.host} to NO_PROXY"
+        ) from None
 
 
 def _variable(name: str) -> str:

@@ -1,4 +1,4 @@
-"""The fixture `relais_node`, which gives a test a real node of its own."""
+"""The `relais_node` fixture, which starts a real node for each test."""
 
 from __future__ import annotations
 
@@ -42,9 +42,11 @@ def _find_program() -> str:
     program = shutil.which(named or "relais", path=os.pathsep.join(folders))
 
     if program is None and named:
-        pytest.fail(f"RELAIS_BIN is {named}, which is no program; correct or unset it", pytrace=False)
+        pytest.fail(f"RELAIS_BIN is set to {named}, which is not an executable; correct or unset it", pytrace=False)
     if program is None:
-        pytest.fail("the program relais was not found; install its wheel, or name it in RELAIS_BIN", pytrace=False)
+        pytest.fail(
+            "the relais executable was not found; install its wheel, or set RELAIS_BIN to its path", pytrace=False
+        )
     return os.path.abspath(program)
 
 
@@ -72,11 +74,11 @@ def _await_start(what: str, process: subprocess.Popen[bytes], is_ready: Callable
         except RelaisError:
             pass
         time.sleep(0.02)
-    pytest.fail(f"{what} has not started; its captured output says why", pytrace=False)
+    pytest.fail(f"{what} failed to start; see the captured output for details", pytrace=False)
 
 
 class Node:
-    """A node on loopback. `addr` is the address of its API, and `client` is connected to it."""
+    """A test node listening on loopback. `addr` is its API address, and `client` is a client connected to it."""
 
     def __init__(self, folder: Path, cleanup: ExitStack, settings_of_suite: str | None = None) -> None:
         self.addr = _free_address(socket.SOCK_STREAM)
@@ -99,7 +101,7 @@ class Node:
         _await_start("the node", process, lambda: probe.send("GET", "cluster")["nodes"]["online"] == 1)
 
     def run(self, *arguments: str | os.PathLike[str], input: str = "") -> str:
-        """Runs `relais` with these arguments, and returns its output. The test fails unless it exits with 0."""
+        """Runs `relais` with these arguments and returns its output. A non-zero exit code fails the test."""
         # The application may have loaded another address from a .env file.
         env = {**os.environ, "RELAIS_ADDR": self.addr}
         ended = subprocess.run(
@@ -107,13 +109,14 @@ class Node:
         )
         if ended.returncode != 0:
             command = " ".join(map(str, arguments))
-            pytest.fail(f"`relais {command}` has exited with {ended.returncode}:\n{ended.stdout}{ended.stderr}")
+            pytest.fail(f"`relais {command}` exited with code {ended.returncode}:\n{ended.stdout}{ended.stderr}")
         return ended.stdout
 
     def start_worker(self, app: str, *options: str, test_databases: bool = True) -> None:
-        """Starts `relais-jobs worker` for MODULE:APP, and waits until it asks for tasks.
+        """Starts `relais-jobs worker` for MODULE:APP, and waits until it is polling for tasks.
 
-        With Django, the worker can use only the test's databases. Without `test_databases`, it uses those of its settings.
+        With Django, the worker can only use the test's databases. Pass `test_databases=False` to let it use the
+        databases in its own settings.
         """
         env = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
         if test_databases and not self._has_own_settings():
@@ -133,10 +136,10 @@ class Node:
         def is_known() -> bool:
             return any(worker["name"] == name for worker in self.client.transport.send("GET", "workers")["workers"])
 
-        _await_start(f"the worker of {app}", process, is_known)
+        _await_start(f"the worker for {app}", process, is_known)
 
     def _has_own_settings(self) -> bool:
-        """Returns whether the test has chosen other settings of Django for its worker than those of the suite."""
+        """Returns whether the test selected different Django settings for its worker than the suite uses."""
         loaded = getattr(fixture_databases.loaded_settings(), "SETTINGS_MODULE", None)
         chosen = os.environ.get(SETTINGS_VARIABLE)
         return bool(chosen and self._settings_of_suite) and chosen not in (self._settings_of_suite, loaded)
@@ -149,7 +152,7 @@ def _disconnect_clients() -> None:
 
 @pytest.fixture
 def relais_node(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """A new node of Relais. During the test, RELAIS_ADDR and all clients lead to it."""
+    """Starts a fresh Relais node. During the test, RELAIS_ADDR and all clients point to it."""
     # The databases must be ready before a worker starts, and may be emptied only after it has stopped.
     for name in DATABASE_FIXTURES:
         if name in request.fixturenames and request.config.pluginmanager.hasplugin("django"):

@@ -1,4 +1,4 @@
-"""Says whether the cluster will retry a job, by the same rules as the cluster."""
+"""Predicts whether the cluster will retry a job, using the same rules as the cluster."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ TIMEOUT = "timeout"
 
 
 def type_of(error: BaseException) -> str:
-    """Returns the type of an error as its job shows it."""
+    """Returns an error's type as it is shown on the job."""
     kind = type(error)
     path = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.").replace("relais_jobs.errors.", "")
     return re.sub(r"[^A-Za-z0-9_.-]", "_", path)[-TYPE_CHARS_MAX:]
 
 
 def follows(order: Json, error_type: str | None) -> bool:
-    """Returns whether a retry follows an error that the task allows to retry. None stands for a timeout."""
+    """Returns whether the cluster will retry after an error that the task considers retryable. None means a timeout."""
     names = [TIMEOUT] if error_type is None else ["worker", f"worker:{error_type}"]
     is_excluded = any(name in order.get("non_retryable", ()) for name in names)
     return not is_excluded and bool(order["retries"] < order["max_retries"])

@@ -12,7 +12,10 @@ from .values import Duration
 
 @dataclass(frozen=True)
 class Schedule:
-    """When a task runs by itself: by a `cron` expression or `every` so often. `fields` are other fields of a schedule."""
+    """A task's schedule: either a `cron` expression or an interval in `every`.
+
+    `args` and `kwargs` are passed to the task. `fields` sets any other schedule fields that the API accepts.
+    """
 
     cron: str | None = None
     every: Duration | None = None
@@ -40,4 +43,4 @@ def declared(given: Schedules) -> list[Schedule]:
             return [Schedule(every=given)]
         case Sequence():
             return [schedule for one in given for schedule in declared(one)]
-    raise TypeError("`schedule` takes a cron expression, a timedelta, a Schedule, or a list of those")
+    raise TypeError("`schedule` must be a cron expression, a timedelta, a Schedule or a list of these")

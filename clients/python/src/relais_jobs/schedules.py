@@ -1,4 +1,4 @@
-"""Schedules that are declared beside their tasks."""
+"""Deploys the schedules that are declared on tasks."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _documents(app: Relais) -> list[Json]:
             try:
                 job = task.spec(schedule.args, dict(schedule.kwargs))
             except TypeError as error:
-                raise RelaisError(f"the schedule of {task.name} has wrong arguments: {error}") from None
+                raise RelaisError(f"the schedule for {task.name} has invalid arguments: {error}") from None
 
             name = schedule.name or _default_name(task.name, index)
             times = {"cron": schedule.cron} if schedule.every is None else {"every": duration(schedule.every)}
@@ -43,20 +43,23 @@ def _documents(app: Relais) -> list[Json]:
 
 
 def missing(app: Relais) -> list[str]:
-    """Returns the names of the declared schedules that the cluster does not have."""
+    """Returns the names of declared schedules that are missing from the cluster."""
     names = {document["schedule"] for document in _documents(app)}
     existing = app.transport.send("GET", "schedules")["schedules"] if names else []
     return sorted(names - {schedule["name"] for schedule in existing})
 
 
 def apply(app: Relais, project: str, dry_run: bool = False) -> list[str]:
-    """Stores the declared schedules, and deletes those of `project` that are no longer declared. Says what it does."""
+    """Stores the declared schedules and deletes the rest of those in `project`.
+
+    Returns lines describing the changes.
+    """
     return store(app, project, _documents(app), dry_run)
 
 
 def store(app: Relais, project: str, documents: list[Json], dry_run: bool) -> list[str]:
     lines = _replace(app, project, documents, dry_run) if documents else _delete_all(app, project, dry_run)
-    return (lines or ["no task has a schedule"]) + (["this was a dry run; nothing was changed"] if dry_run else [])
+    return (lines or ["no tasks have schedules"]) + (["this was a dry run; nothing was changed"] if dry_run else [])
 
 
 def stored(app: Relais, project: str) -> list[Json]:
@@ -65,7 +68,7 @@ def stored(app: Relais, project: str) -> list[Json]:
 
 
 def _owner(project: str) -> str:
-    """A project of YAML files can have the same name. Neither may delete the objects of the other."""
+    """A YAML project can have the same name, and the two must not delete each other's objects."""
     return f"python-{project}"
 
 
@@ -77,14 +80,14 @@ def _replace(app: Relais, project: str, documents: list[Json], dry_run: bool) ->
     try:
         answer = app.transport.send("POST", f"apply?dry_run={int(dry_run)}", body)
     except RequestRefused as refused:
-        raise RelaisError(f"no schedule was changed: {with_names(str(refused))}") from None
+        raise RelaisError(f"no schedules were changed: {with_names(str(refused))}") from None
 
     warnings = [with_names(f"warning: {one['pointer']} {one['detail']}") for one in answer["warnings"]]
     return [f"{one['action']} {one['name']}" for one in answer["objects"]] + warnings
 
 
 def _delete_all(app: Relais, project: str, dry_run: bool) -> list[str]:
-    """The cluster applies no empty list."""
+    """Deletes the schedules one by one, because the cluster rejects an apply with no documents."""
     names = [document["schedule"] for document in stored(app, project)]
     if not dry_run:
         for name in names:

@@ -1,4 +1,4 @@
-"""Reports the failures and traces of tasks to Sentry. It needs version 2 or 3 of the package `sentry-sdk`."""
+"""Reports task failures and traces to Sentry. Requires version 2 or 3 of the `sentry-sdk` package."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _sdk: Any = sentry_sdk
 
 
 class Sentry(Middleware):
-    """Gives each attempt a scope of its own in the trace of its submit, and reports the error that fails a job."""
+    """Runs each attempt in its own scope within the caller's trace, and reports errors that fail a job permanently."""
 
     def __init__(self) -> None:
         # Unlike a handler, a filter does not get the records of the loggers below.
@@ -80,17 +80,17 @@ def _span_of(job: CurrentJob) -> Any:
 
 
 def _uses_transactions() -> bool:
-    """Version 3 streams single spans. Version 2 does so only on request."""
+    """Version 3 streams individual spans. Version 2 only does so when configured to."""
     return hasattr(_sdk, "start_transaction") and _sdk.get_client().options.get("trace_lifecycle") != "stream"
 
 
 def _is_worth_reporting(error: BaseException, job: CurrentJob) -> bool:
-    """Whatever a stopped task raises, its job ends by the stop. The worker's main process reports a timeout."""
+    """Exceptions from a stopped task don't decide its outcome. Timeouts are reported by the worker's main process."""
     return not job.cancelled and not job.will_retry(error)
 
 
 def _report_worker_error(record: logging.LogRecord) -> bool:
-    """Only the worker's main process sees a time-out or a crash. It logs them, which Sentry may not be watching."""
+    """Only the worker's main process sees timeouts and crashes. It logs them, but Sentry may not capture logs."""
     if record.levelno >= logging.ERROR and not _reports_logged_errors():
         EventHandler().handle(record)
     return True
@@ -110,7 +110,7 @@ def _report(error: BaseException) -> None:
 
 
 def _without_own_variables(event: Any, hint: object) -> Any:
-    """Sentry sends the local variables of each frame, and those of this library can have the job's secrets."""
+    """Sentry sends each frame's local variables, and this library's frames can contain the job's secrets."""
     for part in ("exception", "threads"):
         for value in event.get(part, {}).get("values", []):
             for frame in (value.get("stacktrace") or {}).get("frames", []):

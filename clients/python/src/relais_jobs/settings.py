@@ -1,4 +1,4 @@
-"""Finds the cluster in the same way as the command line: by arguments, variables, or the context of `relais login`."""
+"""Locates the cluster as the CLI does: from arguments, environment variables or the context saved by `relais login`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ class Address:
             usual = DEFAULT_PORT if "://" not in text else 443 if url.scheme == "https" else 80
             return cls(url.scheme, url.hostname, url.port or usual, url.path.rstrip("/"))
         except ValueError:
-            raise RelaisError(f"{text!r} is no address; write it like 10.0.0.5:7700 or https://host:7700") from None
+            raise RelaisError(
+                f"{text!r} is not a valid address; use a format such as 10.0.0.5:7700 or https://host:7700"
+            ) from None
 
     @property
     def is_loopback(self) -> bool:
@@ -71,7 +73,7 @@ class Settings:
         texts = [text for text in addr.split(",") if text.strip()] or [addr] if isinstance(addr, str) else addr
         token = (token or os.environ.get("RELAIS_TOKEN", "").strip() or context.get("token") or "").strip()
         if not (token.isascii() and token.isprintable()):
-            raise RelaisError("the API token has characters that no token has; copy it again")
+            raise RelaisError("the API token contains invalid characters; copy it again")
         authority = Path(ca).read_text("utf-8-sig") if ca else context.get("ca")
         return cls([Address.parse(text) for text in texts], token or None, authority)
 

@@ -1,4 +1,4 @@
-"""Sends new jobs to the cluster, through the middleware of their app."""
+"""Sends new jobs to the cluster through their app's middleware."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def _through(middleware: Sequence[Middleware], spec: Json) -> Iterator[None]:
 
 
 def _adopt_metadata(transport: Transport, spec: Json, problem: Json) -> bool:
-    """Lets a repeated key find its job, although middleware has added other metadata, such as a new trace.
+    """Lets a reused key match its original job even if middleware added different metadata, such as a new trace.
 
-    Returns whether it has changed `spec`. The cluster still compares all other fields.
+    Returns whether `spec` was changed. The cluster still compares all other fields.
     """
     first = _JOB_ID.search(problem.get("detail", ""))
     if not first or not problem.get("type", "").endswith("key-reused"):
@@ -74,7 +74,7 @@ def _send(transport: Transport, spec: Json) -> Json:
 
 
 def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Json) -> str:
-    """Returns the id of the job or the group."""
+    """Submits a job or group, and returns its id."""
     spec.setdefault("idempotency_key", new_key())
     if not middleware:
         return _id_in(_send(transport, spec))
@@ -86,11 +86,11 @@ def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Jso
             if not _adopt_metadata(transport, spec, refused.problem):
                 raise
         return _id_in(_send(transport, spec))
-    raise RelaisError("the submit has failed, and a middleware has swallowed the error")
+    raise RelaisError("the submission failed, but middleware suppressed the error")
 
 
 def submit_all(transport: Transport, middleware: Sequence[Middleware], specs: list[Json]) -> list[str]:
-    """Stores jobs that have keys in one request, and returns their ids."""
+    """Submits jobs that have idempotency keys in a single request, and returns their ids."""
     for spec in specs:
         with _through(middleware, spec):
             pass

@@ -1,4 +1,4 @@
-"""Runs tasks without a cluster, for the tests of an application."""
+"""Runs tasks without a cluster, for use in an application's tests."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ ATTEMPTS_MAX = 1000
 
 @contextlib.contextmanager
 def local(app: Relais, secrets: dict[str, str] | None = None) -> Iterator[list[Json]]:
-    """Runs each task of `app` at its submit, with its retries, and without any delay or time limit.
+    """Runs each of the app's tasks as soon as it is submitted. Retries apply, but delays and time limits don't.
 
-    Yields the list of the jobs that were submitted. Other jobs than tasks stay queued. `secrets` stands for those of the
-    cluster.
+    Yields the list of submitted jobs. Jobs that aren't tasks stay queued. `secrets` stands in for the cluster's
+    secrets.
     """
     before = vars(app).get("transport")
     app.transport = cluster = _LocalCluster(app, secrets or {})
@@ -67,7 +67,7 @@ class _LocalCluster:
             case "GET", ["jobs" | "runs", id]:
                 job = self.find(id)
                 if wait > 0 and job["state"] == "queued":
-                    raise RelaisError(f"{id} is no task of this app, so it never ends without a cluster")
+                    raise RelaisError(f"job {id} is not one of this app's tasks, so it can't finish without a cluster")
                 return job
             case "GET", ["jobs", id, "logs"]:
                 return "".join(attempt["output_tail"] for attempt in self.find(id)["attempts"][-1:])
@@ -75,7 +75,7 @@ class _LocalCluster:
                 job = self.find(action.removesuffix(":cancel"))
                 job["state"] = "cancelled" if job["state"] == "queued" else job["state"]
                 return job
-        raise RelaisError(f"{method} /v1/{path} needs a cluster")
+        raise RelaisError(f"{method} /v1/{path} requires a cluster")
 
     def find(self, id: str) -> Json:
         for job in self.jobs:
@@ -116,7 +116,7 @@ class _LocalCluster:
 
         while job["state"] == "queued" and job.get("requires", {}).get("task") in self.app.tasks:
             if len(job["attempts"]) == ATTEMPTS_MAX:
-                raise RelaisError(f"{job['name']} has not ended after {ATTEMPTS_MAX} attempts")
+                raise RelaisError(f"{job['name']} still hasn't finished after {ATTEMPTS_MAX} attempts")
             order = json.loads(encode(self.next_order(job)))
             end = self.attempt(job, order)
             action, body, _ = end

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 async def in_thread(call: Callable[[], T]) -> T:
-    """Uses a thread of its own. In the pool of the loop, calls that wait for jobs would block all others."""
+    """Uses a dedicated thread. In the event loop's pool, calls that wait for jobs would block all other calls."""
     future: Future[T] = Future()
     start_thread(future, call)
     return await asyncio.wrap_future(future)

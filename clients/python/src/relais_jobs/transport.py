@@ -1,4 +1,4 @@
-"""Sends requests to one node, and goes on at another one when that fails. Threads and forked processes can share it."""
+"""Sends requests to one node, and fails over to another if necessary. Safe to share between threads and forks."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ class Transport(Protocol):
     def send(
         self, method: str, path: str, body: bytes | None = None, *, key: str | None = None, wait: float = 0
     ) -> Any:
-        """Returns the JSON or the text of the answer. `wait` is how long the node may hold the request."""
+        """Returns the response as JSON or text. `wait` is how long the node may hold the request open."""
 
 
 class ForeignAnswer(RelaisError):
-    """The answer is not from a node. A proxy has sent it, or the address is wrong."""
+    """The response didn't come from a Relais node. Either a proxy sent it, or the address is wrong."""
 
 
 class ForeignRefusal(RequestRefused, ForeignAnswer):
-    """Such an answer with the status of an error."""
+    """An error response that didn't come from a Relais node."""
 
 
 class _TryAgain(Exception):
-    """This try has failed, but the next one may work."""
+    """This request failed, but a retry may succeed."""
 
 
 class HttpTransport:
@@ -86,7 +86,7 @@ class HttpTransport:
         return self._waits.get(pid) or self._waits.setdefault(pid, Waits())
 
     def submit(self, job: bytes) -> Json:
-        """Sends a job that has an idempotency key, together with those of other threads."""
+        """Sends a job that has an idempotency key, batching it with jobs from other threads."""
         pid = os.getpid()
         gatherer = self._gatherers.get(pid)
         if gatherer is None:
@@ -100,13 +100,13 @@ class HttpTransport:
         return gatherer.submit(job)
 
     def send_once(self, method: str, path: str, body: bytes | None, *, key: str | None = None, limit: float) -> Any:
-        """Tries one node. After a failure, the next request goes to the next one."""
+        """Tries a single node. After a failure, the next request goes to a different node."""
         node = self.current
         try:
             answer, served_by = self._exchange(node, method, path, body, key, limit)
         except _TryAgain as failure:
             self._leave(node)
-            raise Unreachable(f"{node} does not serve: {failure}; {self._advice(node)}") from None
+            raise Unreachable(f"{node} is unavailable: {failure}; {self._advice(node)}") from None
         except ForeignAnswer:
             self._leave(node)
             raise
@@ -116,11 +116,11 @@ class HttpTransport:
         return answer
 
     def known_nodes(self) -> list[str]:
-        """Returns the addresses for `adopt_nodes` of another process, the one in use first."""
+        """Returns addresses to pass to `adopt_nodes` in another process, starting with the current node."""
         return list(dict.fromkeys(map(str, [self.current, *self.nodes])))
 
     def adopt_nodes(self, addresses: list[str]) -> None:
-        """A new process can't ask for the nodes if the one that its settings name is down."""
+        """A new process can't discover the nodes itself if the node in its settings is down."""
         learned = [Address.parse(address) for address in addresses]
         self.nodes = list(dict.fromkeys(self.settings.addresses + learned))
         self.current = learned[0]
@@ -136,7 +136,7 @@ class HttpTransport:
     def _advice(self, node: Address) -> str:
         if proxy := self._proxy(node):
             return f"check the proxy {proxy}, or add {node.host} to NO_PROXY"
-        return "check the address and the cluster"
+        return "check the address and that the cluster is running"
 
     def _exchange(
         self, node: Address, method: str, path: str, body: bytes | None, key: str | None, limit: float
@@ -152,7 +152,8 @@ class HttpTransport:
                 other.close()
             if isinstance(error, ssl.SSLCertVerificationError) and node in self.settings.addresses:
                 raise RelaisError(
-                    f"{node} is not trusted: {error.verify_message}; use `relais login` or `ca`"
+                    f"the TLS certificate for {node} is not trusted: {error.verify_message}; run `relais login`, or "
+                    "pass the CA certificate as `ca`"
                 ) from None
             raise _TryAgain(str(error) or type(error).__name__) from None
         if connection.is_open:
@@ -164,14 +165,14 @@ class HttpTransport:
         served_by = response.headers.get("relais-node")
         if served_by is None:
             if status in TRY_AGAIN:
-                raise _TryAgain(f"a proxy answers {status}")
+                raise _TryAgain(f"a proxy returned HTTP {status}")
             if status >= 300:
-                raise ForeignRefusal(status, {"detail": f"{node} answers {status}; {self._advice(node)}"})
-            raise ForeignAnswer(f"{node} is not a node of Relais; {self._advice(node)}")
+                raise ForeignRefusal(status, {"detail": f"{node} returned HTTP {status}; {self._advice(node)}"})
+            raise ForeignAnswer(f"{node} is not a Relais node; {self._advice(node)}")
 
         is_json = bool(response.body) and "json" in response.headers.get("content-type", "")
         if status >= 300:
-            problem: Json = json.loads(response.body) if is_json else {"detail": f"{node} answers {status}"}
+            problem: Json = json.loads(response.body) if is_json else {"detail": f"{node} returned HTTP {status}"}
             if status in TRY_AGAIN:
                 raise _TryAgain(problem.get("detail"))
             raise RequestRefused(status, problem)

@@ -1,4 +1,4 @@
-"""Writes values in the forms that the API takes."""
+"""Converts values to the formats that the API accepts."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _ISO_DURATION = re.compile(rf"P((?:\d+[WD])*)(?:T((?:{_NUMBER}[HMS])+))?", re.IG
 
 def _as_text(value: object) -> str:
     if not is_lazy_text(value):
-        raise TypeError(f"JSON can't hold the type {type(value).__name__}; convert the value first")
+        raise TypeError(f"type {type(value).__name__} is not JSON serializable; convert the value first")
     return str(value)
 
 
@@ -42,30 +42,30 @@ def encode(value: object) -> bytes:
 
 
 def check(value: object, place: str, depth: int = 0) -> None:
-    """Raises TypeError if JSON can't hold a value. `json` itself would turn a key such as 1 into a string."""
+    """Raises TypeError if a value isn't JSON serializable. Unlike `json`, it rejects non-string keys such as 1."""
     if depth > DEPTH_MAX:
         raise TypeError(f"{place[:80]}... contains itself, or is nested more than {DEPTH_MAX} levels deep")
     if isinstance(value, dict):
         for key, item in value.items():
             if not isinstance(key, str):
-                raise TypeError(f"{place} has the key {key!r}, but the keys of JSON are strings")
+                raise TypeError(f"{place} contains the key {key!r}, but JSON keys must be strings")
             check(item, f"{place}[{key!r}]", depth + 1)
     elif isinstance(value, (list, tuple)):
         for index, item in enumerate(value):
             check(item, f"{place}[{index}]", depth + 1)
     elif isinstance(value, float) and not math.isfinite(value):
-        raise TypeError(f"{place} is {value}, which JSON can't hold; use None or a string")
+        raise TypeError(f"{place} is {value}, which JSON can't represent; use None or a string")
     elif value is not None and not isinstance(value, (str, int, float)):
-        raise TypeError(f"{place} has the type {type(value).__name__}, which JSON can't hold; convert it first")
+        raise TypeError(f"{place} has type {type(value).__name__}, which is not JSON serializable; convert it first")
 
 
 def printable(text: str) -> str:
-    """Escapes what UTF-8 can't hold, such as the undecodable bytes of a file name."""
+    """Escapes anything that UTF-8 can't encode, such as undecodable bytes in a file name."""
     return text.encode(errors="backslashreplace").decode()
 
 
 def duration(value: Duration) -> str:
-    """A number is in seconds. The cluster checks a string."""
+    """Formats a duration for the API. Numbers are seconds, and strings are left for the cluster to validate."""
     if isinstance(value, str):
         return value
     return f"{max(0, math.ceil(seconds(value) * 1000))}ms"
@@ -85,13 +85,13 @@ def seconds(value: Duration) -> float:
     # A capital M means months elsewhere.
     has_wrong_unit = any(unit == "M" or unit.lower() not in _SECONDS_IN for _, unit in parts)
     if not parts or has_wrong_unit or _DURATION_PART.sub("", text).strip():
-        raise ValueError(f"{value!r} is no duration; write it like '90s' or '1m30s'")
+        raise ValueError(f"{value!r} is not a valid duration; use a format such as '90s' or '1m30s'")
     return sum(float(number) * _SECONDS_IN[unit.lower()] for number, unit in parts)
 
 
 def moment(value: datetime | str) -> str:
     if not isinstance(value, (datetime, str)):
-        raise TypeError(f"{value!r} is no point in time; write datetime.now(timezone.utc) + timedelta(…)")
+        raise TypeError(f"{value!r} is not a datetime; use a value such as datetime.now(timezone.utc) + timedelta(…)")
     if isinstance(value, datetime) and value.utcoffset() is None:
         raise ValueError(f"{value} has no time zone; use a datetime with tzinfo")
     return value if isinstance(value, str) else value.isoformat(timespec="milliseconds")

@@ -1,7 +1,7 @@
 """Lets any number of threads and coroutines wait for jobs over a limited number of connections.
 
-A node answers a held request as soon as its job ends, but each such request takes a connection. So only some waits hold
-one. The others look at their jobs from time to time, and share a few connections for that.
+A node answers a long poll as soon as its job finishes, but each long poll ties up a connection, so only some waits use
+one. The rest poll their jobs periodically over a few shared connections.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Ended(Generic[T]):
 
 
 class Wait(Generic[T]):
-    """`look` may let the node hold its request for the given time. It raises TimeoutError after the deadline."""
+    """`look` may long-poll for the given time. It raises TimeoutError after the deadline."""
 
     def __init__(self, id: str, look: Callable[[float, float], Ended[T] | None], timeout: float | None) -> None:
         self._id = id
@@ -64,7 +64,7 @@ class Wait(Generic[T]):
 
     @property
     def patience(self) -> float | None:
-        """How long it may stand in line."""
+        """How long this wait may be queued for a connection."""
         return None if self._deadline == math.inf else self.time_left + LATE_MAX
 
     def hold(self) -> Ended[T] | None:
@@ -74,13 +74,15 @@ class Wait(Generic[T]):
         return self._look(0, self._deadline)
 
     def give_up(self, look: Future[Any]) -> None:
-        """Raises TimeoutError, unless the look has begun and so is about to tell more."""
+        """Raises TimeoutError, unless the poll has already started and is about to return the job's state."""
         if look.cancel():
-            raise TimeoutError(f"{self._id} was not seen to end in time, while this client waits for many jobs")
+            raise TimeoutError(
+                f"timed out before {self._id} could be checked, because this client is waiting for many jobs"
+            )
 
 
 class Waits:
-    """The waits of one client in one process."""
+    """All of one client's waits in one process."""
 
     def __init__(self) -> None:
         self._held = threading.Semaphore(HELD_MAX)
@@ -158,14 +160,14 @@ class _Look:
 
 
 class _Outage(NamedTuple):
-    """A request that began at `since` has found no node."""
+    """A request that started at `since` couldn't reach any node."""
 
     since: float
     message: str
 
 
 class _Looks:
-    """Runs looks in a few threads, which end when none is left. Unlike those of an executor, they don't delay an exit."""
+    """Runs polls in a few threads that exit when idle. Unlike an executor's threads, they don't delay process exit."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()

@@ -1,4 +1,4 @@
-"""What a worker is told at its start."""
+"""A worker's startup settings."""
 
 from __future__ import annotations
 

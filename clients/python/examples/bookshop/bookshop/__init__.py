@@ -1,1 +1,1 @@
-"""The settings of the shop, its URLs, and its connection to Relais."""
+"""The shop's settings, URLs and Relais connection."""

@@ -18,7 +18,7 @@ os.environ.setdefault("DJANGO_SETTINGS_MODULE", "bookshop.settings")
 
 
 class Language(Middleware):
-    """Runs a task in the language that was active at its submit."""
+    """Runs each task in the language that was active when it was submitted."""
 
     @contextmanager
     def submit(self, spec: dict[str, Any]) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""Starts OpenTelemetry. It sends only if OTEL_EXPORTER_OTLP_ENDPOINT says where to."""
+"""Sets up OpenTelemetry. Traces are exported only if OTEL_EXPORTER_OTLP_ENDPOINT is set."""
 
 import os
 from collections.abc import Callable
@@ -21,7 +21,7 @@ def start(service: str) -> None:
 
 
 def trace_requests(view: View) -> View:
-    """Django makes this middleware once in each web server, and never in a worker."""
+    """Traces each request. Django creates this middleware once per web server process, and never in a worker."""
     start("web")
     tracer = trace.get_tracer(__name__)
 

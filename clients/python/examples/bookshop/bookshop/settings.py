@@ -1,4 +1,4 @@
-"""Settings for a try on your own machine. PostgreSQL is found by PGHOST, PGPORT, PGUSER and PGPASSWORD."""
+"""Settings for running the example locally. PGHOST, PGPORT, PGUSER and PGPASSWORD configure the database."""
 
 import os
 

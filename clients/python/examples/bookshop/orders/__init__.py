@@ -1,1 +1,1 @@
-"""Takes orders for books, and bills them in the background."""
+"""Takes book orders and bills them in the background."""

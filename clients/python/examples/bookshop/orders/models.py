@@ -1,4 +1,4 @@
-"""What the shop stores."""
+"""The shop's database models."""
 
 import uuid
 

@@ -1,4 +1,4 @@
-"""The background work of an order. Workers find this module by its name."""
+"""Background tasks for an order. Workers discover this module automatically because it is named `tasks`."""
 
 import time
 from datetime import date
@@ -17,7 +17,7 @@ from .values import Card, Invoice, Line
 
 
 class CardRefused(Exception):
-    """Trying again would not help."""
+    """The bank declined the card, so retrying won't help."""
 
 
 @app.task
@@ -36,9 +36,9 @@ def bill(amounts: list[Decimal], order_id: UUID) -> Invoice:
 def charge(invoice: Invoice, card: Card) -> None:
     retries = current_job().retries
     if card is Card.STOLEN:
-        raise CardRefused(f"the bank refuses to pay {invoice.total}")
+        raise CardRefused(f"the bank declined the payment of {invoice.total}")
     if card is Card.BUSY and retries < 2:
-        raise ConnectionError("the bank does not answer")
+        raise ConnectionError("the bank isn't responding")
 
     Order.objects.filter(id=invoice.order_id).update(payment=f"paid after {retries} retries")
 

@@ -1,4 +1,4 @@
-"""What tasks take and return. It travels as JSON, and their annotations restore it."""
+"""Task argument and result types. Values are sent as JSON and restored from the tasks' type annotations."""
 
 from dataclasses import dataclass
 from datetime import date
@@ -10,7 +10,7 @@ from pydantic import BaseModel, Field
 
 
 class Card(Enum):
-    """The test cards of an imagined bank."""
+    """Test cards for a fictional bank."""
 
     GOOD = "good"
     BUSY = "busy"

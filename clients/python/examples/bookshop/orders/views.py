@@ -1,4 +1,4 @@
-"""Places an order, and shows how far its tasks are."""
+"""Views for placing an order and checking the progress of its tasks."""
 
 from uuid import UUID
 

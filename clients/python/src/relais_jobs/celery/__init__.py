@@ -3,7 +3,7 @@
     task.delay() ─► Transport ─► a job ─► worker ─► Celery's tracer ─► the end of the attempt, with the result
     result.get() ─► Backend ───► the jobs that have the task's id as a label
 
-Celery keeps its tasks, signals, serializers and canvas. Relais replaces the broker, the pool of processes, and beat.
+Celery still provides tasks, signals, serializers and canvas. Relais replaces the broker, the process pool and beat.
 """
 
 from . import scheduled  # noqa: F401 - it listens for the start of `celery beat`

@@ -1,4 +1,4 @@
-"""A Celery application in the commands `worker` and `apply`."""
+"""Adapts a Celery application to the `worker` and `apply` commands."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ from .unused_settings import unused_settings
 
 OLDEST_VERSION = (5, 4)
 SETTINGS = (
-    'broker_transport = "relais_jobs.celery:Transport" and result_backend = "relais_jobs.celery:Backend" '
-    "(in Django's settings usually CELERY_BROKER_TRANSPORT and CELERY_RESULT_BACKEND)"
+    'broker_transport = "relais_jobs.celery:Transport" and result_backend = "relais_jobs.celery:Backend" (in Django '
+    "settings, these are usually CELERY_BROKER_TRANSPORT and CELERY_RESULT_BACKEND)"
 )
 CLUSTER_QUEUE = "default"
 # Only an application without a broker URL sends jobs that a worker of another namespace can receive.
 FOREIGN_JOB = (
-    "job %s belongs to the default namespace, not to `%s`, so this worker gives it back; give its application a "
-    "broker_url like relais://NODE/NAMESPACE"
+    "releasing job %s because it belongs to the default namespace, not `%s`; give the application that sent it a "
+    "broker_url such as relais://NODE/NAMESPACE"
 )
 FOREIGN_DELAY = "200ms"
 
@@ -56,7 +56,7 @@ log = logging.getLogger("relais_jobs")
 
 @dataclasses.dataclass(eq=False)
 class Sender:
-    """Stands for Celery's worker in its signals."""
+    """Stands in for Celery's worker as the sender of signals."""
 
     app: Any
     hostname: str
@@ -69,7 +69,7 @@ class Sender:
 
 
 class CeleryApplication(Application):
-    start_hook = "a receiver of worker_process_init"
+    start_hook = "a worker_process_init signal handler"
 
     def __init__(self, place: str) -> None:
         self.celery = _load(place)
@@ -87,7 +87,7 @@ class CeleryApplication(Application):
         self.task_names: dict[str, str] = {}
 
     def configure(self, config: Config) -> Config:
-        """Sends the signals of a starting worker, in Celery's order. Their receivers may still change the settings."""
+        """Sends the worker startup signals in the same order as Celery. Their receivers can still change settings."""
         conf = self.celery.conf
         conf.task_time_limit = config.time_limit or conf.task_time_limit
         conf.task_soft_time_limit = config.soft_time_limit or conf.task_soft_time_limit
@@ -125,12 +125,12 @@ class CeleryApplication(Application):
         )
 
     def _queues_to_consume(self, config: Config) -> list[str]:
-        """As in Celery, a queue that is only named in a route is left to the workers that ask for it."""
+        """As in Celery, a queue that appears only in a route is consumed only by workers that ask for it."""
         excluded = {routing.plain_name(queue) for queue in config.excluded_queues}
         chosen = map(routing.plain_name, config.queues or list(self.celery.amqp.queues.consume_from))
         queues = [queue for queue in dict.fromkeys(chosen) if queue not in excluded]
         if not queues:
-            raise RelaisError("--exclude-queues leaves this worker no queue; name one with -Q")
+            raise RelaisError("--exclude-queues leaves this worker with no queues; specify one with -Q")
 
         # Workflows and other clients use the cluster's default queue, which means nothing to the application.
         if not config.queues and CLUSTER_QUEUE not in (*queues, *excluded, *self._routed_queues()):
@@ -139,7 +139,7 @@ class CeleryApplication(Application):
         return queues
 
     def _routed_queues(self) -> set[str]:
-        """Returns the queues that tasks go to unless a call names another."""
+        """Returns the queues that tasks are routed to unless a call overrides the queue."""
         queues = set()
         for name, task in self.celery.tasks.items():
             # A router of the application may need the arguments of a call.
@@ -151,7 +151,7 @@ class CeleryApplication(Application):
     def _read_tasks(self) -> None:
         own = {name: task for name, task in self.celery.tasks.items() if not routing.is_built_in(name)}
         if not own:
-            raise RelaisError(f"{self.place} has no tasks; name their modules in `imports`, or use autodiscover_tasks")
+            raise RelaisError(f"{self.place} has no tasks; list their modules in `imports`, or use autodiscover_tasks")
 
         self.task_names = {routing.job_task(name): name for name in self.celery.tasks}
         self.functions = [*self.task_names, RECORD_TASK]
@@ -252,7 +252,7 @@ class CeleryApplication(Application):
         stored = scheduled.in_namespace(self.cluster) if declared else []
         if missing := declared - set(map(scheduled.task_of, stored)):
             return (
-                f"the cluster has no schedule for {', '.join(sorted(missing))}; unless `celery beat` runs, "
+                f"the cluster has no schedule for {', '.join(sorted(missing))}; if you aren't running `celery beat`, "
                 f"run `relais-jobs apply --celery {self.place}`"
             )
         return None
@@ -271,9 +271,9 @@ def _load(place: str) -> Any:
     try:
         app = getattr(module, name) if name else find_app(module_name)
     except AttributeError as error:
-        raise RelaisError(f"{error}; name the Celery application after a colon, like shop.celery:app") from None
+        raise RelaisError(f"{error}; specify the Celery application as MODULE:APP, such as shop.celery:app") from None
     if not isinstance(app, celery.Celery):
-        raise RelaisError(f"{place} is a {type(app).__name__}, but with --celery it must be made by `Celery()`")
+        raise RelaisError(f"{place} has type {type(app).__name__}, but --celery requires a `Celery` instance")
 
     app.set_current()
     app.set_default()
@@ -282,10 +282,13 @@ def _load(place: str) -> Any:
 
     if not issubclass(app.connection_for_write().get_transport_cls(), Transport):
         raise RelaisError(
-            f"{place} still sends its tasks to a broker; set {SETTINGS}, and remove a broker_url that begins with `NAME+`"
+            f"{place} still sends its tasks to a broker; set {SETTINGS}, and remove broker_url if it starts with "
+            "`NAME+`"
         )
     if isinstance(app.backend, RPCBackend):
-        raise RelaisError('the backend rpc:// needs a broker; set result_backend = "relais_jobs.celery:Backend"')
+        raise RelaisError(
+            'the rpc:// result backend requires a broker; set result_backend = "relais_jobs.celery:Backend"'
+        )
     return app
 
 
@@ -295,8 +298,8 @@ def _check_pickle(accepted: list[str]) -> None:
             platforms.check_privileges(accepted)
         except SecurityError:
             raise RelaisError(
-                "as root, a worker that accepts pickle would run any sender's code with all rights; run it as another "
-                "user, or set C_FORCE_ROOT=1"
+                "this worker accepts pickle, so anyone who can send it a task could run code as root; run it as "
+                "another user, or set C_FORCE_ROOT=1"
             ) from None
 
 

@@ -13,7 +13,7 @@ from .client import Client, namespace_of
 
 
 def apply(app: Any, client: Client, name: str, project: str | None, *, dry_run: bool) -> list[str]:
-    """`name` is the application's name, from which the project is derived unless it is given."""
+    """`name` is the application's name, which determines the project unless `project` is given."""
     everything = scheduled.stored(client)
     is_named = project is not None
     project = project or _default_project(client, routing.plain_name(name), everything)
@@ -36,7 +36,7 @@ def _in_project(project: str, everything: list[Json]) -> list[Json]:
 
 
 def _default_project(client: Client, name: str, everything: list[Json]) -> str:
-    """Staging and production have the same name, so each namespace gets its own project."""
+    """Staging and production share an application name, so each namespace gets its own project."""
     qualified = routing.plain_name(f"{name}-{client.namespace}")
     if _in_project(qualified, everything):
         return qualified
@@ -47,9 +47,9 @@ def _default_project(client: Client, name: str, everything: list[Json]) -> str:
     if None in owners:
         # Taking them could stop production's schedules, and leaving them could run every entry twice.
         raise RelaisError(
-            f"the project {name} has schedules from an earlier version, which don't say which namespace they belong to; "
-            f"run this once with `--project {name}` to take them over for `{client.namespace}`, or with "
-            f"`--project {qualified}` to leave them alone"
+            f"project {name} contains schedules from an earlier version that have no namespace; run this command once "
+            f"with `--project {name}` to move them to namespace `{client.namespace}`, or with `--project {qualified}` "
+            "to leave them alone"
         )
     return name if owners == {client.namespace} else qualified
 
@@ -57,16 +57,16 @@ def _default_project(client: Client, name: str, everything: list[Json]) -> str:
 def _check_namespace(client: Client, project: str, stored: list[Json]) -> None:
     if other := next((schedule for schedule in stored if not client.owns(schedule["job"])), None):
         raise RelaisError(
-            f"the project {project} has schedules of the namespace `{namespace_of(other['job'])}`, such as {other['name']}; "
-            "choose another name with --project, or delete them with `relais schedules delete`"
+            f"project {project} contains schedules from namespace `{namespace_of(other['job'])}`, such as "
+            f"{other['name']}; choose another name with --project, or delete them with `relais schedules delete`"
         )
 
 
 def _check_tasks(app: Any, project: str, stored: list[Json]) -> None:
-    """Many applications are named `tasks` or `config`. One must not delete the schedules of another."""
+    """Many applications are named `tasks` or `config`, and they must not delete each other's schedules."""
     tasks = set(map(scheduled.task_of, stored))
     if tasks and tasks.isdisjoint([*app.tasks, *beat.tasks_of(app)]):
         raise RelaisError(
-            f"the project {project} has only schedules of other tasks, such as {min(tasks)}; choose another name "
-            f"with --project, or replace them with --project {project}"
+            f"project {project} only contains schedules for tasks that aren't in this application, such as "
+            f"{min(tasks)}; choose another name with --project, or pass --project {project} to replace them"
         )

@@ -1,4 +1,7 @@
-"""Celery's result backend. The state of a running task goes with its attempt, so it needs no request of its own."""
+"""The Celery result backend.
+
+A running task's state is sent with its attempt's reports, so it needs no extra request.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ class Backend(BaseBackend):
         scheme = str(app.conf.broker_write_url).partition("://")[0]
         if "+" in scheme and "relais_jobs" in str(app.conf.broker_transport):
             raise ImproperlyConfigured(
-                f"a broker_url that begins with {scheme} overrides broker_transport, so tasks would go to the old "
+                f"a broker_url that starts with {scheme} overrides broker_transport, so tasks would go to the old "
                 "broker; set broker_url = None"
             )
 
@@ -164,7 +167,7 @@ class Backend(BaseBackend):
         on_interval: Callable[[], object] | None = None,
         on_message: Callable[[Json], object] | None = None,
     ) -> Json:
-        """Waits at the cluster while the task has a job. Only until then, it looks again and again."""
+        """Polls until the task has a job, then long-polls that job."""
         self._ensure_not_eager()
         task_id = str(task_id)
         deadline = math.inf if timeout is None else time.monotonic() + timeout
@@ -204,7 +207,7 @@ class Backend(BaseBackend):
         return state if state.stored["status"] == states.SUCCESS else None
 
     def _look(self, task_id: str) -> tuple[State, str | None]:
-        """Returns the state of a task, and a job of it that has not ended."""
+        """Returns the task's state and the id of one of its unfinished jobs, if any."""
         own = delivery.current
         if own and task_id in own.successes:
             return self._state_of(task_id), None
@@ -238,7 +241,7 @@ class Backend(BaseBackend):
         return super().chord_error_from_stack(callback, exc)
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
-        """The chord needs the result even of a task that ignores it."""
+        """Stores the result even if the task sets `ignore_result`, because the chord needs it."""
         own = delivery.of_task(str(request.id))
         status = own.status if own else request.id and self.get_state(request.id)
         if request.id and status != state:
@@ -260,7 +263,7 @@ class Backend(BaseBackend):
 
 
 def _is_plain_value(stored: Json, own: Delivery) -> bool:
-    """Returns whether the job's result can be the value alone, which is what people and workflows expect there."""
+    """Returns whether the job's result can be the bare return value, which is what users and workflows expect."""
     if stored["status"] != states.SUCCESS or records.is_packed(stored) or is_envelope(stored["result"]):
         return False
     return not own.is_from_celery or (stored.keys() <= USUAL_KEYS and "children" not in stored)

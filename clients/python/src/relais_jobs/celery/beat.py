@@ -1,4 +1,4 @@
-"""Turns `beat_schedule` into schedules of the cluster."""
+"""Converts `beat_schedule` entries to Relais schedules."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from .client import Client
 # Each run has its own.
 HEADERS_OF_ONE_RUN = ("id", "root_id", "origin", "expires")
 CLEANUP_TASK = "celery.backend_cleanup"
-KEEP_BEAT = "change the entry, or leave it to `celery beat`"
+KEEP_BEAT = "keep using `celery beat` instead"
 
 
 def documents(app: Any, client: Client, project: str) -> list[Json]:
@@ -29,8 +29,8 @@ def documents(app: Any, client: Client, project: str) -> list[Json]:
             times = _times_of(schedules.maybe_schedule(entry["schedule"], entry.get("relative", False), app=app))
             work = _work_of(app, client, entry)
         except (KeyError, TypeError, ValueError) as error:
-            cause = f"it lacks {error}" if isinstance(error, KeyError) else error
-            problems.append(f"the entry {name!r} of beat_schedule can't become a schedule: {cause}")
+            cause = f"it has no {error} key" if isinstance(error, KeyError) else error
+            problems.append(f"can't convert beat_schedule entry {name!r} to a schedule: {cause}")
             continue
 
         # Like beat, the cluster runs an entry once when it has been away.
@@ -45,10 +45,12 @@ def _times_of(schedule: Any) -> Json:
     if isinstance(schedule, schedules.crontab) and _has_usual_times(schedule, schedules.crontab):
         return {"cron": cron_of(schedule), "time_zone": _zone_of(schedule)}
     if not (isinstance(schedule, schedules.schedule) and _has_usual_times(schedule, schedules.schedule)):
-        raise TypeError(f"the cluster can't calculate the times of a `{type(schedule).__name__}`; {KEEP_BEAT}")
+        raise TypeError(
+            f"`{type(schedule).__name__}` schedules aren't supported; use a crontab or an interval, or {KEEP_BEAT}"
+        )
 
     if schedule.seconds < 1 or schedule.seconds % 1:
-        raise ValueError(f"its interval is {schedule.seconds:g} s, but must have whole seconds; {KEEP_BEAT}")
+        raise ValueError(f"its interval is {schedule.seconds:g}s; use a whole number of seconds, or {KEEP_BEAT}")
     return {"every": f"{schedule.seconds:.0f}s"}
 
 
@@ -58,11 +60,11 @@ def _has_usual_times(schedule: Any, base: Any) -> bool:
 
 
 def _zone_of(crontab: Any) -> str:
-    """`nowfun` is the usual way to give one entry another zone."""
+    """`nowfun` is the usual way to give a single entry a different time zone."""
     zone = crontab.now().tzinfo if crontab.nowfun else crontab.tz
     name = getattr(zone, "key", None) or getattr(zone, "zone", None) or str(zone)
     if name != "UTC" and not hasattr(zone, "key") and not hasattr(zone, "zone"):
-        raise ValueError("its time zone has no name; set `timezone` to one such as Europe/Paris")
+        raise ValueError("its time zone has no name; set `timezone` to a named zone such as Europe/Paris")
     return str(name)
 
 
@@ -98,21 +100,24 @@ def _work_of(app: Any, client: Client, entry: Json) -> Json:
     args = entry.get("args") or ()
     kwargs = entry.get("kwargs") or {}
     if any(isinstance(value, BeatLazyFunc) for value in (*args, *kwargs.values())):
-        raise TypeError(f"the cluster can't call a BeatLazyFunc; call it in the task, or {KEEP_BEAT}")
+        raise TypeError(f"BeatLazyFunc arguments aren't supported; call the function inside the task, or {KEEP_BEAT}")
 
     task = app.tasks.get(entry["task"])
     options = {**(task._get_exec_options() if task else {}), **(entry.get("options") or {})}
     expires = options.pop("expires", None)
     countdown = options.pop("countdown", None)
     if options.get("eta") or not isinstance(expires or 0, (int, float)):
-        raise TypeError(f"its options name a point in time; give seconds in `countdown` and `expires`, or {KEEP_BEAT}")
+        raise TypeError(
+            "its options contain an absolute time; use `countdown` and `expires` with a number of seconds, or "
+            f"{KEEP_BEAT}"
+        )
 
     with publishing.capture() as sent, scheduled.without_publish_signals():
         app.send_task(entry["task"], args, kwargs, **options)
     message = sent[0]
     message.headers = message.headers_without(*HEADERS_OF_ONE_RUN) | {scheduled.BEAT_HEADER: True}
     if len(message.body) > messages.BODY_BYTES_MAX:
-        raise ValueError("its arguments are too large; store them elsewhere, and pass their place")
+        raise ValueError("its arguments are too large; store the data elsewhere and pass a reference to it")
 
     job = messages.job_of(client, message, publishing.required_task(message))
     if countdown:
@@ -125,31 +130,31 @@ def _work_of(app: Any, client: Client, entry: Json) -> Json:
 
 
 def warnings(app: Any) -> Iterator[str]:
-    """Names what only `celery beat` itself does."""
+    """Yields a warning for each feature in use that only works with `celery beat`."""
     keeps_results = not (app.backend.supports_autoexpire or isinstance(app.backend, DisabledBackend))
     if keeps_results and app.conf.result_expires and CLEANUP_TASK not in tasks_of(app):
         yield (
-            f"beat's own entry {CLEANUP_TASK} is not applied, so results will outlive result_expires; add that task to "
-            "beat_schedule, or keep `celery beat`"
+            f"beat's built-in {CLEANUP_TASK} entry is not applied, so results will outlive result_expires; add that "
+            "task to beat_schedule, or keep using `celery beat`"
         )
 
     yield from _entries_in_database(app)
     if app.conf.beat_scheduler != "celery.beat:PersistentScheduler":
         yield (
-            f"entries that only {app.conf.beat_scheduler} has are not applied; if you keep `celery beat` for them, it "
-            "also runs these schedules a second time"
+            f"entries that exist only in {app.conf.beat_scheduler} are not applied; if you keep running `celery beat` "
+            "for them, the applied schedules will run twice"
         )
 
     get_client = getattr(sys.modules.get("sentry_sdk"), "get_client", None)
     if get_client and getattr(get_client().get_integration("celery"), "monitor_beat_tasks", False):
         yield (
-            "Sentry's monitor_beat_tasks gets no check-ins from schedules; put @sentry_sdk.monitor on these tasks, or "
-            "use the cluster's alerts"
+            "Relais schedules don't send check-ins for Sentry's monitor_beat_tasks; decorate these tasks with "
+            "@sentry_sdk.monitor, or use Relais alerts"
         )
 
 
 def _entries_in_database(app: Any) -> Iterator[str]:
-    """django-celery-beat is usually chosen on beat's command line, so only INSTALLED_APPS gives it away."""
+    """django-celery-beat is usually selected on beat's command line, so it can only be detected via INSTALLED_APPS."""
     models = sys.modules.get("django_celery_beat.models")
     if models is None:
         return
@@ -162,12 +167,12 @@ def _entries_in_database(app: Any) -> Iterator[str]:
 
     for name, task, is_enabled in entries:
         if name in app.conf.beat_schedule:
-            state = "any changes made to it in the admin are" if is_enabled else "it is disabled there, which is"
-            yield f"the entry {name!r} is also in django-celery-beat's database; {state} ignored"
+            state = "any changes made to it in the admin are" if is_enabled else "the fact that it is disabled there is"
+            yield f"entry {name!r} is also in django-celery-beat's database; {state} ignored"
         elif is_enabled and task != CLEANUP_TASK:
             yield (
-                f"the entry {name!r} ({task}) is only in django-celery-beat's database, so it is not applied; keep "
-                "`celery beat` instead of `apply`, or add it to beat_schedule"
+                f"entry {name!r} ({task}) exists only in django-celery-beat's database, so it is not applied; add it "
+                "to beat_schedule, or keep using `celery beat` instead of `apply`"
             )
 
 

@@ -1,8 +1,8 @@
-"""Reads an application's broker URL, which names the cluster's nodes and the application's namespace.
+"""Parses an application's broker URL, which specifies the cluster's nodes and the application's namespace.
 
     relais://10.0.0.1:7700,10.0.0.2:7700/staging      relaiss://… uses HTTPS
 
-The URL of the previous broker may stay in the settings. Its database number or virtual host is then the namespace.
+The old broker's URL can stay in the settings. Its database number or virtual host then becomes the namespace.
 """
 
 from __future__ import annotations
@@ -50,7 +50,8 @@ def _read(text: str) -> BrokerUrl:
     namespaces = {url.namespace for url in urls} - {DEFAULT_NAMESPACE}
     if len(namespaces) > 1:
         raise RelaisError(
-            f"the URLs in broker_url name different namespaces ({', '.join(sorted(namespaces))}); use one"
+            f"the URLs in broker_url specify different namespaces ({', '.join(sorted(namespaces))}); use the same one "
+            "in all of them"
         )
     addresses = tuple(address for url in urls for address in url.addresses)
     return BrokerUrl(urls[0].scheme, addresses, next(iter(namespaces), DEFAULT_NAMESPACE))
@@ -61,7 +62,7 @@ def _read_one(url: re.Match[str]) -> BrokerUrl:
     path = unquote(url["path"].rstrip("/"))
     if len(path) > NAMESPACE_CHARS_MAX or not path.isprintable():
         raise RelaisError(
-            f"the path of broker_url is a namespace, so it may have up to {NAMESPACE_CHARS_MAX} printable characters"
+            f"the path in broker_url is the namespace, which is limited to {NAMESPACE_CHARS_MAX} printable characters"
         )
 
     if scheme not in SCHEMES:
@@ -71,8 +72,8 @@ def _read_one(url: re.Match[str]) -> BrokerUrl:
 
     if url["user"] or url["query"]:
         raise RelaisError(
-            f"a {scheme}:// URL has only nodes and a namespace; put the token in RELAIS_TOKEN, and other options in "
-            "broker_transport_options"
+            f"a {scheme}:// URL can only contain nodes and a namespace; put the token in RELAIS_TOKEN, and other "
+            "options in broker_transport_options"
         )
     hosts = [host.strip() for host in url["hosts"].split(",") if host.strip()]
     with_ports = [host if re.search(r":\d+$", host) else f"{host}:{DEFAULT_PORT}" for host in hosts]

@@ -1,7 +1,7 @@
-"""Decides when Celery's task `celery.chord_unlock` may run, so that it finds the header finished at its first try.
+"""Holds back Celery's `celery.chord_unlock` task until the header has finished, so that it succeeds on its first try.
 
-It reads the states of the header instead of counting ends. So it also sees tasks that no worker has ended, such as
-cancelled ones.
+This reads the header tasks' states instead of counting completions, so it also notices tasks that finished without a
+worker, such as cancelled ones.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Chord:
         return max(PAUSE_MIN, min(self.age.total_seconds() * PAUSE_SHARE, PAUSE_MAX))
 
     def is_ready(self) -> bool:
-        """Raises ChordError if it never will be, after it has told Celery."""
+        """Returns whether the header has finished. If it never will, notifies Celery and raises ChordError."""
         of_group = label_filter(GROUP_LABEL, self.group_id)
         if self.client.transport.send("GET", f"jobs:count?{of_group}&state=running,{WAITING}")["total"]:
             return False
@@ -64,7 +64,7 @@ class Chord:
         return True
 
     def _read_successes(self, of_group: str) -> None:
-        """A page of jobs saves a request for each."""
+        """Fetches the successful jobs in pages, which saves one request per job."""
         jobs = list(list_jobs(self.client, f"{of_group}&state=succeeded&{FIELDS}"))
         for job in sorted(jobs, key=lambda job: job["finished_at"]):
             if state_of_job(job).stored["status"] == states.SUCCESS:
@@ -75,14 +75,17 @@ class Chord:
         return [record["metadata"]["member"] for record in reversed(records)]
 
     def _check_age(self) -> None:
-        """The sender of the header may have died halfway, or a task may have raised `Ignore`."""
+        """Fails a stuck chord.
+
+        Its sender may have died halfway through the header, or a task may have raised `Ignore`.
+        """
         conf = self.celery.conf
         limit = maybe_timedelta(conf.get("result_chord_expires") or conf.result_expires)
         if not limit or self.age <= limit:
             return
 
         try:
-            raise ChordError(f"after {limit}, some tasks of the header have neither a job nor a result")
+            raise ChordError(f"after {limit}, some of the chord's header tasks still have neither a job nor a result")
         except ChordError as error:
             self.celery.backend.chord_error_from_stack(self.celery.signature(self.body), error)
             raise

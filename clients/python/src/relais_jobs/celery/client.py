@@ -1,4 +1,4 @@
-"""The connection to the cluster, which the transport, the backend and the worker of a process share."""
+"""The cluster connection that the transport, the backend and the worker share within a process."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAMESPACE_LABEL = "celery_namespace"
 
 
 class Client(Relais):
-    """A client for the jobs of one namespace."""
+    """A client scoped to one namespace."""
 
     def __init__(self, url: BrokerUrl, options: Json) -> None:
         arguments: Json = {"addr": url.addresses or None, **options}
@@ -34,7 +34,7 @@ class Client(Relais):
             self.connect = functools.partial(_connect_in_tests, self.connect)
 
     def owns(self, job: Json) -> bool:
-        """Jobs without a namespace come from an earlier version or from another client, and belong to everybody."""
+        """Jobs without a namespace come from an earlier version or another client, and belong to every namespace."""
         return namespace_of(job) in (None, self.namespace)
 
 
@@ -48,11 +48,11 @@ def has_test_node() -> bool:
 
 
 def _connect_in_tests(connect: Callable[[], HttpTransport]) -> HttpTransport:
-    """A developer's shell or login may well point at production."""
+    """Connects only to a test node, because a developer's shell or login may point at production."""
     if not has_test_node():
         raise RelaisError(
-            "broker_url is memory://, so this application must not reach a cluster; in tests, set result_backend to "
-            '"cache+memory://", or use the fixture relais_node'
+            "broker_url is memory://, so this application isn't allowed to connect to a cluster; in tests, set "
+            'result_backend to "cache+memory://" or use the relais_node fixture'
         )
     return connect()
 
@@ -77,7 +77,7 @@ def label_filter(key: str, value: str) -> str:
 
 
 def list_jobs(client: Relais, query: str) -> Iterator[Json]:
-    """Yields all jobs that match, the newest first."""
+    """Yields all matching jobs, newest first."""
     cursor = ""
     while True:
         page = client.transport.send("GET", f"jobs?{query}&limit={PAGE_JOBS}{cursor}")

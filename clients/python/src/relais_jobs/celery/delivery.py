@@ -1,4 +1,4 @@
-"""The message that this process is working on. The transport and the backend leave here what belongs to its attempt."""
+"""The message that this process is handling. The transport and the backend record the attempt's state here."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ class Delivery:
     chord_error: BaseException | None = None
 
     def cluster_time(self) -> str:
-        """The states that other processes store are dated by the cluster, and this machine's clock may differ."""
+        """Returns the time on the cluster's clock, which timestamps other processes' states.
+
+        The local clock may differ.
+        """
         now = datetime.fromtimestamp(time.monotonic() + self.clock_offset, timezone.utc)
         return now.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

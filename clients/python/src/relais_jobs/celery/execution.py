@@ -1,7 +1,7 @@
-"""Runs the message of a job through Celery's tracer, and turns the outcome into the end of the attempt.
+"""Runs a job's message through Celery's tracer, and converts the outcome to the attempt's final report.
 
-If an attempt is lost, nobody is left to call the error callbacks. So the job always gets another attempt. That one gives
-the loss to Celery's `Request`, which decides by `acks_late` whether the task runs again.
+When an attempt is lost, no process is left to call the error callbacks, so the job always gets another attempt. That
+attempt reports the loss to Celery's `Request`, which uses `acks_late` to decide whether the task runs again.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ MISHAPS_MAX = 4
 # These differ between a message and its retry.
 RETRY_HEADERS = ("retries", "eta", "origin", "parent_id", "argsrepr", "kwargsrepr", "ignore_result", "timelimit")
 ALREADY_COUNTED = (
-    "this task is part of a chord, and the result backend has already counted its failure; a second result would keep the "
-    "chord from ever finishing, so the task was not run. Start the chord again instead"
+    "the task was not run, because the result backend has already counted its failure towards its chord, and a "
+    "second result would prevent the chord from finishing. Start the chord again instead"
 )
 
 
@@ -69,7 +69,7 @@ class Execution:
         except RelaisError as error:
             return outcomes.refusal(error, str(error))
         except Exception as error:  # noqa: BLE001 - a message that can't be read must not stop the worker
-            return outcomes.refusal(error, f"the worker can't handle the message: {error!r}")
+            return outcomes.refusal(error, f"the worker can't process the message: {error!r}")
         except BaseException as error:  # noqa: BLE001 - with Celery's own pool, this would end the process
             return outcomes.exited(error)
         finally:
@@ -140,7 +140,7 @@ class Execution:
             )
         if own.retry:
             return self._retry(own, own.retry, error)
-        return outcomes.failed(error, f"{description}; the task was not started again", own)
+        return outcomes.failed(error, f"{description}; the task was not restarted", own)
 
     def _report_to_celery(self, request: Any, kind: str, description: str) -> Exception:
         if kind == Mishap.TIME_LIMIT:
@@ -209,7 +209,7 @@ class Execution:
         return outcomes.failed(info.retval, None, own, value.traceback)
 
     def _announce_termination(self, request: Any) -> None:
-        """The worker also stops a task at its time limit, and when it must exit."""
+        """Sends `task_revoked` only for a cancellation. The worker also stops tasks at their time limit and on exit."""
         self.job.in_function = False
         with contextlib.suppress(RelaisError):
             if signals.task_revoked.receivers and self.client.job(self.job.id).info()["cancel_requested"]:
@@ -231,9 +231,11 @@ class Execution:
         # A workflow waits for this very job.
         if has_attempts_left:
             return outcomes.refusal(
-                cause, "the task has asked for a retry with other arguments, which a step can't have"
+                cause, "the task requested a retry with different arguments, which workflow steps don't support"
             )
-        return outcomes.refusal(cause, f"{cause}; its job has no attempt left, so raise `retry.max_attempts` there")
+        return outcomes.refusal(
+            cause, f"{cause}; the job has no attempts left, so increase its `retry.max_attempts` to allow more retries"
+        )
 
     def _is_same_job(self, first: Message, retry: Message) -> bool:
         if (first.queue, first.level or 0) != (retry.queue, retry.level or 0):
@@ -254,14 +256,17 @@ class Execution:
         return self._cancel_job(f"{task_states.HANDED_OVER} {id}")._replace(note=traceback)
 
     def _cancel_job(self, reason: str) -> End:
-        """A worker can't report a cancel by itself. A job that is given back after a cancel ends."""
+        """Workers can't report a cancellation directly.
+
+        Releasing a job after requesting cancellation has that effect.
+        """
         self.client.transport.send("POST", f"jobs/{self.job.id}:cancel", encode({"reason": reason}))
         # With a delay, the worker does not take this for a task that it has interrupted.
         return End("release", {"delay": "0s"})
 
 
 def _is_counted_in_chord(request: Any) -> bool:
-    """Redis and django-celery-results count the ends of a chord's tasks. A failure also ends the rest of its chain."""
+    """Redis and django-celery-results count a chord's finished tasks. A failure also ends the rest of its chain."""
     canvas = request.message.payload[2] or {}
     chords = [canvas.get("chord"), *(later.get("options", {}).get("chord") for later in canvas.get("chain") or ())]
 
@@ -288,7 +293,7 @@ def _are_equal(one: Any, other: Any) -> bool:
 
 
 def _as_result(value: Any) -> Any:
-    """With another backend, the job still shows a small result."""
+    """Lets the job show a small result even when another result backend is in use."""
     try:
         data = encode(value)
         return records.parse_json(data) if len(data) < STORED_BYTES_MAX else None

@@ -1,4 +1,4 @@
-"""What the earlier attempts of a job mean for its task."""
+"""Derives a task's retry count and recent mishaps from its job's earlier attempts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ RETRY_TYPE = "Retry"
 
 
 class Mishap:
-    """The ways in which an attempt can end without Celery's tracer having seen it."""
+    """The ways an attempt can end without Celery's tracer noticing."""
 
     LOST_WORKER = "lost_worker"
     DEAD_PROCESS = "dead_process"
@@ -37,7 +37,7 @@ class History(NamedTuple):
 
 
 def history_of(job: Json, failures: int) -> History:
-    """A retry by hand begins anew. Attempts that were given back have not begun, or may be repeated."""
+    """A manual retry resets the history. Released attempts are ignored: they never started, or are safe to repeat."""
     began = max((ending["finished_at"] for ending in job.get("endings") or ()), default="")
     ended = [one for one in job.get("attempts") or () if one["outcome"] and one["finished_at"] > began]
     is_redelivered = bool(ended) and _error_type(ended[-1]) != RETRY_TYPE
@@ -58,7 +58,7 @@ def _error_type(attempt: Json) -> str:
 
 def _mishap_of(attempt: Json) -> tuple[str, str] | None:
     if attempt["outcome"] == "lost":
-        return Mishap.LOST_WORKER, f"the worker {attempt['worker']} was lost"
+        return Mishap.LOST_WORKER, f"worker {attempt['worker']} was lost"
 
     kind = _MISHAPS.get(_error_type(attempt))
     if kind is None:

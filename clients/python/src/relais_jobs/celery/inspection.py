@@ -1,4 +1,4 @@
-"""Answers Celery's read-only inspections from the cluster's list of workers, so that health checks keep working."""
+"""Answers Celery's read-only inspect commands from the cluster's worker list, so that health checks keep working."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NAME_WITH_PID = re.compile(r"(?P<host>.+):(?P<pid>\d+)")
 
 
 def hostname_of(worker_name: str) -> str:
-    """Returns the name by which Celery knows a worker. A name that was chosen with `--name` stays as it is."""
+    """Returns a worker's Celery hostname. A name set with `--name` is returned unchanged."""
     parts = _NAME_WITH_PID.fullmatch(worker_name)
     if not parts:
         return worker_name
@@ -38,7 +38,7 @@ def name_of(app: Any) -> str | None:
 
 
 class Inspection:
-    """One command of `app.control`."""
+    """Handles one `app.control` command."""
 
     def __init__(self, app: Any, client: Client, command: Json) -> None:
         self.app = app
@@ -47,7 +47,7 @@ class Inspection:
         self.own_tasks = {routing.job_task(name) for name in app.tasks if not routing.is_built_in(name)}
 
     def workers(self) -> dict[str, Json]:
-        """Returns the workers of this application that the command addresses, by the names under which they reply."""
+        """Returns this application's workers that the command targets, keyed by the name they reply under."""
         found: dict[str, Json] = {}
         for worker in self.client.transport.send("GET", "workers")["workers"]:
             hostname = hostname_of(worker["name"])
@@ -90,7 +90,7 @@ class Inspection:
         return [job for job in self._running if job["attempts"][-1]["worker"] == worker["name"]]
 
     def answer_for(self, method: str) -> Callable[[str, Json], Any] | None:
-        """Returns the function that makes one worker's reply, or None if Relais doesn't support the command."""
+        """Returns the function that builds one worker's reply, or None if Relais doesn't support the command."""
         answers: dict[str, Callable[[str, Json], Any]] = {
             "ping": lambda *_: {"ok": "pong"},
             "active": self._active,

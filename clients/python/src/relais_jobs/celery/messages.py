@@ -1,6 +1,6 @@
-"""A message of Celery, and the job that carries it.
+"""Converts between Celery messages and the jobs that carry them.
 
-The payload has `args` and `kwargs` like that of any task, unless the serializer is not JSON. The rest is under `celery`.
+With the JSON serializer, the payload contains `args` and `kwargs`, as for any task. Everything else is under `celery`.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Message:
 
 
 def job_of(client: Client, message: Message, task: str) -> Json:
-    """Returns the job for a message. Only workers that have `task` take it."""
+    """Returns the job spec for a message. Only workers that have registered `task` can run it."""
     queue = routing.plain_name(message.queue)
     payload = _payload_of(client, message, queue)
     job: Json = {
@@ -134,18 +134,18 @@ def _payload_of(client: Client, message: Message, queue: str) -> Json:
 
 
 def _storable_options(message: Message) -> Json:
-    """An option that isn't JSON doesn't stop the task, because earlier versions accepted it."""
+    """Drops options that aren't JSON serializable instead of failing, because earlier versions accepted them."""
     stored: Json = {}
     for name, value in message.properties.items():
         try:
             stored |= _as_json({name: value})
         except (TypeError, ValueError) as error:
-            log.warning("the option %r won't reach the task %s: %s", name, message.task, error)
+            log.warning("option %r won't be passed to task %s: %s", name, message.task, error)
     return stored
 
 
 def _as_json(fields: Json) -> Any:
-    """kombu marks values such as dates. Most messages have none, and save that work."""
+    """kombu tags values such as dates. Most messages contain none, so they skip that step."""
     if all(type(value) in (str, int, bool) for value in fields.values()):
         return fields
     return json.loads(kombu_json.dumps(fields))
@@ -161,7 +161,7 @@ def _readable_call(message: Message) -> Any:
 
 
 def headers_of(job_id: str, task: str, payload: Json) -> Json:
-    """A job of a schedule or of a workflow has no id of Celery, so its own id serves."""
+    """Jobs created by schedules and workflows have no Celery task id, so the job id is used instead."""
     stored = payload.get("celery", {}).get("headers", {})
     return {**USUAL_HEADERS, "stamps": {}, "task": task, "id": job_id, "root_id": job_id, **stored}
 

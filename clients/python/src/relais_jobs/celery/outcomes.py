@@ -1,4 +1,4 @@
-"""The ends of an attempt, for each way in which a Celery task can end."""
+"""Builds an attempt's final report for each way that a Celery task can finish."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ def succeeded(own: Delivery, value: Any) -> End:
 
 
 def ignored(own: Delivery) -> End:
-    """The task has raised `Ignore`, so its state stays as it has left it."""
+    """The task raised `Ignore`, so it keeps whatever state it last set."""
     if own.status in states.EXCEPTION_STATES:
-        message = f"the task has set its state to {own.status}"
+        message = f"the task set its state to {own.status}"
         return failure("Ignore", message, retryable=False, result=own.result)
     return End("complete", {"result": own.result if own.status else {"celery": PENDING}})
 
@@ -35,30 +35,30 @@ def retried(cause: Exception, seconds: float, own: Delivery, traceback: str) -> 
 
 
 def failed(error: BaseException, message: str | None, own: Delivery, traceback: str = "") -> End:
-    """A job that Celery has not sent is retried by its own policy."""
+    """A job that wasn't sent by Celery follows its own retry policy."""
     stored = own.result if is_envelope(own.result) else None
     is_retryable = not own.is_from_celery and message is None
     return failure(type_of(error), message or _text_of(error), _note(traceback), retryable=is_retryable, result=stored)
 
 
 def refusal(error: BaseException, message: str) -> End:
-    """The worker can't go on with the job, and another attempt would not help."""
+    """The worker can't process the job, and retrying won't help."""
     return failure(type_of(error), message, _note("".join(tracebacks.format_exception(error))), retryable=False)
 
 
 def exited(error: BaseException) -> End:
-    """The next attempt takes it for the death of a process. A fork of the task exits with the code in the message."""
+    """The next attempt treats this as a process crash. A process that the task forked exits with the message's code."""
     note = _note("".join(tracebacks.format_exception(error)))
     if isinstance(error, SystemExit):
         return failure("SystemExit", str(error), note)
-    return failure("ProcessDied", f"the task has raised {type(error).__name__}", note)
+    return failure("ProcessDied", f"the task raised {type(error).__name__}", note)
 
 
 def _text_of(error: BaseException) -> str:
     try:
         return str(error)
     except Exception:  # noqa: BLE001 - this runs code of the task
-        return "its message can't be shown"
+        return "the exception's message can't be displayed"
 
 
 def _note(traceback: str) -> str:

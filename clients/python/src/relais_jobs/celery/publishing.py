@@ -1,4 +1,4 @@
-"""Submits the job of a message once, unless its task was revoked before."""
+"""Submits each message as a job exactly once, unless its task has already been revoked."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _captured: list[Message] | None = None
 
 @contextlib.contextmanager
 def capture() -> Iterator[list[Message]]:
-    """Collects the messages in place of submitting them."""
+    """Collects messages instead of submitting them."""
     global _captured
     _captured = []
     try:
@@ -51,7 +51,7 @@ def publish(client: Client, message: Message) -> None:
 
 
 def submit(client: Client, message: Message) -> str:
-    """Returns the id of the job."""
+    """Submits a message and returns the job id."""
     own = delivery.current
     if own and own.successes and message.headers.get("parent_id") == own.message.id:
         # As with Redis, the parent of a chord's body is the last task of its header.
@@ -100,7 +100,7 @@ def _key_of(client: Client, task_id: str, retries: int, replacements: int) -> st
 
 
 def _stands_for(client: Client, refused: RequestRefused, sender: str) -> str | None:
-    """Returns the job that has taken the key, if that is a revocation or the same message from an earlier attempt."""
+    """Returns the job that holds the key, if it is a revocation or the same message from an earlier attempt."""
     found = _JOB_ID.search(refused.problem.get("detail", ""))
     try:
         first = client.job(found[0]).info() if found else None
@@ -119,7 +119,7 @@ def is_revoked(client: Client, task_id: str) -> bool:
 
 
 def revoke(client: Client, task_id: str, *, terminate: bool) -> None:
-    """Keeps a task from starting, also if it is not sent yet. With `terminate`, a running task is stopped."""
+    """Prevents a task from starting, even if it hasn't been sent yet. `terminate` also stops a running task."""
     jobs = [job for job in jobs_of(client, task_id) if not is_record(job)]
     if not jobs:
         # The record takes the key that the task's job would need.
@@ -158,7 +158,7 @@ def _note_revocation(client: Client, task_id: str, queue: str, key: str) -> None
 
 
 def _tell_other_backend(task_id: str, *, has_ended: bool) -> None:
-    """No worker sees a cancelled job, so none would store that state in a backend such as Redis."""
+    """Stores the revoked state in a backend such as Redis. No worker would, because none receives a cancelled job."""
     backend = current_app.backend
     if not has_ended and not getattr(backend, "reads_jobs", False):
         backend.mark_as_revoked(task_id, "revoked")

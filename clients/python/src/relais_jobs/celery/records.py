@@ -1,7 +1,7 @@
-"""Stores what belongs to no running task, or is too large for its job.
+"""Stores data that doesn't belong to a running task, or that is too large for its job.
 
-A *record* is a job that only holds data, so the journal, tokens and retention treat it like the tasks beside it. Its data
-can be read at once. Any Celery worker completes it without doing anything, and retention counts from then.
+A *record* is a job that only holds data, so the journal, tokens and retention treat it like any other task in its
+queue. Its data is readable immediately. Any Celery worker completes it as a no-op, which starts its retention period.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ END_WAIT = 10
 
 
 def store(client: Client, queue: str, fields: Json) -> str:
-    """Returns the id of a new record with these fields of a job."""
+    """Creates a record with these job fields, and returns its id."""
     job = {"kind": "external", "name": RECORD_TASK, "requires": {"task": RECORD_TASK}, "queue": queue, "payload": {}}
     labels = {**fields.get("labels", {}), NAMESPACE_LABEL: client.namespace}
     return client.submit(job | fields | {"labels": labels}).id
 
 
 def delete(client: Client, id: str) -> None:
-    """Deletes a record or an ended job."""
+    """Deletes a record or a finished job."""
     try:
         client.job(id).cancel()
         # A cancel does not end a record that a worker holds, and only an ended job can be deleted.
@@ -46,11 +46,11 @@ def delete(client: Client, id: str) -> None:
 
 
 def _refuse_constant(name: str) -> NoReturn:
-    raise ValueError(f"JSON can't hold {name}")
+    raise ValueError(f"JSON can't represent {name}")
 
 
 def parse_json(data: str | bytes) -> Any:
-    """Raises ValueError for what Python writes, but the cluster does not store: NaN, broken Unicode and deep nesting."""
+    """Raises ValueError for JSON that Python emits but the cluster rejects: NaN, invalid Unicode and deep nesting."""
     text = data if isinstance(data, str) else data.decode()
     try:
         value = _decoder.decode(text)
@@ -68,15 +68,15 @@ _decoder = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
 def pack(client: Client, queue: str, data: str | bytes, room: int) -> Json:
-    """Returns JSON of less than `room` bytes, from which `unpack` gets the data."""
+    """Returns JSON smaller than `room` bytes, from which `unpack` can recover the data."""
     compressed = zlib.compress(data.encode() if isinstance(data, str) else data)
     if len(compressed) * 4 // 3 < room - 100:
         return {"packed": base64.b64encode(compressed).decode()}
 
     if len(compressed) > PART_BYTES * PARTS_MAX:
         raise EncodeError(
-            f"the value has {len(compressed) >> 20} MiB when compressed, but may have {PART_BYTES * PARTS_MAX >> 20} MiB; "
-            "store it elsewhere, and pass its place"
+            f"the value is {len(compressed) >> 20} MiB compressed, but the limit is {PART_BYTES * PARTS_MAX >> 20} "
+            "MiB; store it elsewhere and pass a reference to it"
         )
     parts = [compressed[start : start + PART_BYTES] for start in range(0, len(compressed), PART_BYTES)]
     return {"parts": [store(client, queue, {"payload": {"part": base64.b64encode(part).decode()}}) for part in parts]}
@@ -95,12 +95,12 @@ def unpack(client: Client, fields: Json) -> bytes:
     except RequestRefused as refused:
         if refused.status != 404:
             raise
-        raise RelaisError("a part of a large value was deleted; raise the retention of its queue") from None
+        raise RelaisError("part of a large value was deleted; increase its queue's retention") from None
     return zlib.decompress(b"".join(map(base64.b64decode, parts)))
 
 
 def discard(client: Client, id: str, fields: Json) -> None:
-    """Deletes a record that a newer one has replaced, with its parts. If that fails, retention does it later."""
+    """Deletes a superseded record and its parts. If that fails, retention deletes them later."""
     with contextlib.suppress(RelaisError):
         for own in (id, *fields.get("parts", ())):
             delete(client, own)

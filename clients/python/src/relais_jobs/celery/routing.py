@@ -1,4 +1,4 @@
-"""Says which queue, priority and task the job of a message has."""
+"""Determines the queue, priority and task name for a message's job."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LEVELS = 10
 
 @functools.lru_cache
 def plain_name(name: str) -> str:
-    """Returns a name that queues and schedules can have. Two different names stay different."""
+    """Returns a valid queue or schedule name. Different inputs give different names."""
     plain = re.sub(r"[^a-z0-9._-]+", "-", name.lower()).lstrip("._-")
     if plain == name and 0 < len(name) <= NAME_CHARS_MAX:
         return name
@@ -31,7 +31,7 @@ def plain_name(name: str) -> str:
 
 @functools.lru_cache
 def job_task(name: str) -> str:
-    """Returns the name under which the cluster knows a task. Celery allows any text, but the cluster doesn't."""
+    """Returns a task's name in the cluster. Celery allows any string as a name, but the cluster doesn't."""
     escaped = "".join(quote(char) if char.isspace() or not char.isprintable() else char for char in name)
     if len(escaped.encode()) <= TASK_BYTES_MAX:
         return escaped
@@ -39,7 +39,7 @@ def job_task(name: str) -> str:
 
 
 def zero_is_highest(broker_url: str | None, options: dict[str, Any]) -> bool:
-    """Redis starts with priority 0, and RabbitMQ ends with it. The application was written for one of them."""
+    """Priority 0 is the highest in Redis and the lowest in RabbitMQ. The application was written for one of the two."""
     if "zero_is_highest" in options:
         return bool(options["zero_is_highest"])
     return str(broker_url).startswith(("redis", "sentinel", "valkey"))
@@ -51,7 +51,7 @@ def job_priority(level: int | None, *, is_reversed: bool) -> int:
 
 
 def queue_for(exchange: str, routing_key: str) -> str:
-    """Returns the Celery queue into which a broker would put the message."""
+    """Returns the Celery queue that a broker would route the message to."""
     if not exchange:
         return routing_key
 
@@ -60,10 +60,12 @@ def queue_for(exchange: str, routing_key: str) -> str:
     if len(found) == 1:
         return str(found.pop())
 
-    route = f"the exchange {exchange!r} with the routing key {routing_key!r}"
+    route = f"exchange {exchange!r} with routing key {routing_key!r}"
     if not found:
-        raise LookupError(f"no queue is bound to {route}; add one to task_queues, or name a queue")
-    raise NotImplementedError(f"{route} leads to several queues, but a task has one job; send it to each queue")
+        raise LookupError(f"no queue is bound to {route}; add one to task_queues, or specify a queue")
+    raise NotImplementedError(
+        f"{route} routes to multiple queues, which Relais doesn't support; send the task to each queue separately"
+    )
 
 
 def _is_bound(queue: Any, exchange: str, routing_key: str) -> bool:
@@ -71,7 +73,9 @@ def _is_bound(queue: Any, exchange: str, routing_key: str) -> bool:
         if binding.exchange is None or binding.exchange.name != exchange:
             continue
         if type(queue).__name__ == "Broadcast":
-            raise NotImplementedError("Relais gives a task to one worker, so it can't broadcast; use an ordinary queue")
+            raise NotImplementedError(
+                "Relais delivers each task to a single worker and doesn't support Broadcast queues; use a regular queue"
+            )
         if _matches(binding.exchange.type, binding.routing_key or "", routing_key):
             return True
     return False
@@ -93,9 +97,9 @@ def is_built_in(task: str) -> bool:
 
 
 def first_own_task(value: Any) -> str | None:
-    """Finds a task of the application in the arguments of a built-in task.
+    """Finds one of the application's own tasks in the arguments of a built-in task.
 
-    All applications have the built-in tasks. Only a worker that has this task, too, may take the job.
+    Every application has the built-in tasks, so the job requires this task instead in order to reach the right workers.
     """
     if isinstance(value, dict):
         task = value.get("task")

@@ -1,4 +1,4 @@
-"""The runs of schedules. The cluster makes their jobs, so the worker does for each what beat does when it sends a task."""
+"""Handles scheduled runs. The cluster creates their jobs, so the worker does what beat would do when sending a task."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def task_of(schedule: Json) -> str:
 
 
 def expiry_of(job: Json, payload: Json) -> str | None:
-    """Applications calculate from `request.expires` for which time a late run was meant."""
+    """Applications use `request.expires` to work out when a late run was scheduled."""
     seconds = payload.get("celery", {}).get(EXPIRES_KEY)
     if not (seconds and job.get("scheduled_at")):
         return None
@@ -49,7 +49,7 @@ def expiry_of(job: Json, payload: Json) -> str | None:
 
 @contextlib.contextmanager
 def without_publish_signals() -> Iterator[None]:
-    """The message of a schedule is only a pattern. Receivers would wait for a task that never comes."""
+    """A schedule's message is only a template. Signal receivers would wait for a task that never arrives."""
     muted = (signals.before_task_publish, signals.after_task_publish, signals.task_sent)
     receivers = [list(signal.receivers) for signal in muted]
     for signal in muted:
@@ -64,7 +64,7 @@ def without_publish_signals() -> Iterator[None]:
 
 
 def send_publish_signals(message: Message, body: Any) -> None:
-    """Their receivers may add headers."""
+    """Sends the publish signals, whose receivers may add headers."""
     details = {"sender": message.task, "body": body, "headers": message.headers}
     route = {"exchange": "", "routing_key": message.queue}
     properties = {**message.properties, "correlation_id": message.id}
@@ -78,13 +78,13 @@ def warn_of_double_runs(sender: Any, **_: Any) -> None:
     try:
         schedules = in_namespace(client_of(sender.app))
     except RelaisError as error:
-        log.warning("can't check whether the cluster runs these entries, too: %s", error)
+        log.warning("can't check whether the cluster also runs these entries: %s", error)
         return
 
     for schedule in schedules:
         if task_of(schedule) in sent_by_beat and not schedule["paused"]:
             log.warning(
-                "%s runs twice, since the cluster has a schedule for it, too; stop `celery beat`, or run "
+                "%s will run twice because the cluster also has a schedule for it; stop `celery beat`, or run "
                 "`relais schedules delete %s`",
                 task_of(schedule),
                 schedule["name"],

@@ -1,7 +1,8 @@
-"""Finds the state of a Celery task in its jobs.
+"""Derives a Celery task's state from its jobs.
 
-A task usually has one job. It has more after `replace`, after a retry with other arguments, and if it has records.
-A job's result is the task's own value, or else `{"celery": STORED}`. STORED always has the `status`.
+A task usually has one job. It has several after `replace`, after a retry with different arguments, or if it has
+records. A job's result is either the task's return value or `{"celery": STORED}`, where STORED always contains
+`status`.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class State(NamedTuple):
 
     @property
     def rank(self) -> tuple[bool, bool, str]:
-        """As in Celery's own backends, the last state that was stored wins, but nothing replaces a success."""
+        """As in Celery's own backends, the most recently stored state wins, but a success is never replaced."""
         status = self.stored["status"]
         return status == states.SUCCESS, status != states.PENDING, self.time
 
@@ -136,7 +137,7 @@ def _stored_in(job: Json) -> Json:
 
 
 def _reported(progress: str | None) -> Json | None:
-    """The task may also have written a text of its own, by `current_job().progress`."""
+    """The progress may also be free text that the task set with `current_job().progress`."""
     try:
         reported = json.loads(progress or "")
     except ValueError:

@@ -1,4 +1,4 @@
-"""The transport for kombu. It only publishes: Relais' own worker takes the jobs."""
+"""The kombu transport. It only publishes, because Relais has its own worker to consume the jobs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from .task_states import WAITING
 CONTROL_SUFFIX = ".pidbox"
 # These properties are for a broker. All others, including extra options of `apply_async`, reach the task's request.
 BROKER_PROPERTIES = ("correlation_id", "reply_to", "delivery_mode", "expiration", "priority")
-NO_CONSUMER = "Relais has its own worker; in place of `celery worker`, run `relais-jobs worker --celery MODULE:APP`"
+NO_CONSUMER = "Relais has its own worker; run `relais-jobs worker --celery MODULE:APP` instead of `celery worker`"
 
 # Celery sends a command over one connection, and reads the answers from another.
 _replies: ContextVar[list[Json]] = ContextVar("replies")
@@ -67,8 +67,8 @@ class Channel(base.StdChannel):
                 self._obey(loads(message.body, message.content_type, message.content_encoding))
             elif exchange != current_app.conf.event_exchange:
                 raise NotImplementedError(
-                    "Relais carries only tasks, in protocol 2; remove `task_protocol`, and use another connection for "
-                    "messages of your own"
+                    "Relais only supports task messages in protocol 2; remove the `task_protocol` setting, and use a "
+                    "separate connection for custom messages"
                 )
         except Unreachable as error:
             # The client has repeated the request with one key. A repetition by kombu could run the task twice.
@@ -87,8 +87,8 @@ class Channel(base.StdChannel):
             _replies.set([{name: answer(name, worker)} for name, worker in inspection.workers().items()])
         else:
             raise NotImplementedError(
-                f"Relais has no remote control, so `{method}` is not available; use `relais workers`, "
-                "`relais jobs` and `relais queues`, or their routes of the API"
+                f"Relais doesn't support the remote control command `{method}`; use `relais workers`, `relais jobs`, "
+                "`relais queues` or the HTTP API instead"
             )
 
     def _waiting_in(self, queue: str) -> str:
@@ -96,7 +96,7 @@ class Channel(base.StdChannel):
         return f"queue={quote(routing.plain_name(queue))}&{namespace}&state={WAITING}"
 
     def queue_declare(self, queue: str = "", passive: bool = False, **_: Any) -> Any:
-        """Applications ask passively to learn the length of a queue."""
+        """Applications use a passive declare to get a queue's length."""
         count = self.relais.transport.send("GET", f"jobs:count?{self._waiting_in(queue)}")["total"] if passive else 0
         return queue_declare_ok_t(queue, count, 0)
 
@@ -114,7 +114,7 @@ class Channel(base.StdChannel):
         raise NotImplementedError(NO_CONSUMER)
 
     def do_nothing(self, *_: Any, **__: Any) -> None:
-        """Queues exist once a job names them, and the application itself knows their bindings."""
+        """Queues are created when a job first uses them, and the application already knows their bindings."""
 
     exchange_declare = queue_bind = basic_qos = basic_cancel = close = do_nothing
 
@@ -136,10 +136,10 @@ class Transport(base.Transport):
         return Channel(connection)
 
     def close_connection(self, connection: Connection) -> None:
-        """The client of the cluster serves the whole process."""
+        """Does nothing, because the whole process shares the cluster client."""
 
     def close_channel(self, channel: Channel) -> None:
-        """A channel holds nothing."""
+        """Does nothing, because a channel holds no resources."""
 
     def drain_events(self, connection: Connection, **_: Any) -> None:
         replies = _replies.get([])

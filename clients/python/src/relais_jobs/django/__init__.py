@@ -1,7 +1,7 @@
-"""Relais in a Django project: middleware for `app.task`, and a backend for `django.tasks`.
+"""Django integration: middleware for `app.task`, and a backend for `django.tasks`.
 
-`relais-jobs worker relais_jobs.django:ALIAS` runs the tasks of a backend. The modules of this package begin with an
-underscore, so that they hide no alias. Only the backend needs `django.tasks`, so it is imported at its first use.
+`relais-jobs worker relais_jobs.django:ALIAS` runs a backend's tasks. Module names in this package start with an
+underscore so that they can't shadow an alias. Only the backend requires `django.tasks`, so it is imported on first use.
 """
 
 from __future__ import annotations

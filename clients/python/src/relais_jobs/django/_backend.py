@@ -1,4 +1,4 @@
-"""The backend for `django.tasks`. It registers each task of Django as a task of a Relais app."""
+"""The `django.tasks` backend. It registers each Django task with a Relais app."""
 
 from __future__ import annotations
 
@@ -38,7 +38,11 @@ _definitions: dict[Callable[..., Any], Any] = {}
 
 
 class RelaisBackend(BaseBackend):  # type: ignore[misc]
-    """Its OPTIONS are `app`, or `addr`, `token` and `ca` of a client, and options for all its jobs, such as `retries`."""
+    """A `django.tasks` backend that runs tasks on Relais.
+
+    OPTIONS accepts either `app` or the client settings `addr`, `token` and `ca`. It also accepts job options, such as
+    `retries`, which apply to all of the backend's tasks.
+    """
 
     supports_defer = True
     supports_async_task = True
@@ -52,16 +56,19 @@ class RelaisBackend(BaseBackend):  # type: ignore[misc]
 
         app = import_string(options.pop("app")) if "app" in options else _apps.setdefault(alias, Relais(**client))
         if not isinstance(app, Relais):
-            raise ImproperlyConfigured(f"`app` of the backend {alias!r} must name a Relais, like mysite.jobs.app")
+            raise ImproperlyConfigured(
+                f"the `app` option of backend {alias!r} must be the import path of a Relais instance, such as "
+                "mysite.jobs.app"
+            )
         if client and "app" in self.options:
-            raise ImproperlyConfigured(f"the backend {alias!r} has `app`, so give {', '.join(client)} to that app")
+            raise ImproperlyConfigured(f"backend {alias!r} sets `app`, so pass {', '.join(client)} to that app instead")
 
         self.app: Relais = app
         self.job_options: Options = options
         _add_middleware(app)
 
     def validate_task(self, task: Any) -> None:
-        """Django calls this for each task that is defined, so the worker learns its tasks here."""
+        """Django calls this whenever a task is defined, which is how the worker discovers its tasks."""
         super().validate_task(task)
         self.register(_definition(task), task.module_path)
 
@@ -74,7 +81,7 @@ class RelaisBackend(BaseBackend):  # type: ignore[misc]
             return self.app.tasks[name]
 
     def own_task(self, task: Any) -> Task[..., Any]:
-        """Returns the task of the app, with what `using` has changed."""
+        """Returns the corresponding Relais task, with any overrides from `using` applied."""
         self.validate_task(task)
         defined = _definition(task)
         name = task.module_path if defined.backend == self.alias else _name_for(task, self.alias)
@@ -134,7 +141,7 @@ def relais_backends() -> list[RelaisBackend]:
 
 
 def register_for_other_backends() -> None:
-    """Any process may call `using(backend=…)` on any task, also on one that no backend of Relais has seen so far."""
+    """Any process can call `using(backend=…)` on any task, including one that no Relais backend has seen yet."""
     if len(backends.settings) == 1:
         return
 
@@ -166,7 +173,7 @@ def _add_middleware(app: Relais) -> None:
 
 
 def _function_of(task: Any) -> Callable[..., Any]:
-    """Returns a plain function that runs the task, and has its annotations."""
+    """Returns a plain function that runs the task and has the same annotations."""
 
     def run(*args: Any, **kwargs: Any) -> Any:
         context = [base.TaskContext(task_result=running_result.get())] if task.takes_context else []
@@ -197,7 +204,7 @@ def _name_for(task: Any, alias: str) -> str:
 
 
 def _moved(task: Any, alias: str) -> Any:
-    """Unlike `using`, it does not validate: the other backend need not have the task's usual queue."""
+    """Unlike `using`, this skips validation, because the other backend may not have the task's usual queue."""
     moved = object.__new__(type(task))
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(task)}
     update(moved, **(fields | {"backend": alias}))

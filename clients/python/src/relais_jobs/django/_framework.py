@@ -1,4 +1,4 @@
-"""The parts of Django's tasks framework, from Django 6 or from its backport."""
+"""Imports Django's tasks framework, from either Django 6 or the backport."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _normalize = import_string("django_tasks.utils.normalize_json" if _IS_BACKPORT e
 
 
 def normalized(value: Any) -> Any:
-    """Converts what Django allows beyond JSON, such as bytes. Other types are left to the library's own conversion."""
+    """Converts the non-JSON types that Django allows, such as bytes.
+
+    Leaves other types to this library's conversion.
+    """
     try:
         return _normalize(value)
     except TypeError:

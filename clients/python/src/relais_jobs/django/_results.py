@@ -1,4 +1,4 @@
-"""Shows a job as a TaskResult of Django."""
+"""Represents a job as a Django TaskResult."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ def new_result(task: Any, id: str, args: Sequence[Any], kwargs: Json) -> Any:
 
 
 def update(result: Any, **fields: object) -> None:
-    """Tasks and results are frozen for all but their backend."""
+    """Tasks and results are frozen, and only their backend is meant to modify them."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
 
 
 def stored_fields(app: Relais, job: Json) -> Json:
-    """Returns the fields of a result that change while its job goes on."""
+    """Returns the result fields that change as the job progresses."""
     attempts = job["attempts"]
     failed = [attempt for attempt in attempts if attempt["outcome"] in ("failed", "timed_out")]
 
@@ -59,7 +59,7 @@ def raised_error(error: BaseException) -> Any:
 
 
 def _stored_error(error: Json, traceback: str) -> Any:
-    """The message of a task's own error begins with the path of its class."""
+    """When a task raises an exception, the error message starts with the exception's class path."""
     name = error["message"].partition(":")[0] if error["type"].startswith("worker") else UNKNOWN_ERROR
     path = _importable(name, f"builtins.{name}", f"relais_jobs.errors.{name}")
     return base.TaskError(exception_class_path=path, traceback=traceback or error["message"])

@@ -24,7 +24,7 @@ running_result: ContextVar[Any] = ContextVar("running_result")
 
 
 class Signals(Middleware):
-    """It surrounds the application's middleware, because that can still fail an attempt."""
+    """Wraps the application's middleware, because that middleware can still fail an attempt."""
 
     def __init__(self, app: Relais) -> None:
         self._app = app
@@ -84,7 +84,7 @@ class Signals(Middleware):
             update(result, status=Status.FAILED, finished_at=timezone.now())
 
     def _stored(self, job: CurrentJob) -> Json | None:
-        """Returns None if the cluster is away, the token may not read, or a test runs without a cluster."""
+        """Returns None if the cluster is unreachable, the token lacks read access, or a test runs without a cluster."""
         try:
             stored = self._app.job(job.id).info()
         except RelaisError:

@@ -1,4 +1,4 @@
-"""Sets Django up in the processes of a worker, and finds the tasks of the project."""
+"""Sets up Django in a worker's processes, and discovers the project's tasks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ..errors import RelaisError
 
 
 def prepare(app: Relais) -> None:
-    """Imports the tasks of the project, if the app has the middleware."""
+    """Imports the project's tasks if the app uses the Django middleware."""
     if has_middleware(app):
         _import_project()
 
@@ -23,7 +23,7 @@ def prepare(app: Relais) -> None:
 def app_of_backend(alias: str) -> Relais:
     _require_settings()
     if alias not in getattr(settings, "TASKS", {}):
-        raise AttributeError(f"the setting TASKS has no backend {alias!r}")
+        raise AttributeError(f"the TASKS setting has no backend named {alias!r}")
 
     _import_project()
     from ._backend import relais_backends
@@ -31,11 +31,11 @@ def app_of_backend(alias: str) -> Relais:
     for backend in relais_backends():
         if backend.alias == alias:
             return backend.app
-    raise AttributeError(f"the backend {alias!r} in the setting TASKS is not relais_jobs.django.RelaisBackend")
+    raise AttributeError(f"backend {alias!r} in the TASKS setting is not relais_jobs.django.RelaisBackend")
 
 
 def _import_project() -> None:
-    """Finds the tasks in the module `tasks` of each app, and those that the URLs import."""
+    """Discovers tasks in each app's `tasks` module, and in any modules that the URLconf imports."""
     _require_settings()
     if not apps.ready:
         django.setup()
@@ -52,4 +52,7 @@ def _import_project() -> None:
 
 def _require_settings() -> None:
     if not has_settings():
-        raise RelaisError("Django has no settings; set DJANGO_SETTINGS_MODULE to their module, like mysite.settings")
+        raise RelaisError(
+            "Django settings are not configured; set DJANGO_SETTINGS_MODULE to your settings module, such as "
+            "mysite.settings"
+        )

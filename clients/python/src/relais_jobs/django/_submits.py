@@ -1,4 +1,4 @@
-"""Options for a single task of `django.tasks`, and submits that wait for the commit of a transaction."""
+"""Per-task options for `django.tasks`, and helpers that submit a task when a transaction commits."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def task_options(*, schedule: Schedules = (), **options: Unpack[Options]) -> Callable[[F], F]:
-    """Gives a task of `django.tasks` the options of `app.task`. It stands below `@task`."""
+    """Applies `app.task` options to a `django.tasks` task. Place this decorator below `@task`."""
     if options.keys() & {"queue", "priority"}:
-        raise TypeError("Django sets the queue and the priority; write @task(queue_name=…, priority=…)")
+        raise TypeError("Django controls the queue and priority; set them with @task(queue_name=…, priority=…)")
 
     def mark(function: F) -> F:
         if hasattr(function, "enqueue") or isinstance(function, Task):
-            raise TypeError("put @task_options below Django's @task; @app.task takes the options itself")
+            raise TypeError("put @task_options below Django's @task; with @app.task, pass the options directly")
 
         vars(function).update(relais_options=job_options.check(options), relais_schedules=declared(schedule))
         return function
@@ -37,19 +37,19 @@ def task_options(*, schedule: Schedules = (), **options: Unpack[Options]) -> Cal
 
 
 def as_task(task: Any) -> Task[..., Any]:
-    """Returns a task of `django.tasks` as one of Relais, which has `options`, `bind` and `map`."""
+    """Converts a `django.tasks` task to a Relais task, which supports `options`, `bind` and `map`."""
     from ._backend import RelaisBackend
 
     backend = task.get_backend()
     if not isinstance(backend, RelaisBackend):
-        raise TypeError(f"the backend {task.backend!r} is no RelaisBackend; choose one with task.using(backend=…)")
+        raise TypeError(f"backend {task.backend!r} is not a RelaisBackend; select one with task.using(backend=…)")
     return backend.own_task(task)
 
 
 def on_commit(work: Call[Any] | Chain, *, using: str | None = None) -> None:
-    """Submits when the transaction of the database `using` commits, or at once outside a transaction."""
+    """Submits `work` when the transaction on database `using` commits, or immediately if there is no transaction."""
     if not isinstance(work, (Call, Chain)):
-        raise TypeError(f"{work!r} is no call or chain; write on_commit(task.bind(…))")
+        raise TypeError(f"{work!r} is not a call or a chain; use on_commit(task.bind(…))")
 
     # A wrong call must raise while the transaction can still be rolled back.
     work.check()
@@ -57,7 +57,7 @@ def on_commit(work: Call[Any] | Chain, *, using: str | None = None) -> None:
 
 
 def enqueue_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Does the same for a task of `django.tasks`, with the arguments as they are now."""
+    """Enqueues a `django.tasks` task when the transaction commits. The arguments are copied immediately."""
     from ._backend import RelaisBackend
 
     backend = task.get_backend()

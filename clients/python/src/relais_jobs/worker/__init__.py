@@ -1,11 +1,11 @@
-"""Runs the tasks of an app.
+"""Runs an app's tasks.
 
     cluster ◄─► feed ◄─► pool ◄─► process ◄─► child: the code of the tasks, below a keeper that adopts their orphans
                            └────► guard: pauses the children while they have no lease, and kills them if this process dies
 
-With `preload`, the keepers are forks of a template that has the loaded app.
+With `preload`, the keepers are forked from a template process that has already loaded the app.
 
-This process runs no task. Its one loop handles the messages of the children, the answers of the cluster, and the clock.
+This process doesn't run any tasks. Its single loop handles messages from the children, cluster responses and timers.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ class Worker:
         self.app = load_application(config.app, is_celery=config.is_celery)
         self.config = config = self.app.configure(config)
         if not (self.app.functions or self.app.coroutines):
-            raise RelaisError(f"{config.app} has no tasks; import their modules in {config.app.partition(':')[0]}")
+            raise RelaisError(
+                f"{config.app} has no tasks; import the modules that define them in {config.app.partition(':')[0]}"
+            )
 
         # The forks must inherit nothing of what follows, not even the handler of the worker's log.
         self.template = Template(self.app) if config.preload else None
@@ -72,16 +74,21 @@ class Worker:
             if names:
                 pool = Pool(config, kind, config.concurrency or usual, self.selector, self.guard, self.template)
                 self.feeds.append(Feed(config, self.app, names, pool, transport, self.post))
-                log.info("%s runs %d at a time of: %s", config.name, pool.size, ", ".join(sorted(names)))
+                log.info(
+                    "%s will run up to %d of these tasks at a time: %s",
+                    config.name,
+                    pool.size,
+                    ", ".join(sorted(names)),
+                )
 
     def post(self, call: Callable[[], None]) -> None:
-        """Lets the loop make a call. Other threads and signal handlers may use this."""
+        """Schedules a call on the main loop. Safe to use from other threads and signal handlers."""
         self.posted.put(call)
         with contextlib.suppress(BlockingIOError):
             self.bell.send(b"!")
 
     def run(self) -> None:
-        """Returns after a signal, or raises an error that it can't get past. Running tasks end first."""
+        """Returns after a signal, or raises an unrecoverable error. In both cases, running tasks finish first."""
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._on_signal)
         try:
@@ -150,7 +157,7 @@ class Worker:
         if self.is_stopping:
             return
 
-        log.info("stopping when the running tasks have ended")
+        log.info("waiting for running tasks to finish before exiting")
         self.is_stopping = True
         self.service.notify("STOPPING=1")
         self.farewell.start()
@@ -165,7 +172,7 @@ class Worker:
 
 
 def _set_up_log() -> None:
-    """The worker's own lines must not depend on how the app has set up its logging."""
+    """The worker's own log output must not depend on how the app configures logging."""
     handler = logging.StreamHandler()
     handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
     log.addHandler(handler)

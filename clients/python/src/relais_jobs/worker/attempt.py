@@ -1,4 +1,4 @@
-"""A leased job, and what the cluster has yet to hear of it."""
+"""A leased job, and the updates that haven't been reported to the cluster yet."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Piece(NamedTuple):
 
 
 class Attempt:
-    """All its times are by the monotonic clock."""
+    """All times use the monotonic clock."""
 
     def __init__(self, lease: Json, order: Json, leased_at: float, lease_seconds: float) -> None:
         self.id: str = lease["lease_id"]
@@ -56,7 +56,7 @@ class Attempt:
 
         # Once it was told to stop: the end that it gets unless it succeeds, and why.
         self.stop: End | None = None
-        self.stop_reason = "its process was stopped"
+        self.stop_reason = "the task's process was stopped"
         self.insist_at = math.inf
         self.kill_at = math.inf
 
@@ -68,9 +68,12 @@ class Attempt:
         return f"job {self.order['id']} ({self.order['task']})"
 
     def finish(self, end: End) -> End:
-        """Sets its end and returns it. A task that may run only once is never given back after it has begun."""
+        """Sets and returns the outcome. An at-most-once task is never released once it has started."""
         if self.order["at_most_once"] and self.has_begun and end == RELEASE and not self.is_cancelled:
-            message = f"{self.stop_reason}, and the task runs at most once; check what it has done before you retry it"
+            message = (
+                f"{self.stop_reason}, and the task is set to run at most once; check what it has already done before "
+                "you retry it"
+            )
             end = failure("Interrupted", message, retryable=self.may_follow_mishap)
 
         self.write("stderr", end.note)
@@ -79,12 +82,15 @@ class Attempt:
 
     @property
     def may_follow_mishap(self) -> bool:
-        """Whether another attempt may follow one that was interrupted or has crashed, if only to tell the app of it."""
+        """Whether another attempt may follow an interruption or crash, even if only to notify the app."""
         return not self.order["at_most_once"] or bool(self.order.get("reports_mishaps"))
 
     @property
     def limit_at(self) -> float:
-        """The end of a time limit that only the app knows. Unlike the job's `timeout`, it counts from the start here."""
+        """When the app's own time limit expires.
+
+        Unlike the job's `timeout`, it counts from when the task starts here.
+        """
         return self.started_at + float(self.order.get("time_limit") or math.inf)
 
     @property
@@ -93,7 +99,7 @@ class Attempt:
 
     @property
     def deadlines(self) -> Deadlines:
-        """Another attempt may begin soon after the lease or the timeout ends, so the task must not be running by then."""
+        """The task must not be running once its lease or timeout expires, because another attempt may then start."""
         return Deadlines(self.lease_ends_at, min(self.lease_ends_at + PAUSE_LIMIT, self.timeout_at + TIMEOUT_MARGIN))
 
     def write(self, stream: str, text: str) -> None:
@@ -110,7 +116,7 @@ class Attempt:
         return self.end is not None or is_full or now >= self.reported_at + pause
 
     def reports(self, bytes_max: int) -> list[Report]:
-        """Returns a heartbeat, or the end once all output fits beside it. A checkpoint goes ahead of the end."""
+        """Returns a heartbeat, or the final report once the remaining output fits in it. A checkpoint is sent first."""
         output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
         if self.end is None or sent < self.written:
             return [Report(self, "heartbeat", self.news | output, sent, False)]

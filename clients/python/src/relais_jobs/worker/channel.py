@@ -1,19 +1,19 @@
 """The child's end of the connection to its worker.
 
-It carries lines of JSON. The child gets [lease, order] to start a task, and [lease, null] to cancel it. It sends
-[lease, kind, value], with these kinds:
+The connection carries JSON lines. The child receives [lease, order] to start a task, and [lease, null] to cancel it. It
+sends [lease, kind, value], where kind is one of:
 
-    ready                  the app is loaded; the value is the id of the process
-    stdout, stderr         output of a coroutine
-    progress, checkpoint   news of the task
-    wake                   asks for the signal WAKE after so many seconds
-    used_programs          the task, which has failed, has run other programs
-    ending                 the end of a task whose work may go on; it counts once this process is dead
-    end                    the end of a task
-    next                   the success of a task, and the time at which the next one in the line begins
+    ready                  the app is loaded; the value is the process id
+    stdout, stderr         a coroutine's output
+    progress, checkpoint   an update from the task
+    wake                   requests the WAKE signal after this many seconds
+    used_programs          the task failed and had started subprocesses
+    ending                 a task finished, but its work may still be running; takes effect once this process is dead
+    end                    a task finished
+    next                   a task succeeded; includes the start time of the next task in the line
 
-The order of a function may have a `line` of further pairs of lease and order. An order has the `nodes` of the cluster if
-they have changed.
+A function's order may include a `line` of further (lease, order) pairs. An order includes the cluster's `nodes` if they
+have changed.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ STDERR = 2
 
 
 def _set_up_log() -> None:
-    """Changes nothing if the app or one of its hooks has set up logging."""
+    """Does nothing if the app or one of its hooks has already configured logging."""
     handler = logging.StreamHandler()
     # The job's output gets the traceback with the end of the attempt.
     handler.addFilter(lambda record: record.name != execution.log.name or not record.exc_info)
@@ -32,7 +32,7 @@ def _set_up_log() -> None:
 
 
 def _share_inherited_stream(channel: Channel, name: str) -> None:
-    """The logging handlers of a preloaded app already hold the stream, so a new object in `sys` would miss their output."""
+    """A preloaded app's logging handlers already hold the stream, so replacing it in `sys` would miss their output."""
     inherited = getattr(sys, f"__{name}__")
     shared = SharedStream(channel, name)
     shared.original = open(  # noqa: SIM115 - it lasts as long as the process

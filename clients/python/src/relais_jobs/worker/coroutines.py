@@ -1,4 +1,4 @@
-"""Runs coroutines side by side in the loop of a child."""
+"""Runs coroutines concurrently in a child's event loop."""
 
 from __future__ import annotations
 
@@ -31,15 +31,16 @@ LOOK_EVERY = 0.02
 # Unlike `RELEASE`, this does not fail a task that runs at most once.
 NOT_BEGUN = End("release", {"delay": "0ms"})
 TASKS_SPARED = (
-    "relais: the stopped task has left asyncio tasks that other coroutines may need, so its process is replaced; "
-    "open shared clients in an async hook of app.on_process_start, and cancel the task's own asyncio tasks in `finally`\n"
+    "relais: replacing this process, because the stopped task left behind asyncio tasks that other coroutines may "
+    "need; open shared clients in an async app.on_process_start hook, and cancel the task's own asyncio tasks in "
+    "`finally`\n"
 )
 
 _lease: ContextVar[str] = ContextVar("lease", default="")
 
 
 class SharedStream(io.TextIOBase):
-    """Stands for stdout or stderr in the loop, and sends each text to the job of the coroutine that writes it."""
+    """Replaces stdout or stderr in the event loop, and routes each write to the calling coroutine's job."""
 
     encoding = "utf-8"
     errors = "backslashreplace"
@@ -89,7 +90,7 @@ class Coroutines:
         self.is_spoiled = False
 
     async def run(self, on_ready: Callable[[], None] = lambda: None) -> None:
-        """Both kinds of hooks run in this one task, as a client with a task group requires."""
+        """Start and stop hooks run in the same asyncio task, because clients that use a task group require it."""
         loop = asyncio.get_running_loop()
         loop.set_task_factory(create_task)
         await self.app.start_loop()
@@ -160,7 +161,7 @@ class Coroutines:
         self.cancelled.discard(lease)
 
     async def _call(self, lease: str, order: Json, job: CurrentJob) -> tuple[End, bool]:
-        """Returns the end, and whether the task has got `SoftTimeout`."""
+        """Returns the outcome, and whether `SoftTimeout` was raised in the task."""
         call = execution.call_coroutine(self.app, order, job)
         self.in_call.add(lease)
         try:
@@ -176,7 +177,7 @@ class Coroutines:
             self.in_call.discard(lease)
 
     async def _settle(self, lease: str, work: Work, end: End, has_timed_out: bool) -> None:
-        """Waits until the work of an attempt is over, so that it can't overlap with the next attempt."""
+        """Waits for an attempt's leftover work to finish, so that it can't overlap with the next attempt."""
         retire_at = time.monotonic() + SETTLE_LIMIT
         is_interrupted = False
         is_retired = False
@@ -198,11 +199,11 @@ class Coroutines:
             await _pause(LOOK_EVERY if is_stopped or not is_retired else SETTLE_LIMIT)
 
     def _interrupt(self, work: Work) -> bool:
-        """Stops the work of an attempt as far as no other coroutine can depend on it. Returns whether that was all.
+        """Stops an attempt's work, except what other coroutines might need. Returns whether everything was stopped.
 
-        Nothing tells an asyncio task of the attempt's own from one that serves a shared client. So such tasks, and the
-        programs that they may talk to, go on while other coroutines run. If that takes too long, the worker kills the
-        process, and the other coroutines run again.
+        There is no way to tell an attempt's own asyncio tasks from those that serve a shared client. These tasks, and
+        any subprocesses they may talk to, therefore keep running while other coroutines are active. If that takes too
+        long, the worker kills the process and the other coroutines run again.
         """
         if work.tasks and self.in_call:
             work.interrupt_calls(spared=work.tasks)

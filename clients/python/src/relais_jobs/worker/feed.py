@@ -1,7 +1,7 @@
-"""Leases the jobs for a pool, and reports on them.
+"""Leases jobs for a pool, and reports on them.
 
-One request at a time has the reports, and asks for as many jobs as there is room for. While the pool is idle, a second one waits
-for jobs. Each has a thread, which passes its answer to the main loop.
+One request at a time carries the reports and asks for as many jobs as there is room for. While the pool is idle, a
+second request long-polls for jobs. Each runs in its own thread, which passes the response to the main loop.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ class Feed:
         self.is_due = any(attempt.is_due(now) for attempt in self.attempts.values())
 
     def next_step_at(self) -> float:
-        """Returns when `step` has work even if nothing happens."""
+        """Returns the time at which `step` next needs to run, even if no event occurs."""
         return min([self.report_at] + [process.line.take_back_at for process in self.pool.processes])
 
     def step(self, now: float) -> None:
@@ -190,7 +190,7 @@ class Feed:
 
     def _answered(self, answer: Json, reports: list[Report], count: int, sent_at: float) -> None:
         if self.is_cut_off:
-            log.info("the cluster answers again")
+            log.info("the cluster is responding again")
         self.is_cut_off = False
         self.is_accepted = True
 
@@ -236,7 +236,7 @@ class Feed:
         if isinstance(error, RelaisError) and self._is_final(error):
             self.error = error
         elif not self.is_cut_off:
-            log.warning("trying again: %s", error)
+            log.warning("request failed, retrying: %s", error)
         self.is_cut_off = True
 
         pause = PAUSE if isinstance(error, Unreachable) else REFUSAL_PAUSE
@@ -245,7 +245,7 @@ class Feed:
             self._shrink(reports, size)
 
     def _is_final(self, error: RelaisError) -> bool:
-        """Returns whether only a change of the worker's settings can help."""
+        """Returns whether the error can only be fixed by changing the worker's settings."""
         if isinstance(error, (Unreachable, ForeignAnswer)):
             return False
         if isinstance(error, RequestRefused):
@@ -262,10 +262,13 @@ class Feed:
         # A result can't be split. Without an end, the job would be lost and run again, with the same result.
         attempt = reports[0].attempt
         if now > attempt.renewed_at + self.config.lease / 2:
-            self._refuse(attempt, f"a proxy has refused the result with 413; let it take requests of {size} bytes")
+            self._refuse(
+                attempt,
+                f"a proxy rejected the task's result with HTTP 413; configure it to accept requests of {size} bytes",
+            )
 
     def _refuse(self, attempt: Attempt, message: str) -> None:
-        log.error("%s has failed: %s", attempt, message)
+        log.error("%s failed: %s", attempt, message)
         attempt.end = failure("Refused", message, retryable=False)
         self.is_due = True
 
@@ -279,20 +282,20 @@ class Feed:
             self.is_due |= attempt.is_due(sent_at)
             if result["cancel_requested"]:
                 attempt.is_cancelled = True
-                self.pool.stop(attempt, "it was cancelled", self.config.grace)
+                self.pool.stop(attempt, "the job was cancelled", self.config.grace)
         elif (
             status in (400, 422)
             and report.action != "heartbeat"
             and report.body.get("error", {}).get("type") != "Refused"
         ):
-            message = f"the cluster has refused the end of the task: {RequestRefused(status, result['problem'])}"
+            message = f"the cluster rejected the task's outcome: {RequestRefused(status, result['problem'])}"
             self._refuse(attempt, message)
         elif self.attempts.pop(attempt.id, None) and status != 200:
-            log.warning("giving up %s: %s", attempt, RequestRefused(status, result["problem"]))
-            self.pool.stop(attempt, "its lease has ended", 0)
+            log.warning("abandoning %s: %s", attempt, RequestRefused(status, result["problem"]))
+            self.pool.stop(attempt, "the job's lease was lost", 0)
 
     def is_done(self, now: float) -> bool:
-        """Returns whether nothing runs, and no report is left that could still be accepted."""
+        """Returns whether nothing is running and no remaining report could still be accepted."""
         # A proxy keeps a request for jobs open when its client has gone. The jobs in its answer would be lost.
         if self.pool.processes or self.reporting.is_busy or self.polling.is_busy:
             return False

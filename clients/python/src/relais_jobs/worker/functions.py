@@ -1,4 +1,4 @@
-"""Runs plain functions in the main thread of a child, and raises an exception in one that must stop."""
+"""Runs plain functions in a child's main thread, and stops them by raising an exception in them."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Functions:
                 lease, order = self.line.orders.popleft()
 
     def _run_task(self, lease: str, order: Json) -> bool:
-        """Returns whether the next task in the line must follow."""
+        """Returns whether the next task in the line should run now."""
         report = functools.partial(self.channel.send, lease)
         job = CurrentJob(order, report, functools.partial(self._is_cancelled, order["id"]))
         threads_before = threading.enumerate()
@@ -99,7 +99,7 @@ class Functions:
             return [job.id for job in current.of_process] == [job_id] and self.channel.has_message()
 
     def _wake_after(self, seconds: float) -> None:
-        """The worker keeps the time. A timer here would take SIGALRM from the task, or add a thread to its forks."""
+        """The worker runs the timer. A timer here would take SIGALRM from the task, or add a thread to its forks."""
         if seconds < math.inf:
             self.channel.send("", "wake", seconds)
 
@@ -137,7 +137,7 @@ def flush_output() -> None:
 
 
 def exit_fork(end: End) -> NoReturn:
-    """Ends a process that a task has forked, and that has left the task. It must not speak for the job."""
+    """Exits a process that a task forked, once it returns from the task. It must not report on the job."""
     error = end.body.get("error")
     if error is None:
         os._exit(0)

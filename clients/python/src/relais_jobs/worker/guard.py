@@ -37,7 +37,7 @@ class Deadlines(NamedTuple):
 
 
 class Guard:
-    """The worker's end."""
+    """The worker's handle on the guard process."""
 
     def __init__(self) -> None:
         self.deadlines: dict[int, Deadlines] = {}
@@ -74,7 +74,7 @@ class Guard:
 
 
 class _Enforcer:
-    """The guard's end."""
+    """Runs inside the guard process."""
 
     def __init__(self, worker: int, first_line: bytes) -> None:
         self.worker = worker

@@ -1,7 +1,7 @@
-"""The parent of a process for tasks. It adopts the orphans of the tasks, and kills them when that process ends.
+"""The parent of a task process. It adopts the tasks' orphans, and kills them when the task process exits.
 
-So no program escapes by a session of its own or by a double fork. If the process for tasks adopted them itself, they
-would be lost in its crash, and `os.wait` in a task would find children that the task has never started.
+This stops subprocesses from escaping by starting a new session or double-forking. If the task process adopted them
+itself, they would be lost when it crashed, and `os.wait` in a task would find children that the task never started.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def write_number(descriptor: int, number: int) -> None:
 
 
 def read_number(status: socket.socket) -> int | None:
-    """Returns None if the keeper has died without a word."""
+    """Returns None if the keeper died without writing anything."""
     data = status.recv(NUMBER.size)
     return int(NUMBER.unpack(data)[0]) if data else None
 
@@ -44,7 +44,7 @@ def adopt_orphans() -> None:
 
 
 def split(report_to: int | None = None) -> None:
-    """Forks, and returns only in the new process. `report_to` gets the exit code, if the worker is not the parent."""
+    """Forks, and returns only in the child. If the worker isn't the parent, the exit code is written to `report_to`."""
     adopt_orphans()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     # A blocked SIGTERM stays pending. By that, the worker sees that all of its processes have got the signal.
@@ -73,7 +73,7 @@ def _keep(child: int, report_to: int | None) -> NoReturn:
 
 
 def _has_children() -> bool:
-    """Reaps the dead ones. Unlike a search of /proc, this can't miss a process that is just forking."""
+    """Reaps dead children. Unlike scanning /proc, this can't miss a process that is in the middle of forking."""
     try:
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass

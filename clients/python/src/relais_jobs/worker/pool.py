@@ -1,4 +1,4 @@
-"""The processes for one kind of task. It starts attempts in them, and stops those that must end."""
+"""The process pool for one kind of task. It starts and stops attempts in those processes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ START_PAUSE_MAX = 30.0
 LOOPS_MAX = 4
 # A single look could fall between the death of the processes of a `Pool` and the start of their successors.
 LOOKS_AFTER_SIGTERM = 3
-PROGRAMS_TERMINATED = "the SIGTERM for the worker has also reached the programs of the task"
+PROGRAMS_TERMINATED = "the SIGTERM sent to the worker also reached the task's subprocesses"
 
 
 class Pool:
@@ -87,7 +87,7 @@ class Pool:
             try:
                 process = Process(self.config, self.kind, self.selector, self._on_message, self.template)
             except OSError as error:
-                log.warning("can't start a process for tasks: %s", error)
+                log.warning("can't start a task process: %s", error)
                 self._note_failed_start()
                 return
             self.guard.limit(process.pid, Deadlines())
@@ -99,7 +99,7 @@ class Pool:
             # The code on disk may be broken, while these processes still have the code that works.
             self.start_at = time.monotonic() + min(self.failed_starts, START_PAUSE_MAX)
         elif self.failed_starts > FAILED_STARTS_MAX * self.count:
-            self.error = RelaisError(f"new processes can't load {self.config.app}; the lines above say why")
+            self.error = RelaisError(f"new task processes can't load {self.config.app}; see the errors above")
 
     def _room(self, process: Process) -> int:
         if not process.takes_tasks:
@@ -114,7 +114,7 @@ class Pool:
         return (self.config.max_tasks or sys.maxsize) - process.tasks_started
 
     def free(self) -> int:
-        """Returns how many more tasks could start now. It is negative if some wait."""
+        """Returns how many more tasks could start now. The number is negative if tasks are waiting."""
         return sum(map(self._room, self.processes)) - self.not_begun()
 
     def not_begun(self) -> int:
@@ -155,7 +155,7 @@ class Pool:
         process.send(attempt.id, order)
 
     def _take_followers(self, process: Process, now: float) -> list[Attempt]:
-        """Returns the waiting attempts that an idle process gets together with its next one."""
+        """Returns the waiting attempts to send to an idle process along with its next attempt."""
         if not (self.waiting and self.has_lines and self.quiet_successes):
             return []
 
@@ -172,7 +172,7 @@ class Pool:
         self.waiting.extendleft(process.line.take_back())
 
     def release(self, attempt: Attempt) -> None:
-        """Gives back an attempt that has not begun."""
+        """Releases an attempt that hasn't started."""
         self._end(attempt, RELEASE)
 
     def release_waiting(self) -> None:
@@ -182,7 +182,7 @@ class Pool:
             self._end(self.waiting.popleft(), RELEASE)
 
     def stop(self, attempt: Attempt, reason: str, grace: float, end: End = RELEASE) -> None:
-        """Tells a task to stop, and kills its process if it has not ended soon after `grace`."""
+        """Tells a task to stop, and kills its process if the task is still running shortly after `grace`."""
         process = self._process_of(attempt)
         if process:
             self._take_back(process)
@@ -261,17 +261,20 @@ class Pool:
         if now >= attempt.timeout_at:
             self._stop_at_limit(process, attempt, TIMED_OUT)
         elif now >= attempt.limit_at:
-            message = f"not done within its time limit of {attempt.order['time_limit']:g}s"
+            message = f"the task exceeded its time limit of {attempt.order['time_limit']:g}s"
             self._stop_at_limit(process, attempt, failure("TimeLimitExceeded", message))
 
     def _stop_at_limit(self, process: Process, attempt: Attempt, end: End) -> None:
-        attempt.write("stderr", "relais: the task is stopped at its time limit\n")
+        attempt.write("stderr", "relais: stopping the task because it reached its time limit\n")
         if self.kind == "functions":
             process.signal(signals.PRINT_STACK)
-        self.stop(attempt, "it has reached its time limit", SHORT_GRACE, end)
+        self.stop(attempt, "the time limit was reached", SHORT_GRACE, end)
 
     def _check_programs(self, process: Process) -> None:
-        """Stops a function whose programs have got the worker's SIGTERM. A `Pool` would wait for their results for ever."""
+        """Stops a function whose subprocesses got the worker's SIGTERM.
+
+        A `Pool` would wait for their results forever.
+        """
         if self.kind != "functions" or self.looks_after_sigterm[process] == LOOKS_AFTER_SIGTERM:
             return
         if not tree.has_pending_sigterm(process.pid):
@@ -282,7 +285,7 @@ class Pool:
             programs = [program for program in tree.below([process.pid]) if program.pid != process.runner]
             is_hit = any(one.started_since(attempt.started_at) and not one.ignores_sigterm for one in programs)
             if is_hit and not attempt.stop:
-                log.warning("stopping %s, because %s", attempt, PROGRAMS_TERMINATED)
+                log.warning("stopping %s because %s", attempt, PROGRAMS_TERMINATED)
                 self.stop(attempt, PROGRAMS_TERMINATED, self.config.grace)
 
     def _close_if_done(self, process: Process) -> None:
@@ -302,10 +305,10 @@ class Pool:
             kind = end.body["error"]["type"]
             is_error = kind in ("ProcessDied", "Interrupted") and fails_for_good(attempt.order, end)
             level = logging.ERROR if is_error else logging.WARNING
-            log.log(level, "%s has failed with %s; see `relais logs %s`", attempt, kind, attempt.order["id"])
+            log.log(level, "%s failed with %s; see `relais logs %s`", attempt, kind, attempt.order["id"])
         elif end is TIMED_OUT:
             level = logging.ERROR if fails_for_good(attempt.order, end) else logging.WARNING
-            log.log(level, "%s was stopped at its time limit", attempt)
+            log.log(level, "%s was stopped because it reached its time limit", attempt)
 
     def _on_message(self, process: Process, lease: str, kind: str, value: Any) -> None:
         attempt = process.attempts.get(lease)
@@ -352,7 +355,7 @@ class Pool:
         self._take_back(process)
 
         if self._is_caused_by_sigterm(process, attempt, end):
-            log.warning("%s has ended after %s", attempt, PROGRAMS_TERMINATED)
+            log.warning("%s was interrupted because %s", attempt, PROGRAMS_TERMINATED)
             attempt.write("stderr", end.note)
             attempt.stop = RELEASE
             attempt.stop_reason = PROGRAMS_TERMINATED
@@ -370,7 +373,7 @@ class Pool:
 
         limit = self.config.max_memory
         if limit and process.takes_tasks and (used := process.memory_bytes()) > limit:
-            log.info("replacing a process that has %d MiB after %s", used >> 20, attempt)
+            log.info("replacing a task process that is using %d MiB after %s", used >> 20, attempt)
             process.takes_tasks = False
         if not process.takes_tasks:
             self._close_if_done(process)
@@ -389,15 +392,17 @@ class Pool:
         code = process.kill()
         self.processes.remove(process)
 
-        how = f"was ended by {signal.strsignal(-code)} (signal {-code})" if code < 0 else f"has exited with code {code}"
+        how = (
+            f"was terminated by signal {-code} ({signal.strsignal(-code)})" if code < 0 else f"exited with code {code}"
+        )
         has_obeyed = process.exit_by < math.inf and code == 0
         if now >= process.exit_by and not has_obeyed:
-            log.warning("a process for tasks was killed, because a thread or a hook has kept it from exiting")
+            log.warning("a task process was killed because a thread or hook prevented it from exiting")
         elif not was_stopped and not has_obeyed:
-            log.warning("a process for tasks %s", how)
+            log.warning("a task process %s", how)
 
         for attempt in attempts:
-            crash = failure("ProcessDied", f"the process of the task {how}", retryable=attempt.may_follow_mishap)
+            crash = failure("ProcessDied", f"the task's process {how}", retryable=attempt.may_follow_mishap)
             late = TIMED_OUT if now >= attempt.timeout_at else RELEASE
             self._end(attempt, attempt.held_end or attempt.stop or (late if was_stopped else crash))
         for attempt in process.line.attempts:
@@ -413,11 +418,11 @@ def _log_pause(attempt: Attempt, now: float) -> None:
     was_paused = attempt.is_paused
     attempt.is_paused = now >= attempt.lease_ends_at
     if attempt.is_paused and not was_paused:
-        log.warning("pausing %s, because its lease could not be renewed", attempt)
+        log.warning("pausing %s because its lease could not be renewed", attempt)
     elif was_paused and not attempt.is_paused:
         log.info("resuming %s", attempt)
 
 
 def _write_own(stream: str, text: str) -> None:
-    """Prints output that belongs to no job."""
+    """Prints output that doesn't belong to any job."""
     print(text, end="", file=getattr(sys, stream), flush=True)

@@ -1,13 +1,13 @@
-"""Starts the processes for tasks as forks of the loaded app, so that they need not import it.
+"""Starts task processes by forking the loaded app, so that they don't have to import it.
 
     worker ─► anchor ─► template ─► keeper ─► child
 
-The worker has threads once it runs, and a fork would inherit their locks. So it forks the template before that, and the
-template forks each keeper on request. A keeper tells the worker its id and its exit code through a socket of its own, so
-running tasks don't depend on the template.
+A running worker has threads, and a fork would inherit their locks. The worker therefore forks the template before it
+starts any threads, and the template forks each keeper on request. Each keeper reports its pid and exit code over its
+own socket, so running tasks don't depend on the template.
 
-The anchor only waits. A node spares the processes below one that has `MANAGED_BY_WORKER` in /proc/PID/environ. That file
-shows the environment at the start of a program, so no fork can carry the mark itself.
+The anchor only waits. A node spares the descendants of any process that has `MANAGED_BY_WORKER` in /proc/PID/environ.
+That file shows the environment as it was at exec time, so a fork can't carry the marker itself.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 class Template:
-    """The worker's end. It must be made before the worker has threads or descriptors of its own."""
+    """The worker's handle on the template. It must be created before the worker starts threads or opens descriptors."""
 
     def __init__(self, app: Application) -> None:
         # The forks then find the module loaded. At the top of this file, its import would disturb `python -m` for it.
@@ -76,8 +76,10 @@ class Template:
         # The template never writes, so its socket is readable only after its death.
         if not (self.is_stuck or _is_readable(self.requests)):
             return None
-        what = "does not answer" if self.is_stuck else "has died"
-        return RelaisError(f"the process with the preloaded app {what}, so no new ones can start; restart the worker")
+        what = "isn't responding" if self.is_stuck else "died"
+        return RelaisError(
+            f"the process holding the preloaded app {what}, so no new task processes can start; restart the worker"
+        )
 
     def start(self, kind: str, channel: int, tickets: int) -> Fork:
         if error := self.error():
@@ -107,13 +109,13 @@ class Template:
         status.setblocking(True)
 
         if pid is None:
-            raise OSError("the fork of the preloaded app has died at its start")
+            raise OSError("a process forked from the preloaded app died during startup")
         if pid < 0:
             raise OSError(-pid, os.strerror(-pid))
         return pid
 
     def reap(self, pid: int) -> None:
-        """Until this call, a dead keeper stays a zombie, so that a kill by its id can't hit another process."""
+        """A dead keeper stays a zombie until this call, so that killing it by pid can't hit another process."""
         if not self.error():
             with contextlib.suppress(OSError):
                 self.requests.sendall(_request("reap", str(pid)))
@@ -128,7 +130,7 @@ class Template:
 
 
 class Fork:
-    """A keeper that the template has started. It has the part of `subprocess.Popen` that the worker uses."""
+    """A keeper started by the template. It implements the subset of `subprocess.Popen` that the worker uses."""
 
     def __init__(
         self, template: Template, pid: int, status: socket.socket, stdout: IO[bytes], stderr: IO[bytes]
@@ -175,7 +177,7 @@ def _is_readable(connection: socket.socket) -> bool:
 
 
 def _exit_after(call: Callable[[], object]) -> NoReturn:
-    """A fork must never return into the code that has started the worker, nor run its `finally` blocks."""
+    """A fork must never return into the code that started the worker, or run that code's `finally` blocks."""
     code = 1
     try:
         call()
@@ -212,7 +214,7 @@ def _become_anchor(app: Application, requests: socket.socket) -> None:
 
 
 def _serve(app: Application, requests: socket.socket) -> None:
-    """The life of the template. It ends with the worker."""
+    """The template's main loop. It exits when the worker does."""
     files = _objects_of(*BUFFERED_FILES)
     # What the import has made, such as a `TemporaryDirectory`, belongs to all processes. Only the worker removes it.
     for finalizer in _objects_of(weakref.finalize):
@@ -267,7 +269,7 @@ def _fork_keeper(
 
 
 def _redirect(stream: io.TextIOWrapper | None, number: int, pipe: int) -> None:
-    """Keeps the object of the stream, because the logging handlers of the app hold it."""
+    """Keeps the same stream object, because the app's logging handlers hold references to it."""
     os.dup2(pipe, number)
     os.close(pipe)
 
@@ -279,14 +281,14 @@ def _redirect(stream: io.TextIOWrapper | None, number: int, pipe: int) -> None:
 
 
 def _shut_down(inherited_files: list[Any]) -> None:
-    """Does what Python does at its exit, except for freeing each object, which takes long in a large app."""
+    """Does what Python does at exit, except for freeing every object, which is slow in a large app."""
     threading._shutdown()  # type: ignore[attr-defined]
     atexit._run_exitfuncs()
     _flush(inherited_files + _objects_of(*BUFFERED_FILES))
 
 
 def _objects_of(*kinds: type) -> list[Any]:
-    """Leaves out frozen objects. It avoids `isinstance`, which would evaluate lazy objects such as Django's."""
+    """Skips frozen objects. Avoids `isinstance`, which would evaluate lazy objects such as Django's."""
     return [one for one in gc.get_objects() if issubclass(type(one), kinds)]
 
 
@@ -303,7 +305,7 @@ def _flush(files: list[Any]) -> None:
 
 
 def _close_django() -> None:
-    """Each process connects again at its first use."""
+    """Closes Django's connections. Each process reconnects on first use."""
     configuration = sys.modules.get("django.conf")
     if not (configuration and configuration.settings.configured):
         return
@@ -326,16 +328,20 @@ def _warnings(app: Application) -> list[str]:
     advice = f"in {app.start_hook}, or use --no-preload"
     warnings = []
     if sockets := ", ".join(_open_sockets()):
-        warnings.append(f"the import has left sockets open, which all processes share: {sockets}; open them {advice}")
+        warnings.append(
+            f"importing the app left sockets open, which all task processes will share: {sockets}; open them {advice}"
+        )
 
     others = [thread.name for thread in threading.enumerate() if thread is not threading.current_thread()]
     if threads := ", ".join(others):
-        warnings.append(f"the import has left threads running, which tasks won't have: {threads}; start them {advice}")
+        warnings.append(
+            f"importing the app started threads that won't exist in task processes: {threads}; start them {advice}"
+        )
     return warnings
 
 
 def _open_sockets() -> list[str]:
-    """Asks the system, so that it also finds the connections of libraries in C."""
+    """Asks the operating system, so that connections opened by C libraries are found too."""
     # A client of Relais never uses the connections of another process.
     harmless = {0, 1, 2} | {one._socket.fileno() for one in _objects_of(Connection) if one.is_open}
     descriptors: set[int] = set()

@@ -1,4 +1,4 @@
-"""The worker's end of a child process. No call waits for the child, so a task can't hold up the heartbeats."""
+"""The worker's handle on a child process. No call blocks on the child, so a task can't delay heartbeats."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Process:
         on_message: Callable[[Process, str, str, Any], None],
         template: Template | None = None,
     ) -> None:
-        """`on_message` also gets the kind `closed`."""
+        """`on_message` also receives messages of kind `closed`."""
         self.kind = kind
         self.selector = selector
         self.on_message = on_message
@@ -190,7 +190,7 @@ class Process:
         return program.memory_bytes if program else 0
 
     def kill(self) -> int:
-        """Kills it with all that it has started, and returns its exit code."""
+        """Kills the process and all of its descendants, and returns its exit code."""
         self.is_closed = True
         tree.kill([self.pid])
         code = self.child.wait()
@@ -203,7 +203,7 @@ class Process:
         return code
 
     def close(self) -> None:
-        """Tells it to exit by itself, so that its exit handlers run."""
+        """Asks the process to exit normally, so that its exit handlers run."""
         self.exit_by = min(self.exit_by, time.monotonic() + EXIT_LIMIT)
         with contextlib.suppress(OSError):
             self.channel.shutdown(socket.SHUT_WR)

@@ -1,4 +1,4 @@
-"""Limits how often this worker starts a task. The jobs wait in the cluster meanwhile, where other workers can take them."""
+"""Limits how often this worker starts each task. Excess jobs wait in the cluster, where other workers can take them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 
 class Rates:
-    """All its times are by the monotonic clock."""
+    """All times use the monotonic clock."""
 
     def __init__(self, starts_per_second: dict[str, float]) -> None:
         self.pauses = {task: 1 / rate for task, rate in starts_per_second.items()}
@@ -22,7 +22,7 @@ class Rates:
         return min((at - now for at in self.next_start.values() if at > now), default=math.inf)
 
     def needs_single_leases(self, asked: Collection[str]) -> bool:
-        """A request can't limit the jobs of one task, only their sum."""
+        """A lease request can only limit the total number of jobs, not the number per task."""
         return not self.crowded.isdisjoint(asked) if self.crowded else False
 
     def admit(self, task: str, now: float) -> bool:

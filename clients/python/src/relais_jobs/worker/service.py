@@ -1,4 +1,4 @@
-"""Tells a service manager, such as a node or systemd, how the worker is."""
+"""Reports the worker's status to a service manager, such as a Relais node or systemd."""
 
 from __future__ import annotations
 

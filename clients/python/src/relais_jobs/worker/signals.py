@@ -1,4 +1,4 @@
-"""The signals of a process for tasks."""
+"""Signal handling in task processes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ PRINT_STACK = signal.SIGRTMIN + 10 if _HAS_REAL_TIME else signal.SIGUSR2
 
 
 def survive_sigterm() -> None:
-    """Lets this process outlast the SIGTERM of a service manager. The processes that it starts die of it as usual."""
+    """Lets this process survive a service manager's SIGTERM. Its subprocesses still terminate as usual."""
     forking = threading.local()
 
     def do_nothing(*_: object) -> None:
-        """Unlike an ignored signal, a handler is not passed on to other programs."""
+        """Unlike an ignored signal, a handler isn't inherited across exec."""
 
     def block() -> None:
         # Until it is reset, the inherited handler would swallow a SIGTERM. `Pool.terminate` can be that fast, and would

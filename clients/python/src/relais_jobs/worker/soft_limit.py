@@ -1,4 +1,4 @@
-"""Raises `SoftTimeout` in a coroutine, at the place where it waits."""
+"""Raises `SoftTimeout` in a coroutine, at its current `await`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PAUSE = 0.05
 
 
 class SoftTimeout(errors.SoftTimeout, asyncio.CancelledError):
-    """The locks and task groups of asyncio clean up only after a `CancelledError`."""
+    """asyncio's locks and task groups only clean up after a `CancelledError`."""
 
     # The job's error has the same type as that of a plain function.
     __module__ = errors.__name__
@@ -70,4 +70,4 @@ class SoftLimit:
         self.has_raised = True
         if sys.version_info >= (3, 11):
             self.task.uncancel()
-        return SoftTimeout(f"not done within its soft_timeout of {self.seconds:g}s")
+        return SoftTimeout(f"the task exceeded its soft_timeout of {self.seconds:g}s")

@@ -1,4 +1,4 @@
-"""Finds, pauses and kills the processes below a process. The guard imports it without the package."""
+"""Finds, pauses and kills a process's descendants. The guard imports this module without the rest of the package."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Program(NamedTuple):
     ignores_sigterm: bool
 
     def started_since(self, moment: float) -> bool:
-        """`moment` is by the monotonic clock."""
+        """`moment` uses the monotonic clock."""
         since_boot = moment + time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
         return self.started >= int(since_boot * os.sysconf("SC_CLK_TCK"))
 
@@ -67,7 +67,7 @@ def _all_programs() -> list[Program]:
 
 
 def below(roots: Collection[int], skipped: Collection[int] = ()) -> list[Program]:
-    """Returns the descendants, with each parent before its children. Leaves out `skipped` and their descendants."""
+    """Returns the descendants, with each parent before its children. Omits `skipped` and their descendants."""
     children = defaultdict(list)
     for program in _all_programs():
         if program.pid not in skipped:
@@ -115,7 +115,7 @@ def resume_below(root: int, skipped: Collection[int]) -> None:
 
 
 def kill_below(roots: Collection[int]) -> None:
-    """Looks again after each round, since a process may fork while it is found."""
+    """Rescans after each round, because a process may fork during the scan."""
     deadline = None
     while programs := below(roots):
         for program in programs:

@@ -1,6 +1,6 @@
-"""Notes what each coroutine starts, so that its work can be stopped without that of the others in its process.
+"""Tracks what each coroutine starts, so that its work can be stopped without affecting others in the same process.
 
-Python has no hooks for this, so `watch_starts` wraps the methods that start threads and programs.
+Python has no hooks for this, so `watch_starts` wraps the methods that start threads and subprocesses.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def runs_again(job: CurrentJob, end: End) -> bool:
 
 
 class Work:
-    """What one attempt has started."""
+    """Everything that one attempt has started."""
 
     def __init__(self, job: CurrentJob) -> None:
         self.job = job
@@ -55,7 +55,7 @@ class Work:
         self.lock = threading.Lock()
 
     def call(self, caller: Caller, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """Runs in the thread of an executor."""
+        """Runs in an executor thread."""
         token = owner.set(self)
         try:
             self.calling[threading.get_ident()] = caller
@@ -67,7 +67,7 @@ class Work:
             owner.reset(token)
 
     def interrupt_calls(self, spared: Collection[Caller] = ()) -> None:
-        """Stops its calls in executors, except those that the `spared` tasks have made."""
+        """Stops the attempt's executor calls, except those made by the `spared` tasks."""
         for call, caller in list(self.calls.items()):
             if caller not in spared:
                 call.cancel()
@@ -79,7 +79,7 @@ class Work:
                     _raise_in_thread(thread)
 
     def may_serve_others(self) -> bool:
-        """A task can be the reader of a shared connection, and a program can be a shared browser."""
+        """An asyncio task might be reading from a shared connection, and a subprocess might be a shared browser."""
         return bool(self.tasks or self._running_programs())
 
     def interrupt(self) -> None:
@@ -133,7 +133,7 @@ def _raise_in_thread(ident: int) -> None:
 
 
 def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
-    """The task factory of the loop."""
+    """The event loop's task factory."""
     task = asyncio.Task(coroutine, loop=loop, **options)
     work = owner.get()
     if work and work.job.in_function:

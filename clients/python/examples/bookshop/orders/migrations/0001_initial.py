@@ -1,4 +1,4 @@
-"""Creates the table of the orders."""
+"""Creates the orders table."""
 
 import uuid
 

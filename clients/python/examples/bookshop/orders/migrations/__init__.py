@@ -1,1 +1,1 @@
-"""The tables of the orders."""
+"""Database migrations for the orders app."""
