@@ -30,7 +30,7 @@ pub(crate) fn all(ledger: &Ledger) -> impl Iterator<Item = Cow<'_, AlertState>> 
 fn checked_note(note: Option<String>) -> Result<String, Problem> {
     let note = note.unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX || note.contains(char::is_control) {
-        let detail = format!("must be one line of at most {NOTE_CHARS_MAX} characters");
+        let detail = format!("must be a single line of at most {NOTE_CHARS_MAX} characters");
         return Err(Problem::invalid_field("/note", detail));
     }
     Ok(note)

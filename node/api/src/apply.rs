@@ -47,42 +47,43 @@ use utoipa::ToSchema;
 const DOCUMENTS_MAX: usize = 10_000;
 const CHANGES_MAX: usize = 1_000;
 const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
-const HIDDEN_OBJECTS: &str = "the project also has objects in queues that the token lacks, and those stay";
-const ENVIRONMENT_NOT_NOTED: &str = "is not remembered, because the project also has objects in queues that the token lacks; \
-                                     apply it once with a token that has all of them";
+const HIDDEN_OBJECTS: &str = "the project also has objects in queues that the token can't access, and they aren't pruned";
+const ENVIRONMENT_NOT_NOTED: &str = "is not saved, because the project also has objects in queues that the token can't access; \
+    apply it once with a token that can access all of them";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct ApplyBody {
-    /// The objects remember it.
+    /// The project's name, which is recorded on each object.
     #[schema(value_type = Option<schema::DefinitionName>)]
     project: Option<String>,
-    /// The environment whose variables the documents have, or `default`. Once a project has one, each change must name one.
+    /// The environment whose variables the documents use, or `default`. Required once the project has been applied with an
+    /// environment.
     #[schema(value_type = Option<schema::DefinitionName>)]
     environment: Option<String>,
-    /// The queues of the team that owns the project, or an empty list if it belongs to the whole cluster. Connections and channels
-    /// without `queues` get these, and a single queue is the default for the project's work.
+    /// The queues of the team that owns the project, or an empty list for a cluster-wide project. Connections and channels without
+    /// `queues` inherit this list. If it contains a single queue, that is the project's default queue.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
-    /// Each has its name under one of the keys `workflow`, `service`, `schedule`, `queue`, `connection` and `channel`. Its other fields are
-    /// those of a `PUT` for that object.
+    /// The documents to apply. Each has its name under one of the keys `workflow`, `service`, `schedule`, `queue`, `connection` or
+    /// `channel`. The other fields are the same as in a `PUT` request for that object.
     #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
     documents: Vec<Box<RawValue>>,
-    /// Delete the objects of the project that have no document.
+    /// Delete the project's objects that aren't in `documents`.
     prune: Option<bool>,
     /// Treat warnings as errors.
     strict: Option<bool>,
-    /// In a dry run, accept the hashes of files that are not stored yet.
+    /// In a dry run, accept hashes of files that haven't been uploaded yet.
     files_unsent: Option<bool>,
 }
 
-/// What has happened to each object, or would in a dry run.
+/// What happened to each object or, in a dry run, what would happen.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Applied {
     objects: Vec<AppliedObject>,
-    /// Without `prune`: the project's stored objects that have no document in the request.
+    /// Without `prune`: the project's existing objects that aren't in the request.
     other_objects: Vec<OtherObject>,
-    /// Values that may be mistakes.
+    /// Warnings about possible mistakes.
     warnings: Vec<Warning>,
     dry_run: bool,
 }
@@ -95,7 +96,7 @@ struct AppliedObject {
     action: &'static str,
     /// The values that an update changes.
     differences: Vec<Difference>,
-    /// The lists `files` that an update changes, each as a whole.
+    /// The `files` lists that an update changes. Each list is shown in full.
     file_lists: Vec<Difference>,
 }
 
@@ -119,20 +120,20 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let (body, dry_run) = (json::read::<ApplyBody>(&request.body)?, request.query.boolean("dry_run")?);
     let prunes = body.prune == Some(true);
     if body.documents.is_empty() || body.documents.len() > DOCUMENTS_MAX {
-        return Err(Problem::invalid_field("/documents", format!("must have 1 to {DOCUMENTS_MAX} documents")));
+        return Err(Problem::invalid_field("/documents", format!("must contain 1 to {DOCUMENTS_MAX} documents")));
     }
     match body.project.as_deref().map(check_name) {
         Some(Err(why)) => return Err(Problem::invalid_field("/project", why)),
         None if prunes => {
             return Err(Problem::invalid_field(
                 "/prune",
-                "needs a project, so that it knows which objects are its own",
+                "requires a project, which determines the objects that can be pruned",
             ));
         }
         _ => {}
     }
     if body.queues.is_some() && body.project.is_none() {
-        return Err(Problem::invalid_field("/queues", "needs a project, because it says who owns the project"));
+        return Err(Problem::invalid_field("/queues", "requires a project, because it specifies who owns the project"));
     }
     let declared = body.queues.map(definitions::parse_queues).transpose()?;
     read::refresh(api, false).await.require_current()?;
@@ -238,7 +239,7 @@ async fn commit_objects(
     objects.retain(|object| object.record.is_some());
     let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).chain(further).collect();
     if records.len() > CHANGES_MAX || codec::encoded_len(&records) > CHANGES_BYTES_MAX {
-        let detail = "more than 1000 objects or 512 KiB would change at once; apply a part of the files first";
+        let detail = "this would change more than 1000 objects or 512 KiB in one request; apply some of the files first";
         return Err(Problem::new(ProblemKind::TooLarge, detail));
     }
     if dry_run || records.is_empty() {

@@ -208,7 +208,7 @@ fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record
 async fn add(api: &Api, entry: AuditEntry, count: u64) {
     let (action, token) = (entry.action.clone(), entry.token.clone());
     if let Err(error) = api.backend.propose(Guard::default(), vec![new_record(api, entry, 0, count)]).await {
-        tracing::error!(%error, action, token, "the audit trail lacks a request, because it could not be committed");
+        tracing::error!(%error, action, token, "failed to record a request in the audit trail");
     }
 }
 

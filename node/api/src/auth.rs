@@ -190,11 +190,11 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     }
     if route.manages_tokens() && token.is_some_and(|token| is_local_access(api, token)) {
         if api.backend.is_worker_only() {
-            let detail = "the data directory of a worker-only node gives no access to the cluster's tokens; run this command \
-                          on a voter, or use an admin token without --data-dir";
+            let detail = "a worker-only node's data directory doesn't give access to the cluster's tokens; run this command on \
+                a voter, or use an admin token without --data-dir";
             return Err(Problem::new(ProblemKind::Forbidden, detail));
         }
-        tracing::warn!("the owner of the data directory manages tokens");
+        tracing::warn!("the data directory's owner is managing tokens");
         let mut owner = unnamed();
         owner.details.owns_data_dir = true;
         return Ok(owner);
@@ -215,18 +215,18 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         _ if !token_status.any_token && (is_local || api.config.insecure) => Ok(unnamed()),
         _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
-            "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run \
-             `relais token create --role admin` on the machine of the node",
+            "requests that come through a proxy require an API token, and the cluster has none yet. Run `relais token create \
+             --role admin` on the node's machine",
         )),
         _ if has_sign_on(api) => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
-            "this request needs a login or an API token; sign in with `relais login ADDRESS`, or send an API token",
+            "this request requires a login or an API token; sign in with `relais login ADDRESS`, or send an API token",
         ))),
         _ => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
-            "this request needs an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token \
-             create --role admin|submit|run|read` on the machine of the node; if all admin tokens are lost, add `--data-dir` \
-             with the folder of the node, as its user or as root",
+            "this request requires an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token \
+             create --role admin|submit|run|read` on the node's machine; if you have lost all admin tokens, add `--data-dir` \
+             with the node's data directory, and run the command as the node's user or as root",
         ))),
     }
 }
@@ -237,8 +237,8 @@ pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
     let has_no_token = || !api.backend.ledger().needs_token();
     (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
         format!(
-            "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no \
-             header such as X-Forwarded-For lets its clients run commands. Run `relais token create --role admin`"
+            "node `{node}` is receiving requests through a proxy, but the cluster has no API token. Unless the proxy adds a \
+             header such as X-Forwarded-For, its clients can run commands. Run `relais token create --role admin`"
         )
     })
 }
@@ -258,13 +258,13 @@ pub(crate) fn authorize(caller: &mut Caller, permission: Permission) -> Result<(
         Permission::Admin => "admin",
         Permission::Submit => "submit or admin",
         Permission::Run => "run, submit or admin",
-        Permission::Work => "work, submit for the kind `external`, or admin",
+        Permission::Work => "work, submit (for `external` jobs) or admin",
         _ => "read, run, submit or admin",
     };
     let role = caller.role.as_str();
     Err(Problem::new(
         ProblemKind::Forbidden,
-        format!("the token has the role {role}; this request needs the role {required}"),
+        format!("the token has the role {role}; this request requires the role {required}"),
     ))
 }
 
@@ -288,7 +288,7 @@ fn invalid_token(api: &Api, peer: IpAddr) -> Problem {
         None => Problem::new(ProblemKind::Unauthorized, "the token is unknown, revoked or expired; use another token"),
         Some(seconds) => Problem::new(
             ProblemKind::TooManyGuesses,
-            "too many invalid tokens from this address; correct the token, then wait before you try again",
+            "too many invalid tokens from this address; fix the token, then wait before trying again",
         )
         .retry_after(seconds),
     }

@@ -383,7 +383,7 @@ pub trait Backend: Send + Sync + 'static {
         _run: JobId,
         _file: JobFile,
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, String>> {
-        async { Err("this node reaches no store".to_owned()) }.boxed()
+        async { Err("this node can't reach any storage".to_owned()) }.boxed()
     }
     /// Reads captured output from the node that stores it, at most 1 MiB per call.
     fn output(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Result<Chunk, OutputFailed>>;
@@ -394,7 +394,7 @@ pub trait Backend: Send + Sync + 'static {
         _at: Option<NodeId>,
         _report: relais_protocol::lease::OutputReport,
     ) -> BoxFuture<'static, Result<(NodeId, Vec<u8>), String>> {
-        async { Err("this node stores no output".to_owned()) }.boxed()
+        async { Err("this node doesn't store output".to_owned()) }.boxed()
     }
     /// Reads captured output that ran on `node` from a copy. `None` if no node has one.
     fn output_copy(&self, _node: NodeId, _query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {

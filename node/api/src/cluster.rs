@@ -35,7 +35,8 @@ pub(crate) struct ClusterView {
     dispatcher: Option<String>,
     nodes: NodeCount,
     high_availability: bool,
-    /// Whether several nodes are online, and all on one machine. Then `high_availability` is about the loss of a node.
+    /// Whether several nodes are online and all of them run on the same machine. If so, `high_availability` covers the loss of a
+    /// node, but not of the machine.
     on_one_machine: bool,
     survives: String,
     succession: Vec<Successor>,
@@ -47,15 +48,15 @@ struct NodeCount {
     registered: usize,
 }
 
-/// The scheduled backups.
+/// The status of scheduled backups.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ScheduledBackups)]
 struct BackupsView {
-    /// Whether there is a folder for them.
+    /// Whether a backup directory is configured.
     enabled: bool,
-    /// When the last one was written.
+    /// When the last backup was written.
     last_at: Option<schema::Time>,
-    /// Whether the last one has failed or is too old. `warnings` then has the reason.
+    /// Whether the last backup failed or is too old. If so, `warnings` contains the reason.
     overdue: bool,
 }
 

@@ -115,5 +115,5 @@ pub(crate) async fn wait_until_applied(api: &Api, index: Index) {
 
 /// The problem if the dispatcher's reply does not belong to the call.
 pub(crate) fn unexpected_reply() -> Problem {
-    Problem::new(ProblemKind::Internal, "the dispatcher's reply does not belong to the call")
+    Problem::new(ProblemKind::Internal, "the dispatcher's reply doesn't match the request")
 }

@@ -53,7 +53,7 @@ async fn advice(api: &Api, request: &Request) -> Result<String, Problem> {
         let mut names = Vec::new();
         each_visible(&*backend, &caller, |_, cursor| names.push(cursor.name))?;
         let near = nearest(&name, names.iter().map(String::as_str));
-        Ok(near.map_or_else(|| "GET /v1/cursors lists all".to_owned(), |near| format!("did you mean `{near}`?")))
+        Ok(near.map_or_else(|| "GET /v1/cursors lists all cursors".to_owned(), |near| format!("did you mean `{near}`?")))
     };
     read::in_turn(api, search).await?
 }
@@ -69,7 +69,7 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
         let advice = advice(api, request).await?;
         let place = queue.map(|queue| format!(" in the queue `{queue:.64}`")).unwrap_or_default();
         let detail =
-            format!("there is no cursor `{name}`{place}. A cursor appears with the first run of its copy; {advice}");
+            format!("there is no cursor `{name}`{place}. A cursor is created the first time its copy runs; {advice}");
         return Err(freshness.not_found(Problem::new(ProblemKind::NotFound, detail)));
     }
 
@@ -77,7 +77,7 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
     if found.len() > 1 {
         let queues: Vec<&str> = found.iter().map(|cursor| cursor.queue.as_str()).collect();
         let detail = format!(
-            "the queues {} each have a cursor `{name}`; choose one with the parameter `queue` (--queue)",
+            "the queues {} each have a cursor named `{name}`; choose one with the `queue` parameter (--queue)",
             queues.join(", ")
         );
         return Err(Problem::new(ProblemKind::Conflict, detail));
@@ -85,7 +85,7 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
     let cursor = found.pop().ok_or_else(|| queue_access::refused(&request.caller))?;
     // No copy reads its position any more, so a change would succeed without an effect.
     if cursor.is_replaced() {
-        let detail = format!("a cursor with a name has taken the place of `{name}`; GET /v1/cursors lists all");
+        let detail = format!("`{name}` was replaced by a named cursor; GET /v1/cursors lists all cursors");
         return Err(Problem::new(ProblemKind::NotFound, detail));
     }
     Ok(cursor)
@@ -161,7 +161,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
         // A parsed number could lose digits.
         Ok(Value::Number(_)) => value.get().to_owned(),
         _ => {
-            let detail = "must be a text or a number; to copy everything again, reset the cursor";
+            let detail = "must be a string or a number; to copy everything again, reset the cursor";
             return Err(Problem::invalid_field("/value", detail));
         }
     };
@@ -201,8 +201,8 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let cursor = find_to_change(api, request).await?;
     if !cursor.is_named() {
         let detail = format!(
-            "a cursor without a name is deleted with its workflow or schedule; to copy everything again, use \
-             `relais cursors reset {}`",
+            "an unnamed cursor can only be deleted along with its workflow or schedule; to copy everything again, use `relais \
+             cursors reset {}`",
             cursor.name
         );
         return Err(Problem::new(ProblemKind::Conflict, detail));

@@ -38,30 +38,30 @@ const QUEUES_MAX: usize = 64;
 const READ_ONLY: [&str; 8] =
     ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "lacks", "warnings"];
 
-/// A secret, a connection or a channel, without its content.
+/// A secret, connection or channel, without its contents.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionView {
     name: String,
-    /// Grows with each change.
+    /// Increases with every change.
     version: u64,
-    /// The queues whose jobs may use it; empty for all.
+    /// The queues whose jobs can use it. Empty means all queues.
     #[schema(value_type = Vec<schema::QueuePattern>)]
     queues: Vec<QueuePattern>,
-    /// The labels that a node needs to use it.
+    /// The labels that a node must have to use it.
     #[schema(value_type = schema::Labels)]
     nodes: Labels,
     updated_at: Time,
     last_used_at: Option<Time>,
-    /// The job that used it last.
+    /// The last job that used it.
     last_used_by: Option<Id>,
-    /// What names it. Only a `GET` has this field.
+    /// The objects that refer to it. Only included in responses to `GET`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     used_by: Vec<User>,
-    /// The secrets, connections and channels that it names but can't use.
+    /// The secrets, connections and channels that it refers to but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacks: Vec<String>,
-    /// Limits that don't do what they seem to. Each ends with the next step.
+    /// Warnings about restrictions that are less effective than they appear. Each ends with a suggested fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -131,7 +131,7 @@ pub(crate) fn open_secrets(ledger: &Ledger, caller: &Caller, id: &DocumentId, de
     let flags = definition.queues.iter().map(flag).collect::<Vec<_>>().join(" ");
     let warning = |secret: DocumentId| {
         let command = format!("relais secrets limit {} {flags}", secret.name);
-        let cause = format!("the {id} is limited to queues, but the jobs of all queues can read its {secret}");
+        let cause = format!("the {id} is restricted to certain queues, but jobs in any queue can read its {secret}");
         Warning::new("/queues", format!("{cause}. Run `{command}`"))
     };
 
@@ -203,13 +203,13 @@ impl RawSettings {
         if body.iter().filter(|byte| b"{[,".contains(byte)).count() > VALUES_MAX {
             return Err(Problem::new(
                 ProblemKind::TooLarge,
-                "it has far more values than any settings; check its fields",
+                "the definition contains too many values; check its fields",
             ));
         }
         let mut settings: Map<String, Value> = json::read(body)?;
         settings.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
         let queues: Option<Vec<String>> = serde_json::from_value(settings.remove("queues").unwrap_or_default())
-            .map_err(|_| Problem::invalid_field("/queues", "must be an array of names of queues"))?;
+            .map_err(|_| Problem::invalid_field("/queues", "must be an array of queue names"))?;
         Ok(Self { settings, queues: queues.map(parse_queues).transpose()? })
     }
 
@@ -270,7 +270,8 @@ pub(crate) fn plan(
 
 /// A file must not open a definition to everybody just by leaving a field out.
 pub(crate) fn must_name_limit(id: &DocumentId, field: &str, none: &str) -> Problem {
-    let detail = format!("the stored {id} has `{field}`; name them, or write `{field}: {none}` to open it to all");
+    let detail = format!("the existing {id} is restricted by `{field}`; specify that field, or write `{field}: {none}` to \
+        remove the restriction");
     Problem::invalid_field("", detail)
 }
 
@@ -360,7 +361,7 @@ impl<'a> Change<'a> {
         let content = Document { text, queues, nodes };
         if self.before.is_none() && api.backend.ledger().documents(self.id.kind).count() >= DOCUMENTS_MAX {
             let detail =
-                format!("the cluster has {DOCUMENTS_MAX} {}s, which is the limit; delete some", self.id.kind.as_str());
+                format!("the cluster has reached the limit of {DOCUMENTS_MAX} {}s; delete some first", self.id.kind.as_str());
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         self.commit(api, Some(content.clone())).await?;

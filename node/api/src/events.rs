@@ -94,7 +94,7 @@ impl EventFilter {
             types.iter().find(|kind| !["job", "node", "cluster", "schedule", "service"].contains(&kind.as_str()))
         {
             let detail = format!(
-                "`types` has `{unknown}`, but may only have job, node, schedule, service and cluster, separated by commas"
+                "`types` contains `{unknown}`, but must be a comma-separated list of job, node, schedule, service and cluster"
             );
             return Err(Problem::new(ProblemKind::InvalidRequest, detail));
         }
@@ -148,7 +148,7 @@ pub(crate) fn stream(api: &Arc<Api>, request: &Request) -> HandlerResult {
             if is_kept {
                 (Some(id), None)
             } else {
-                (newest, Some("this node no longer has all events after the requested one"))
+                (newest, Some("this node no longer has all the events since the requested one"))
             }
         }
     };
@@ -217,7 +217,7 @@ impl Subscriber {
                 Next::Lost(newest) => {
                     // Events before the gap are sent first.
                     self.at = newest;
-                    self.reset = Some("the client was too slow, and the next events have been deleted");
+                    self.reset = Some("the client fell too far behind, and the events that it missed were deleted");
                     self.is_last = true;
                     break;
                 }

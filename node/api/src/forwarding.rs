@@ -92,7 +92,7 @@ async fn read_complete_body(
     let broken = |error: io::Error| {
         Problem::new(
             ProblemKind::NotReady,
-            format!("the connection to another node broke during the response: {error}. Send the request again"),
+            format!("the connection to another node was lost during the response: {error}. Send the request again"),
         )
     };
     let mut whole = BytesMut::new();

@@ -42,7 +42,7 @@ fn percentile(durations: &Durations, percent: u64) -> Option<u64> {
     None
 }
 
-/// The history of the cluster. Each list has one value for each time in `at`.
+/// The cluster's history. Each list has one value for each timestamp in `at`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = History)]
 pub(crate) struct HistoryView {
@@ -52,33 +52,33 @@ pub(crate) struct HistoryView {
     at: Vec<Time>,
     /// The length of each interval.
     interval_ms: Vec<u32>,
-    /// New jobs in the interval.
+    /// The number of jobs submitted during each interval.
     submitted: Vec<u32>,
     succeeded: Vec<u32>,
     failed: Vec<u32>,
     cancelled: Vec<u32>,
     expired: Vec<u32>,
-    /// Jobs that could start, at the end of the interval.
+    /// The number of jobs that were ready to start at the end of each interval.
     queued: Vec<u32>,
     running: Vec<u32>,
-    /// Slots of all nodes that accept work.
+    /// The total number of slots on nodes that accept jobs.
     slots: Vec<u32>,
     /// How long jobs waited before an attempt started; null if none started.
     wait_ms: Percentiles,
-    /// How long attempts ran; null if none ended.
+    /// How long attempts ran; null if none finished.
     run_ms: Percentiles,
-    /// The node that the request names, if it has a history.
+    /// The history of the requested node, if available.
     node: Option<NodeHistory>,
 }
 
-/// Durations that 50 % and 95 % of the jobs do not exceed. They are estimated.
+/// Estimated 50th and 95th percentiles of job durations.
 #[derive(Serialize, ToSchema)]
 struct Percentiles {
     p50: Vec<Option<u64>>,
     p95: Vec<Option<u64>>,
 }
 
-/// The history of a node; null while it was unknown.
+/// A node's history. Values are null for periods when the node was unknown.
 #[derive(Serialize, ToSchema)]
 struct NodeHistory {
     running: Vec<Option<u16>>,

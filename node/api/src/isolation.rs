@@ -9,7 +9,7 @@ use relais_protocol::token::Token;
 use relais_spec::Warning;
 
 const USER_BYTES_MAX: usize = 256;
-const IS_ADMIN: &str = "this token is worth as much as an admin token";
+const IS_ADMIN: &str = "this token is effectively an admin token";
 const ISOLATE: &str = "Run nodes as root with `--job-users`";
 const REQUIRE: &str = "`relais cluster set isolation=required`";
 
@@ -27,19 +27,19 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
     let open_node = working_nodes(ledger).find(|row| !row.is_isolated()).map(|row| &row.name);
     if !ledger.settings().requires_isolation {
         return Some(match open_node {
-            Some(node) => format!("{IS_ADMIN}: its jobs can read the keys of node {node}. {ISOLATE}, then {REQUIRE}"),
-            None => format!("nothing keeps its jobs from a node whose keys they can read. Run {REQUIRE}"),
+            Some(node) => format!("{IS_ADMIN}: its jobs can read the keys on node {node}. {ISOLATE}, then run {REQUIRE}"),
+            None => format!("nothing stops this token's jobs from running on a node whose keys they can read. Run {REQUIRE}"),
         });
     }
 
     let may_use = |queue: &&QueueName| patterns.iter().any(|pattern| pattern.matches(queue.as_str()));
     if let Some(queue) = ledger.trusted_queues().find(may_use) {
         return Some(format!(
-            "{IS_ADMIN}: the jobs of queue `{queue}` need no isolation. Give that queue `trusted=false`"
+            "{IS_ADMIN}: jobs in the queue `{queue}` can run without isolation. Set `trusted=false` on that queue"
         ));
     }
     if !working_nodes(ledger).any(NodeRow::is_isolated) {
-        return Some(format!("its jobs wait, because no node is isolated. {ISOLATE}, and read their log"));
+        return Some(format!("this token's jobs can't start, because no node is isolated. {ISOLATE}, and check their logs"));
     }
 
     // A token for all queues has no other team to be kept from.
@@ -50,8 +50,8 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
         |pattern: &&QueuePattern| pattern.queue().is_none_or(|queue| ledger.user_of_queue(&queue).is_none());
     let untied = patterns.iter().find(is_untied)?.as_str();
     Some(format!(
-        "through `{untied}`, its jobs can read the processes and files of all queues that have no user of their own. Name its \
-         queues in full, and tie them to a user with `relais queues set QUEUE user=USER`"
+        "through `{untied}`, this token's jobs can read the processes and files of every queue that has no dedicated user. List \
+         the token's queues by their full names, and assign each a user with `relais queues set QUEUE user=USER`"
     ))
 }
 
@@ -61,14 +61,14 @@ pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&
         let before = ledger.user_of_queue(queue)?;
         return Some(Warning::new(
             "/user",
-            format!("the queue `{queue}` is no longer tied to the user `{before}`; to keep the tie, set `user` again"),
+            format!("the queue `{queue}` is no longer tied to the user `{before}`; to keep that user, set `user` again"),
         ));
     };
 
     let has_user = |row: &&NodeRow| row.job_users().is_none_or(|mut all| all.any(|listed| listed == user));
     let able: Vec<&NodeRow> = working_nodes(ledger).filter(has_user).collect();
     if able.is_empty() {
-        let detail = format!("no node has `{user}` among its `job_users`, so the jobs of the queue wait");
+        let detail = format!("no node lists `{user}` in its `job_users`, so the queue's jobs can't start");
         return Some(Warning::new("/user", detail));
     }
     if ledger.settings().requires_isolation {
@@ -76,16 +76,16 @@ pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&
     }
 
     let node = &able.iter().find(|row| !row.is_isolated())?.name;
-    Some(Warning::new("/user", format!("on node {node}, other jobs can get around the tie. {ISOLATE}, then {REQUIRE}")))
+    Some(Warning::new("/user", format!("on node {node}, other jobs can bypass this restriction. {ISOLATE}, then run {REQUIRE}")))
 }
 
 /// Checks the user that a queue is to be tied to.
 pub(crate) fn check_user_name(user: &str) -> Result<(), FieldError> {
     let is_unfit = |c: char| c.is_control() || c.is_whitespace() || [',', ':', '/'].contains(&c);
     let detail = if user.is_empty() || user.len() > USER_BYTES_MAX || user.contains(is_unfit) {
-        "must be the name of one user of the nodes, such as `etl`"
+        "must be the name of a single user account on the nodes, such as `etl`"
     } else if user == "root" {
-        "can't be root, who can read the data of all teams; name another user"
+        "can't be root, because root can read every team's data; choose another user"
     } else {
         return Ok(());
     };

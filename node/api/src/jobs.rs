@@ -194,7 +194,7 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
     filter.name_is = query.one("name_is")?.map(str::to_owned);
     if filter.name_is.as_deref() == Some("") {
         // It is probably an unset variable, and would select all jobs without a name.
-        return Err(wrong("`name_is` is empty, but must be the whole name of a job".to_owned()));
+        return Err(wrong("`name_is` is empty, but must be a job's full name".to_owned()));
     }
     filter.submitted_by = query
         .one("submitted_by")?
@@ -211,7 +211,7 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
     if let Some(name) = query.one("node")? {
         let node = names.id(name);
         filter.node =
-            Some(node.ok_or_else(|| wrong(format!("`node`: there is no node `{name}`; there are {}", names.list())))?);
+            Some(node.ok_or_else(|| wrong(format!("`node`: there is no node `{name}`; known nodes: {}", names.list())))?);
     }
     Ok(filter)
 }

@@ -45,7 +45,7 @@ pub(crate) struct LeaseView<'a> {
     lease_id: String,
     fence: u64,
     expires_at: Time,
-    /// The time limit of the attempt. In the answer to a repeated request, it is the time that is left.
+    /// The attempt's time limit. In the response to a repeated request, this is the time remaining.
     timeout_ms: Option<u64>,
     #[schema(value_type = JobView)]
     job: LeasedJob<'a>,
@@ -110,8 +110,8 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
     while api.backend.ledger().applied() < index {
         let current = timeout_at(deadline, api.backend.wait_until_current()).await;
         if current.is_err() {
-            let detail = "the leases were granted, but this node does not have the jobs yet. The jobs are queued again \
-                          when the leases expire. Request leases from another node";
+            let detail = "the leases were granted, but this node doesn't have the jobs yet. The jobs will be requeued when the \
+                leases expire. Request leases from another node";
             return Err(Problem::new(ProblemKind::NotReady, detail));
         }
     }

@@ -35,14 +35,14 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
     }
     let stand = api.backend.response_metadata();
     let dispatches = stand.dispatcher.as_ref() == Some(&stand.node);
-    page.gauge("relais_epoch", "The highest epoch that this node knows.", stand.dispatcher_term.epoch.0 as f64);
+    page.gauge("relais_epoch", "The highest epoch that this node has seen.", stand.dispatcher_term.epoch.0 as f64);
     page.gauge(
         "relais_generation",
-        "The highest generation that this node knows.",
+        "The highest generation that this node has seen.",
         stand.dispatcher_term.generation.0 as f64,
     );
     page.gauge("relais_is_dispatcher", "1 if this node is the dispatcher, otherwise 0.", dispatches.into());
-    page.gauges("relais_build_info", "Always 1; the label is the version of the node.", |row| {
+    page.gauges("relais_build_info", "Always 1; the label gives the node's version.", |row| {
         row(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
     });
     api.request_metrics.add_to(&mut page);
@@ -54,7 +54,7 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
 
 fn add_ledger_metrics(api: &Api, page: &mut Page) {
     let is_outdated = crate::read::is_cut_off(api);
-    let help = "1 if this node hears no dispatcher, and so leaves out the state of the cluster, otherwise 0.";
+    let help = "1 if this node has no contact with a dispatcher and therefore omits cluster-wide metrics, otherwise 0.";
     page.gauge("relais_data_outdated", help, is_outdated.into());
 
     // Queries take the maximum over the nodes, so one old gauge would hide the current ones. An old counter does not.
@@ -96,7 +96,7 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
 
     let nodes_in_state = |standing| standings.iter().filter(|known| **known == standing).count() as f64;
     page.gauge("relais_nodes_online", "Nodes that can run jobs.", nodes_in_state(NodeState::Online));
-    page.gauge("relais_nodes_unfit", "Nodes that are online and judge themselves unfit.", unfit as f64);
+    page.gauge("relais_nodes_unfit", "Online nodes that report themselves as unfit.", unfit as f64);
     page.gauge("relais_nodes_suspended", "Nodes that are suspended for at least one queue.", suspended as f64);
     page.gauges("relais_nodes", "Nodes by state.", |row| {
         for (standing, name) in NODE_STATES {
@@ -161,8 +161,7 @@ fn rows(queues: Vec<QueueView>) -> Vec<QueueMetrics> {
 
 fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
     let rows = rows(queues);
-    let help = "Jobs that have not ended, by queue and state. Queues beyond the hundred largest are counted together \
-                as `_other`.";
+    let help = "Unfinished jobs, by queue and state. Queues beyond the 100 largest are combined as `_other`.";
     page.gauges("relais_queue_jobs", help, |row| {
         for queue in &rows {
             for (state, count) in StateName::ALL.iter().zip(queue.counts).filter(|(state, _)| !state.is_terminal()) {
@@ -177,7 +176,7 @@ fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
             row(&[("queue", &queue.name)], ms as f64 / 1_000.0);
         }
     });
-    let help = "1 if the queue is paused, otherwise 0. Queues with default settings are left out.";
+    let help = "1 if the queue is paused, otherwise 0. Queues with default settings are omitted.";
     page.gauges("relais_queue_paused", help, |row| {
         for (queue, paused) in rows.iter().filter_map(|queue| Some((queue, queue.paused?))) {
             row(&[("queue", &queue.name)], paused.into());
@@ -187,30 +186,30 @@ fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
 
 /// Adds the metrics that each node with a ledger counts for the whole cluster; see `relais_core::ledger::LedgerMetrics`.
 fn add_totals(page: &mut Page, metrics: &LedgerMetrics) {
-    let help = "Ended jobs of the whole cluster, by outcome. Each node with a ledger counts all of them, so take the \
-                maximum over the nodes.";
+    let help = "Finished jobs in the whole cluster, by outcome. Every node with a journal counts all of them, so take the \
+        maximum across nodes.";
     page.counters("relais_jobs_finished_total", help, |row| {
         for (end, count) in FINAL_STATES.iter().zip(metrics.jobs) {
             row(&[("outcome", end.as_str())], count as f64);
         }
     });
-    let help = "Ended attempts of the whole cluster, by the first reported outcome. Take the maximum over the nodes.";
+    let help = "Finished attempts in the whole cluster, by the first reported outcome. Take the maximum across nodes.";
     page.counters("relais_attempts_finished_total", help, |row| {
         for (outcome, count) in ATTEMPT_OUTCOMES.iter().zip(metrics.attempts) {
             row(&[("outcome", outcome.as_str())], count as f64);
         }
     });
-    let help = "Time from when a job is ready to run until an attempt starts. Take the maximum over the nodes.";
+    let help = "Time from when a job is ready to run until an attempt starts. Take the maximum across nodes.";
     page.spread("relais_job_wait_seconds", help, &metrics.waited);
-    let help = "Time from the start of an attempt to its end. Take the maximum over the nodes.";
+    let help = "Duration of attempts. Take the maximum across nodes.";
     page.spread("relais_job_run_seconds", help, &metrics.ran);
-    let help = "Leases that expired without being renewed, by type of worker. Take the maximum over the nodes.";
+    let help = "Leases that expired without being renewed, by worker type. Take the maximum across nodes.";
     page.counters("relais_leases_ended_total", help, |row| {
         row(&[("holder", "node")], metrics.expired_node_leases as f64);
         row(&[("holder", "external")], metrics.expired_worker_leases as f64);
     });
-    let help = "Reports of ended attempts that were ignored because the attempt had been replaced or was already over. \
-                Take the maximum over the nodes.";
+    let help = "Attempt outcomes that were ignored because the attempt had been replaced or had already finished. Take the \
+        maximum across nodes.";
     page.counter("relais_stale_ends_total", help, metrics.rejected_results);
 }
 

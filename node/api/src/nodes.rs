@@ -32,13 +32,14 @@ pub(crate) struct NodeView {
     #[schema(value_type = schema::NodeStatus)]
     status: &'static str,
     reason: Option<String>,
-    /// The queues of which it gets only single jobs, because it fails work that succeeds elsewhere.
+    /// The queues for which the node is suspended, because jobs fail on it but succeed elsewhere. It only receives occasional test
+    /// jobs from them.
     suspended: Vec<SuspensionView>,
     version: String,
     machine: String,
     pid: u32,
     http: String,
-    /// The same address for HTTPS. Null for nodes before version 0.5.0, which have none.
+    /// The node's HTTPS address. Null for nodes older than version 0.5.0, which don't support HTTPS.
     https: Option<String>,
     slots: u32,
     running: usize,
@@ -53,53 +54,53 @@ pub(crate) struct NodeView {
     /// `set` (by PATCH), `start` (by a flag) or `derived` (from cores and memory).
     #[schema(value_type = schema::SlotsFrom)]
     slots_from: &'static str,
-    /// Kinds of jobs that the node offers besides the built-in ones.
+    /// The job kinds that the node supports in addition to the built-in ones.
     kinds: Vec<String>,
     slots_used: u32,
-    /// Cores that jobs may reserve, and that running jobs have reserved.
+    /// The number of CPU cores that jobs can reserve.
     cpu: f64,
     cpu_used: f64,
-    /// Memory that jobs may reserve, and that running jobs have reserved.
+    /// The amount of memory that jobs can reserve.
     memory_bytes: u64,
     memory_used_bytes: u64,
-    /// Its counted resources, by name.
+    /// The node's counted resources, by name.
     resources: BTreeMap<String, ResourceView>,
-    /// The images that it runs; a star at the end stands for any text.
+    /// The container images that the node can run. A trailing `*` is a wildcard.
     images: Vec<String>,
     started_with: StartedWith,
     /// Values that were set with PATCH; they override `started_with`.
     set: Option<SetView>,
     voter: bool,
-    /// Whether it has joined with `--worker-only`, and so never votes.
+    /// Whether the node joined with `--worker-only`, which means that it never votes.
     worker_only: bool,
-    /// Whether it has joined with `--ephemeral`, and so is removed when it stops or is lost.
+    /// Whether the node joined with `--ephemeral`, which means that it is removed when it stops or is lost.
     ephemeral: bool,
-    /// Whether its join token reserves it for work that asks for it by name or label.
+    /// Whether the node's join token reserves it for jobs that request it by name or label.
     reserved: bool,
-    /// The queues that its join token limits it to; null for all.
+    /// The queues that the node's join token restricts it to. Null means all queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
-    /// The round trip to each voter that it is known to reach, in ms, by the name of the voter.
+    /// The round-trip time in ms to each voter that the node is known to reach, keyed by voter name.
     round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
-    /// When the attempts that still run on a node that drains are stopped.
+    /// For a draining node: when any attempts that are still running will be stopped.
     drain_deadline: Option<schema::Time>,
-    /// The node's actors and threads; null in lists, and if the node does not answer.
+    /// The node's actors and threads. Null in lists, or if the node isn't responding.
     actors: Option<Vec<ActorView>>,
 }
 
-/// The suspension of a node for one queue.
+/// A node's suspension from one queue.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeSuspension)]
 struct SuspensionView {
     queue: String,
-    /// When the first of the attempts failed.
+    /// When the first of the consecutive failures occurred.
     since: schema::Time,
-    /// The attempts that have failed in a row.
+    /// The number of consecutive failed attempts.
     failures: u32,
-    /// The job of the last one.
+    /// The job that failed most recently.
     last_job: schema::Id,
-    /// From then on, one job may test the node again.
+    /// The earliest time at which the node can be tested again with a single job.
     next_probe_at: schema::Time,
 }
 
@@ -121,29 +122,29 @@ fn suspensions(row: &NodeRow, caller: &Caller) -> Vec<SuspensionView> {
     views.collect()
 }
 
-/// A counted resource of a node.
+/// A counted resource on a node.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeResource)]
 struct ResourceView {
     units: Vec<String>,
-    /// How many of them running jobs have.
+    /// The number of units in use by running jobs.
     used: u32,
 }
 
-/// An actor or thread of a node.
+/// An actor or thread within a node.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeActor)]
 struct ActorView {
     #[schema(value_type = schema::ActorName)]
     name: String,
-    /// The length of its queue; for `net` the number of tasks, for `journal` the number of log entries that are not
-    /// applied yet.
+    /// The length of the actor's queue. For `net`, this is the number of tasks. For `journal`, it is the number of log entries that
+    /// haven't been applied yet.
     depth: u64,
-    /// The time since it last ran; null if it runs only when there is work.
+    /// The time since the actor last ran. Null if it only runs on demand.
     idle_ms: Option<u64>,
-    /// How often it was restarted after a crash since the node started.
+    /// How many times the actor has been restarted after a crash since the node started.
     restarts: u64,
-    /// The problem, if it is unhealthy.
+    /// The problem, if the actor is unhealthy.
     ailing: Option<String>,
 }
 
@@ -154,7 +155,7 @@ impl ActorView {
     }
 }
 
-/// The values from the start of the node.
+/// The values that the node was started with.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeStarted)]
 struct StartedWith {
@@ -163,7 +164,7 @@ struct StartedWith {
     labels: Labels,
 }
 
-/// The values that were set with PATCH. A label that is null was removed.
+/// The values that were set with PATCH. A null label is one that was removed.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeSet)]
 struct SetView {
@@ -253,20 +254,20 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
     let reason = |text: &str| Some(text.to_owned());
     match row.node_state {
         NodeState::Left => ("left", reason("it has left the cluster")),
-        NodeState::Leaving => ("draining", reason("it is leaving the cluster and finishes its running jobs first")),
+        NodeState::Leaving => ("draining", reason("it is finishing its running jobs before leaving the cluster")),
         NodeState::Offline if row.is_ephemeral() => {
-            ("offline", reason("it is ephemeral, and is removed unless it returns soon"))
+            ("offline", reason("it is ephemeral, and will be removed unless it reconnects soon"))
         }
         NodeState::Offline => {
             ("offline", reason("it is down, or has been unreachable for longer than `reassign_after`"))
         }
-        NodeState::Joining => ("joining", reason("it has joined, but has not reported yet")),
+        NodeState::Joining => ("joining", reason("it has joined, but hasn't reported its status yet")),
         _ if live.limited.is_some() => ("limited", live.limited.clone()),
         NodeState::Suspect => {
-            ("suspect", reason("it is unreachable; its jobs pause until it returns, or until they are reassigned"))
+            ("suspect", reason("it is unreachable; its jobs are paused until it reconnects or they are reassigned"))
         }
-        NodeState::Online if live.suspect => ("suspect", reason("gossip can't reach it")),
-        NodeState::Online if row.draining => ("draining", reason("it takes no new jobs, as requested")),
+        NodeState::Online if live.suspect => ("suspect", reason("it isn't responding to gossip probes")),
+        NodeState::Online if row.draining => ("draining", reason("it was asked to stop accepting new jobs")),
         NodeState::Online => ("online", live.clock.clone()),
     }
 }
@@ -305,7 +306,7 @@ pub(crate) async fn show(api: &Api, request: &Request, name: &str) -> HandlerRes
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(expecting = "an object")]
 pub(crate) struct DrainBody {
-    /// The attempts that still run after this time are stopped, and count as lost.
+    /// How long to wait for running attempts. After that, they are stopped and count as lost.
     #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "relais_spec::number::text")]
     deadline: Option<String>,

@@ -184,7 +184,7 @@ fn asset(name: &str, headers: &HeaderMap) -> HandlerResult {
     let exact = PAGE.assets.iter().find(|asset| asset.hashed == name);
     let found = exact.or_else(|| PAGE.assets.iter().find(|asset| asset.is_version(name)));
     let asset = found.ok_or_else(|| {
-        Problem::new(ProblemKind::NotFound, format!("the web page has no file `{name}`; reload the page"))
+        Problem::new(ProblemKind::NotFound, format!("the web UI has no file `{name}`; reload the page"))
     })?;
     let packed = asset.packed.filter(|_| accepts_gzip(headers));
     let body = Body::Complete(Bytes::from_static(packed.unwrap_or(asset.whole)));

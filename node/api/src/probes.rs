@@ -10,12 +10,12 @@ use relais_protocol::feature::RULES;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The readiness of the node, with the state of each component.
+/// The node's readiness, with the state of each component.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Fitness)]
 pub(crate) struct ReadinessView {
     ready: bool,
-    /// Problems that do not keep the node from serving, each with the next step.
+    /// Problems that don't prevent the node from serving requests, each with a suggested fix.
     warnings: Vec<String>,
     parts: Vec<ComponentView>,
 }
@@ -28,13 +28,13 @@ struct ComponentView {
     detail: String,
 }
 
-/// The version of a node.
+/// A node's version.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Version {
     name: &'static str,
     version: &'static str,
     api: &'static str,
-    /// The version of the format on disk and between nodes.
+    /// The version of the storage and network format.
     format: u8,
     /// The version of the rules for applying journal records.
     rules: u16,

@@ -108,7 +108,8 @@ pub(crate) fn check_workflow(ledger: &Ledger, caller: &Caller, name: &str) -> Re
         return Ok(());
     }
 
-    let detail = format!("`workflow`: there is no workflow `{name}`, and no run of one; GET /v1/workflows lists them");
+    let detail = format!("`workflow`: there is no workflow `{name}`, and no runs with that workflow name; GET /v1/workflows \
+        lists all workflows");
     Err(Problem::new(ProblemKind::InvalidRequest, detail))
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn refused(caller: &Caller) -> Problem {
 
 /// The names of schedules, workflows, services, secrets, connections and channels are the same for all queues.
 pub(crate) fn name_is_taken(name: &str) -> Problem {
-    let detail = format!("the name `{name}` is taken in a queue that the token may not change; choose another name");
+    let detail = format!("the name `{name}` is already used in a queue that the token can't change; choose another name");
     Problem::new(ProblemKind::Forbidden, detail)
 }
 
@@ -129,7 +130,7 @@ pub(crate) fn check_cluster_admin(caller: &Caller) -> Result<(), Problem> {
         Some(queues) => Err(Problem::new(
             ProblemKind::Forbidden,
             format!(
-                "the token is limited to {}, and this is about the whole cluster; ask the cluster's admin",
+                "the token is limited to {}, but this request applies to the whole cluster; ask a cluster admin",
                 in_words(&queues)
             ),
         )),
@@ -177,7 +178,7 @@ pub(crate) fn check_kind(
         return Ok(());
     }
     let detail =
-        format!("the token may not submit jobs of the kind `{kind}` to the queue `{queue}`; use another token");
+        format!("the token isn't allowed to submit `{kind}` jobs to the queue `{queue}`; use another token");
     Err(Problem::of_field(ProblemKind::Forbidden, pointer(), detail))
 }
 
@@ -196,11 +197,11 @@ pub(crate) fn check_queues(api: &Api, caller: &Caller, spec: &JobSpec) -> Result
         }
         let replaces = options.unique.as_ref().is_some_and(|unique| unique.on_conflict == OnConflict::Replace);
         if replaces && spec.fields.unique_in_queue().is_none() {
-            let detail = "is `replace`, which could cancel a job of another queue; add `scope: queue` to `unique`";
+            let detail = "is `replace`, which could cancel a job in another queue; add `scope: queue` to `unique`";
             return wrong(format!("{path}/unique/on_conflict"), detail.to_owned());
         }
         if let Some(index) = options.depends_on.iter().position(|parent| is_foreign(api, caller, parent.job)) {
-            let detail = format!("is a job of another queue; the token is limited to {}", names(caller));
+            let detail = format!("is a job in another queue; the token is limited to {}", names(caller));
             return wrong(format!("{path}/depends_on/{index}"), detail);
         }
         next = options.on_complete.as_deref();

@@ -36,7 +36,7 @@ const QUEUES_PER_READ: usize = 128;
 #[schema(as = QueuePage)]
 pub(crate) struct QueuePage {
     queues: Vec<QueueRow>,
-    /// The number of matching queues; only with `limit`.
+    /// The number of matching queues. Only included with `limit`.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     total: Option<usize>,
@@ -57,42 +57,42 @@ pub(crate) struct QueueRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shares: Vec<ShareRow>,
     retention: RetentionView,
-    /// The rule for its jobs and schedules. Left out if there is none.
+    /// The alert rule for the queue's jobs and schedules. Omitted if there is none.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<AlertRuleView>,
-    /// The user that its jobs run as. Queues that are not tied to this user can't use it.
+    /// The user that the queue's jobs run as. Only queues that are tied to this user can run jobs as that user.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
-    /// Its jobs need no isolated node, even with `isolation=required`.
+    /// Allows the queue's jobs to run on nodes without isolation, even with `isolation=required`.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     trusted: Option<bool>,
-    /// The most slots that its services take together. Each instance counts as one at least.
+    /// The maximum total number of slots for the queue's services. Each instance counts as at least one slot.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     service_slots: Option<u32>,
-    /// The limits that the cluster's admin has set. Left out unless the queue's own admin has chosen lower ones.
+    /// The limits set by a cluster admin. Only included if the team admin has set lower ones.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     ceiling: Option<CeilingView>,
     paused: bool,
-    /// Why no job of the queue can start: `paused`, `concurrency` or `rate`.
+    /// Why the queue's jobs can't start: `paused`, `concurrency` or `rate`.
     #[schema(value_type = Option<schema::HeldBy>)]
     held_by: Option<&'static str>,
-    /// When the rate limit allows the next job, if the queue is held by it.
+    /// When the next job can start, if the queue has reached its rate limit.
     opens_at: Option<Time>,
     scheduled: u64,
     queued: u64,
     running: u64,
     retrying: u64,
     oldest_age_ms: Option<u64>,
-    /// Signs that the request may mean another queue.
+    /// Warnings that the queue name may be misspelt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
-    /// The queued jobs that no online node could run, because none has the memory, the label or the kind, for example.
-    /// Left out if there are none.
+    /// Queued jobs that no online node can run, for example because none has the required memory, label or job kind. Omitted if there
+    /// are none.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     unschedulable: Option<UnschedulableView>,
@@ -102,7 +102,7 @@ pub(crate) struct QueueRow {
 #[schema(as = Unschedulable)]
 struct UnschedulableView {
     jobs: usize,
-    /// The reason for most of them.
+    /// The most common reason.
     reason: String,
 }
 
@@ -200,7 +200,7 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 fn find(api: &Api, name: &QueueName) -> Result<QueueView, Problem> {
     api.backend.ledger().queue(name).ok_or_else(|| {
         let detail =
-            "a queue exists once a job was submitted to it or a PUT has configured it. GET /v1/queues lists all queues";
+            "a queue is created when you first submit a job to it or configure it. GET /v1/queues lists all queues";
         Problem::new(ProblemKind::NotFound, format!("there is no queue `{name}`; {detail}"))
     })
 }
@@ -211,7 +211,7 @@ pub(crate) async fn delete(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await;
     let allowed_if = rights::check_deletion(&api.backend.ledger(), &request.caller, &queue)?;
     if find(api, &queue)?.counts.iter().any(|jobs| *jobs > 0) {
-        let detail = format!("queue `{queue}` still has jobs; purge those that wait, and delete those that have ended");
+        let detail = format!("queue `{queue}` still has jobs; purge the waiting jobs and delete the finished ones");
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let act = QueueCommand::Set(QueueConfig { fields: Fields::of(field::Deleted(())), ..Default::default() });
@@ -267,7 +267,7 @@ async fn warnings(api: &Api, request: &Request, queue: &QueueName) -> Vec<Warnin
 #[schema(as = Purged)]
 pub(crate) struct PurgedView {
     cancelled: u64,
-    /// Signs that the request may mean another queue.
+    /// Warnings that the queue name may be misspelt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }

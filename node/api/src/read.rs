@@ -143,12 +143,14 @@ pub(crate) fn deleted_by_retention(ledger: &Ledger, id: &str) -> Option<Problem>
     let id: JobId = id.parse().ok()?;
     let detail = if ledger.stored_summary(id).is_some() {
         format!(
-            "retention has deleted the run {id}; only its summary is left, which `relais runs history` and GET /v1/runs:history list"
+            "run {id} was deleted by the retention policy; its summary is still available from `relais runs history` or GET \
+             /v1/runs:history"
         )
     } else {
         ledger.deleted_job(id)?;
         format!(
-            "the job {id} has ended, and retention has deleted it; to keep jobs longer, raise `retention` or `retention_count`"
+            "job {id} finished and was deleted by the retention policy; to keep jobs longer, increase `retention` or \
+             `retention_count`"
         )
     };
     Some(Problem::new(ProblemKind::NotFound, detail))

@@ -256,14 +256,14 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
     let state = StepState::read(&api.backend.ledger(), &run, step);
     let job = match (state.progress, state.job) {
         _ if step.kind != StepKind::Approval => {
-            return Err(Problem::invalid_field("/step", format!("`{name}` is no approval")));
+            return Err(Problem::invalid_field("/step", format!("`{name}` is not an approval step")));
         }
         (Progress::Open, Some(job)) => job,
         (Progress::Pending, _) => {
-            return Err(conflict(format!("`{name}` does not ask yet, because earlier steps have not ended")));
+            return Err(conflict(format!("`{name}` isn't waiting for approval yet, because earlier steps haven't finished")));
         }
         (progress, _) => {
-            return Err(conflict(format!("`{name}` takes no answer any more: it is {}", progress.as_str())));
+            return Err(conflict(format!("`{name}` can no longer be approved or rejected (state: {})", progress.as_str())));
         }
     };
     let caller = &request.caller;

@@ -32,7 +32,7 @@ pub(crate) fn parse_name(api: &Api, text: &str) -> Result<ScheduleName, Problem>
         .map(|(row, _)| row.schedule.kind())
         .filter(|kind| *kind != DefinitionKind::Schedule)
     {
-        let detail = format!("`{name}` is the name of a {kind}; see `relais {kind}s`, or /v1/{kind}s");
+        let detail = format!("`{name}` is the name of a {kind}; see `relais {kind}s` or /v1/{kind}s");
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     Ok(name)
@@ -112,7 +112,7 @@ pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) ->
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct TriggerBody {
-    /// The time for which it runs; by default now.
+    /// The scheduled time to run for. Defaults to now.
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
 }

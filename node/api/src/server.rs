@@ -148,8 +148,8 @@ fn check_host(api: &Api, host: &str) -> Result<(), Problem> {
     if auth::allowed_host(host, &api.config.names) {
         return Ok(());
     }
-    let detail = "the Host header is not a name of this node. Use localhost, an IP address, or the name that the node \
-                  advertises (--advertise-http)";
+    let detail = "the Host header doesn't match this node. Use localhost, an IP address, or the name that the node advertises \
+        (--advertise-http)";
     Err(Problem::new(ProblemKind::Forbidden, detail))
 }
 
@@ -162,9 +162,8 @@ fn check_origin(api: &Api, method: &Method, headers: &HeaderMap, host: &str) -> 
     let changes = ![Method::GET, Method::HEAD].contains(method);
     let cross_site = ["cross-site", "same-site"].map(Some).contains(&header_text(headers, &SEC_FETCH_SITE));
     if foreign || (changes && cross_site) {
-        let detail = "the request comes from a page of another site (see the headers Origin and Sec-Fetch-Site). Only \
-                      the pages of this node may use the API in a browser. Behind a proxy, start the node with its public \
-                      URL in --advertise-http";
+        let detail = "the request came from another site (see the Origin and Sec-Fetch-Site headers). In a browser, only this \
+            node's own pages can use the API. Behind a proxy, start the node with its public URL in --advertise-http";
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     Ok(())

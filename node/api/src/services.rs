@@ -28,7 +28,7 @@ async fn find(api: &Api, request: &Request) -> Result<(ScheduleRow, read::Freshn
         let own = ledger.services().filter(|(row, _)| request.caller.may_use_job(&row.schedule.job));
         let near = nearest(name, own.map(|(row, _)| row.schedule.name.as_str()));
         let advice =
-            near.map_or_else(|| "`relais services` lists all".to_owned(), |near| format!("did you mean `{near}`?"));
+            near.map_or_else(|| "`relais services` lists all services".to_owned(), |near| format!("did you mean `{near}`?"));
         return Err(
             freshness.not_found(Problem::new(ProblemKind::NotFound, format!("there is no service `{name}`; {advice}")))
         );
@@ -58,7 +58,7 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let (row, freshness) = find(api, request).await?;
     let warnings = edit::split_warning(api).into_iter().collect();
     let view = ServiceView::of(&api.backend.ledger(), row.schedule.name.as_str(), api.backend.now());
-    let view = view.ok_or_else(|| Problem::new(ProblemKind::NotFound, "the service was deleted just now"))?;
+    let view = view.ok_or_else(|| Problem::new(ProblemKind::NotFound, "the service was just deleted"))?;
     Ok(Response::json(&ServiceView { warnings, ..view.read_with(freshness) })?.with_staleness(freshness.stale_ms))
 }
 

@@ -30,14 +30,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The warning in the response that creates the first API token.
-const FIRST_TOKEN: &str = "this is the cluster's first API token. From now on, every request needs one, also from the \
-                           machines of the nodes: clients without a token get 401";
+const FIRST_TOKEN: &str = "this is the cluster's first API token. From now on, every request requires a token, even from the \
+    nodes' own machines. Clients without one will get status 401";
 /// What follows the warning if the token can't create others.
-const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `relais token create --role admin` on the \
-                              machine of a node";
+const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `relais token create --role admin` on a \
+    node's machine";
 /// The warning for a join token that admits worker-only nodes without limits to a cluster without API tokens.
-const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anybody with a shell on the new worker can submit jobs to \
-                               all nodes; prevent that with `relais token create --role admin`, or admit the worker with --reserved";
+const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anyone with a shell on the new worker can submit jobs to \
+    all nodes; to prevent this, run `relais token create --role admin`, or create the join token with --reserved";
 /// The default lifetime of a join token.
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.
@@ -57,21 +57,21 @@ pub(crate) struct TokenBody {
     name: Option<String>,
     #[schema(value_type = Option<schema::Duration>)]
     ttl: Option<String>,
-    /// Limits the token to these queues. If an admin of some queues omits them, the token gets those. Nodes that join with a
+    /// Limits the token to these queues. If a team admin omits this, the token gets that admin's queues. Nodes that join with a
     /// worker-only or ephemeral token only run work from these queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     queues: Option<Vec<String>>,
-    /// Limits a token with the role `submit` to these kinds of jobs.
+    /// Limits a token with the `submit` role to these job kinds.
     #[schema(min_items = 1, max_items = 64)]
     kinds: Option<Vec<String>>,
-    /// Several roles, each on its own queues, in place of `role`, `queues` and `kinds`.
+    /// Several roles, each for its own queues. Use this instead of `role`, `queues` and `kinds`.
     #[schema(min_items = 1, max_items = 64)]
     grants: Option<Vec<GrantSpec>>,
     /// Limits a join token to nodes that start with `--worker-only`.
     worker_only: Option<bool>,
     /// Limits a join token to nodes that start with `--ephemeral`. Without `ttl`, it is valid until it is revoked.
     ephemeral: Option<bool>,
-    /// With `worker_only` or `ephemeral`: the nodes only run work that asks for them by name or label.
+    /// With `worker_only` or `ephemeral`: the nodes only run jobs that request them by name or label.
     reserved: Option<bool>,
 }
 
@@ -84,23 +84,23 @@ pub(crate) struct TokenView<'a> {
     #[schema(value_type = Option<schema::TokenRole>)]
     role: Option<&'static str>,
     name: Option<&'a str>,
-    /// The queues that the token is limited to; null for all.
+    /// The queues that the token is limited to. Null means all queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<&'a str>>,
-    /// The kinds of jobs that it may describe. Left out for all, and if it has several grants.
+    /// The job kinds that the token is limited to. Omitted if it allows all kinds, or has several grants.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     kinds: Vec<String>,
-    /// All its rights. `role` and `queues` are those of the strongest role.
+    /// All of the token's grants. `role` and `queues` describe the grant with the most powerful role.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     grants: Vec<GrantSpec>,
-    /// Whether it is a join token that admits only worker-only nodes.
+    /// Whether this is a join token that is only valid for worker-only nodes.
     worker_only: bool,
-    /// Whether it is a join token that admits only ephemeral nodes.
+    /// Whether this is a join token that is only valid for ephemeral nodes.
     ephemeral: bool,
-    /// Whether it is a join token whose nodes only run work that asks for them by name or label.
+    /// Whether this is a join token whose nodes only run jobs that request them by name or label.
     reserved: bool,
     created_at: Time,
-    /// The token or the person that has created it. Left out if that is unknown.
+    /// The token or person that created this token. Omitted if unknown.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     created_by: Option<&'a str>,
@@ -111,11 +111,12 @@ pub(crate) struct TokenView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<&'a str>,
-    /// A consequence of creating this token, such as that every request now needs one. Only in the response that creates it.
+    /// A consequence of creating this token, for example that every request now requires one. Only included in the response that
+    /// creates the token.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
-    /// How its jobs can get around its limits, or why they can't run. The last sentence is the next step.
+    /// How the token's jobs could bypass its limits, or why they can't run. The last sentence suggests a fix.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     isolation_warning: Option<String>,
@@ -125,7 +126,7 @@ pub(crate) struct TokenView<'a> {
 #[schema(as = TokenPage)]
 pub(crate) struct TokenPage<'a> {
     tokens: Vec<TokenView<'a>>,
-    /// Present if sign-on was ever set up. Then every request needs a token, even if this list is empty.
+    /// Present if single sign-on has ever been set up. If so, every request requires a token, even if this list is empty.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     sign_on: bool,
 }
@@ -189,19 +190,19 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let worker_limits = worker_limits_of(&body, role)?.map(field::WorkerLimits);
     let name = body.name.unwrap_or_default();
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
-        return Err(Problem::invalid_field("/name", "must have at most 200 characters and no control characters"));
+        return Err(Problem::invalid_field("/name", "must be at most 200 characters long, with no control characters"));
     }
     if name.contains('@') && logins::stored_text(&api.backend.ledger()).is_some() {
         return Err(Problem::invalid_field(
             "/name",
-            "has an `@`, which marks the names of people who sign in; choose another name",
+            "contains `@`, which is reserved for the names of people who sign in; choose another name",
         ));
     }
     rights::check_name(&api.backend.ledger(), caller, &name)?;
     let ttl_ms = body.ttl.as_deref().map(parse_duration_ms).transpose();
     let ttl_ms = ttl_ms.map_err(|why| Problem::invalid_field("/ttl", why))?;
     if ttl_ms == Some(0) {
-        return Err(Problem::invalid_field("/ttl", "must be longer than 0"));
+        return Err(Problem::invalid_field("/ttl", "must be greater than 0"));
     }
 
     let worker_only = body.worker_only.unwrap_or(false);
@@ -244,7 +245,7 @@ fn worker_limits_of(body: &TokenBody, role: TokenRole) -> Result<Option<WorkerLi
     let pointer = if limits.is_reserved { "/reserved" } else { "/queues" };
     Err(Problem::invalid_field(
         pointer,
-        "can only limit a join token for worker-only nodes; add `worker_only`, or remove it",
+        "only applies to a join token for worker-only nodes; add `worker_only`, or remove this field",
     ))
 }
 
@@ -258,10 +259,10 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
 
     match (body.kind.as_deref(), body.role.as_deref(), &body.grants) {
         (None | Some("api"), None, Some(all)) => {
-            refuse_limits("belongs into each grant")?;
+            refuse_limits("must be set inside each grant")?;
             grants::read(all, "/grants")
         }
-        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only for an API token without `role`")),
+        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only valid for an API token without `role`")),
         (Some("join"), None, _) | (None, Some("join"), _) => match body.kinds {
             Some(_) => Err(Problem::invalid_field("/kinds", "is not valid for a join token; remove it")),
             None => Ok(Vec::new()),

@@ -22,16 +22,16 @@ pub(crate) struct WorkerPage<'a> {
     workers: Vec<WorkerView<'a>>,
 }
 
-/// An external worker. After a failover, what a busy one offers is unknown until it asks for jobs again.
+/// An external worker. After a failover, a busy worker's capabilities are unknown until it next requests jobs.
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = Worker)]
 struct WorkerView<'a> {
     name: &'a str,
-    /// The number of its leases.
+    /// The number of leases that the worker holds.
     running: usize,
-    /// The time since it has last asked for jobs.
+    /// The time since the worker last requested jobs.
     last_request_ms: Option<u64>,
-    /// Empty for all queues.
+    /// The queues that the worker takes jobs from. Empty means all queues.
     #[schema(value_type = Vec<String>)]
     queues: BTreeSet<&'a str>,
     #[schema(value_type = Vec<String>)]
@@ -100,7 +100,7 @@ pub(crate) async fn why_none_takes(api: &Api, job: &Job) -> String {
         return String::new();
     }
     match requires.fields.task() {
-        Some(task) => format!("; no worker offers this task (`{task}`) in queue `{}`", job.spec.queue),
-        None => format!("; no worker has asked for such a job in the last {}", duration_text(WORKER_GONE_MS)),
+        Some(task) => format!("; no worker handles the task `{task}` in queue `{}`", job.spec.queue),
+        None => format!("; no worker has requested this kind of job in the last {}", duration_text(WORKER_GONE_MS)),
     }
 }

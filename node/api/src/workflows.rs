@@ -43,7 +43,7 @@ pub(crate) fn find(api: &Api, caller: &Caller, name: &str) -> Result<ScheduleRow
         let all = ledger.schedules().map(|(row, _)| row).filter(is_workflow);
         let names = all.filter(|row| caller.may_use_job(&row.schedule.job)).map(|row| row.schedule.name.as_str());
         let advice = nearest(name, names)
-            .map_or_else(|| "GET /v1/workflows lists all".to_owned(), |near| format!("did you mean `{near}`?"));
+            .map_or_else(|| "GET /v1/workflows lists all workflows".to_owned(), |near| format!("did you mean `{near}`?"));
         return Err(Problem::new(ProblemKind::NotFound, format!("there is no workflow `{name}`; {advice}")));
     };
     queue_access::check_run(caller, &row.schedule.job).map(|()| row.clone())
@@ -164,7 +164,7 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
         return Err(queue_access::name_is_taken(name.as_str()).at("/workflow"));
     }
     if before.kind() != DefinitionKind::Workflow {
-        let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
+        let detail = format!("a {} named `{name}` already exists; delete it, or choose another name", before.kind());
         return Err(Problem::of_field(ProblemKind::Conflict, "/workflow", detail));
     }
     Ok(Some(before))

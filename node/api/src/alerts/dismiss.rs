@@ -17,15 +17,15 @@ use utoipa::ToSchema;
 /// Bounds the work of one journal entry.
 const IDS_PER_ENTRY: usize = 1_000;
 
-/// Has either `ids` or `target`.
+/// The alerts to dismiss. Specify either `ids` or `target`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct DismissRequest {
     ids: Option<Vec<String>>,
-    /// All open alerts of a workflow, schedule, service, queue or node, like `queue/etl`.
+    /// Dismiss all open alerts for a workflow, schedule, service, queue or node, such as `queue/etl`.
     #[schema(value_type = Option<crate::schema::AlertTarget>)]
     target: Option<String>,
-    /// Why, in one line of at most 500 characters.
+    /// The reason for dismissing the alerts: a single line of at most 500 characters.
     note: Option<String>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn dismiss(api: &Api, request: &Request) -> HandlerResult {
     let selection = match (ids, target) {
         (Some(ids), None) => Selection::Ids(ids.into_iter().collect()),
         (None, Some(target)) => Selection::Target(target::parse(&target)?),
-        _ => return Err(Problem::invalid_field("/ids", "give either `ids` or `target`")),
+        _ => return Err(Problem::invalid_field("/ids", "specify either `ids` or `target`")),
     };
 
     read::refresh(api, false).await.require_current()?;

@@ -23,20 +23,20 @@ const SILENCES_MAX: usize = 1_000;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct SilenceRequest {
-    /// A workflow, schedule, service, queue or node, like `queue/etl`.
+    /// The workflow, schedule, service, queue or node to silence, such as `queue/etl`.
     #[schema(value_type = schema::AlertTarget)]
     target: String,
-    /// From 1s to 30d.
+    /// How long the silence lasts, from 1s to 30d.
     #[schema(value_type = schema::Duration)]
     duration: String,
-    /// Why, in one line of at most 500 characters.
+    /// The reason for the silence: a single line of at most 500 characters.
     note: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct LiftRequest {
-    /// The target of the silence.
+    /// The target whose silence should end.
     #[schema(value_type = schema::AlertTarget)]
     target: String,
 }
@@ -51,7 +51,7 @@ pub(crate) struct SilencePage {
 pub(crate) struct SilenceView {
     target: String,
     until: Time,
-    /// The name of the token; empty for a request without one.
+    /// The name of the token that created the silence. Empty if no token was used.
     by: String,
     note: String,
 }
@@ -87,7 +87,8 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     target::check_exists(&api.backend.ledger(), caller, &target)?;
     if in_force(api, caller).iter().filter(|other| other.target != target).count() >= SILENCES_MAX {
-        let detail = format!("there are {SILENCES_MAX} silences already; lift some, and silence their queue instead");
+        let detail = format!("the limit of {SILENCES_MAX} silences has been reached; remove some, and silence the whole \
+            queue instead");
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 

@@ -52,7 +52,7 @@ pub(super) fn check_exists(ledger: &Ledger, caller: &Caller, target: &Subject) -
     let near = nearest(name, known.iter().filter_map(Subject::name));
     let meant = known.iter().filter(|one| one.name() == near).min_by_key(|one| one.kind() != kind);
     let advice = meant.map_or_else(
-        || format!("`relais {kind}s` lists all"),
+        || format!("`relais {kind}s` lists them all"),
         |meant| format!("did you mean the {} `{}`?", meant.kind(), near.unwrap_or_default()),
     );
 

@@ -7,21 +7,21 @@ use relais_protocol::alert_state::AlertState;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The alerts, and the undelivered messages; at most 1,000 of each.
+/// Alerts and undelivered messages, up to 1,000 of each.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct AlertPage {
-    /// Oldest first. If there are too many, each group has its newest ones.
+    /// The alerts, oldest first. If there are too many to list, only the newest in each group are included.
     pub(super) alerts: Vec<AlertView>,
-    /// The number of alerts, also of those that are left out.
+    /// The total number of alerts, including those that aren't listed.
     pub(super) total: usize,
     pub(super) undelivered: Vec<MessageView>,
 }
 
-/// A piece of work that is or was in trouble.
+/// An open or closed alert about a failure, a delay or another problem.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Alert)]
 pub(crate) struct AlertView {
-    /// The same work always has the same id.
+    /// The alert's id. Repeated failures of the same work share an id.
     id: String,
     /// `schedule`, `workflow`, `service`, `job`, `queue`, `node`, `majority`, `backup` or `channel`.
     subject: &'static str,
@@ -29,49 +29,49 @@ pub(crate) struct AlertView {
     #[schema(value_type = schema::AlertEvent)]
     event: &'static str,
     summary: String,
-    /// The summary for people: it has `local_time` in place of `time`.
+    /// The summary for display, which uses `local_time` instead of `time`.
     local_summary: String,
     since: Time,
-    /// How often it has failed or was late since then.
+    /// How many times the work has failed or been late since the alert opened.
     count: u64,
-    /// What has happened last, and to which job or group.
+    /// The most recent error.
     error: String,
     job: Option<Id>,
     channels: Vec<String>,
     #[schema(value_type = schema::AlertWork)]
     work: &'static str,
-    /// The alerts of a group, such as `queue/etl`, share their messages.
+    /// The alert's group, such as `queue/etl`. Alerts in the same group are combined into one message.
     group: String,
-    /// The number of alerts in that group.
+    /// The number of alerts in the group.
     group_total: usize,
     queue: Option<String>,
-    /// The node of the last attempt.
+    /// The node that ran the last attempt.
     node: Option<String>,
-    /// An approval, or a step with channels of its own.
+    /// The step that the alert is about: an approval, or a step that has its own channels.
     step: Option<String>,
-    /// The run, array or job as a whole.
+    /// The id of the top-level run, array or job.
     whole: Option<Id>,
-    /// The time for which the run is.
+    /// The run's scheduled time.
     time: Option<Time>,
-    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    /// The scheduled time formatted in the run's time zone, such as `2026-12-31 02:30 Europe/Berlin`.
     local_time: Option<String>,
-    /// Of a job: its name, its task or its program.
+    /// For an alert about a job: the job's name, task or program.
     job_name: Option<String>,
-    /// The parameters of the run, as text.
+    /// The run's parameters, as text.
     params: Option<String>,
-    /// The last scheduled times whose runs have failed, and have not succeeded since.
+    /// The most recent scheduled times whose runs failed and haven't succeeded since.
     times_without_success: Vec<Time>,
-    /// The last 20 jobs that failed or are late, and whose work has not succeeded since.
+    /// The last 20 jobs that failed or are late and haven't succeeded since.
     jobs_without_success: Vec<Id>,
     silenced_until: Option<Time>,
-    /// The command that continues the work.
+    /// The command that retries the work.
     command: Option<String>,
     closed_at: Option<Time>,
-    /// The name of the token; empty for a request without one.
+    /// The name of the token that dismissed the alert. Empty if no token was used.
     dismissed_by: Option<String>,
-    /// Why it was closed.
+    /// Why the alert was closed.
     note: Option<String>,
-    /// The last lines of output. Lists don't have them.
+    /// The last lines of output. Not included in lists.
     output: Option<String>,
 }
 
@@ -119,14 +119,14 @@ impl AlertView {
     }
 }
 
-/// A message that its channel has not taken yet.
+/// A message that hasn't been delivered to its channel yet.
 #[derive(Serialize, ToSchema)]
 #[schema(as = UndeliveredAlert)]
 pub(super) struct MessageView {
     channel: String,
     summary: String,
     created_at: Time,
-    /// Why the last try has failed.
+    /// Why the last delivery attempt failed.
     error: Option<String>,
 }
 

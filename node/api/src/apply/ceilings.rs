@@ -38,8 +38,8 @@ pub(super) fn plan(
             return Ok(of_admin);
         }
         let detail = format!(
-            "should this change the ceiling of `{queue}`? Say who owns the project in relais.yaml: `queues: []` for the cluster \
-             admin's files, which set ceilings, or `queues: [{queue}]` for a team's"
+            "can't tell whether this should change the ceiling of `{queue}`. Declare the project's owner in relais.yaml: \
+             `queues: []` for a cluster admin's project, which sets ceilings, or `queues: [{queue}]` for a team's project"
         );
         return Err(Problem::of_field(ProblemKind::Conflict, "/queue", detail));
     };
@@ -49,7 +49,8 @@ pub(super) fn plan(
     if author == Author::Team && caller.is_cluster_admin() {
         check_ceiling(ledger, &before, &config).map_err(|Excess { pointer, most }| {
             let detail = format!(
-                "exceeds the ceiling of {most}, which a team's files never change; raise it first with `relais queues set {queue}`"
+                "exceeds the ceiling of {most}, which a team's project can't change; raise the ceiling first with `relais \
+                 queues set {queue}`"
             );
             Problem::of_field(ProblemKind::Conflict, pointer, detail)
         })?;

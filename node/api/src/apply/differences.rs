@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 /// An object shows so many at most.
 const SHOWN_MAX: usize = 100;
 
-/// A value that changes. `null` stands for none.
+/// A changed value. `null` means that the value is not set.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Difference {
     pointer: String,

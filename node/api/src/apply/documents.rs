@@ -24,7 +24,7 @@ pub(super) fn read_all<'a>(texts: impl Iterator<Item = &'a str>, problems: &mut 
         let pointer = format!("/documents/{index}");
         match read_document(text) {
             Ok((kind, name, _)) if !named.insert((kind.names(), name.clone())) => {
-                let detail = format!("another document has the name `{name}`");
+                let detail = format!("another document is already named `{name}`");
                 problems.push(Problem::invalid_field(format!("{pointer}/{}", kind.as_str()), detail));
             }
             Ok((kind, name, fields)) => documents.push(Document { kind, pointer, name, fields }),
@@ -45,7 +45,7 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
         && !fields.contains_key("workflow")
         && let Some(key) = ["name", "id", "dag_id", "schedule"].into_iter().find(|key| fields.contains_key(*key))
     {
-        let advice = "a document with steps begins with `workflow: NAME`, and has its times in `on: {schedule: …}`";
+        let advice = "a document with steps must start with `workflow: NAME`, and its schedule goes in `on: {schedule: …}`";
         return Err(Problem::invalid_field(format!("/{key}"), advice));
     }
 
@@ -58,13 +58,13 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
             }
             None => Problem::invalid_field(
                 "",
-                format!("must begin with one of the keys {}, and its name", kinds.join(", ")),
+                format!("must start with one of the keys {}, followed by the object's name", kinds.join(", ")),
             ),
         });
     };
     let name = fields.remove(kind.as_str()).and_then(|name| serde_json::from_str(name).ok());
     let name =
-        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be the name, as a string"))?;
+        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be a string containing the name"))?;
     Ok((kind, name, fields))
 }
 
@@ -72,7 +72,7 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
 pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<String, Problem> {
     if fields.contains_key("paused") {
         let detail =
-            "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
+            "is runtime state and can't be set in a file; use `relais schedules pause`, `workflows pause` or `queues pause`";
         return Err(Problem::invalid_field("/paused", detail));
     }
 

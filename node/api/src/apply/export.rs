@@ -19,12 +19,12 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The objects of the cluster. Secrets appear only by name, and the hidden values of schedules as `(left out)`.
+/// The cluster's objects. Secrets appear by name only, and hidden values in schedules appear as `(left out)`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Export {
     #[schema(value_type = Vec<schema::Anything>)]
     documents: Vec<Box<RawValue>>,
-    /// With `contents=true`: the files that the documents name, in base64, by their hashes.
+    /// With `contents=true`: the files that the documents refer to, base64-encoded and keyed by hash.
     files: BTreeMap<String, String>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
         for schedule in schedules {
             // The ledger is not locked any more, so a new version may have replaced the files of this one.
             let unreadable = || {
-                let detail = format!("`{}` can't be read, or has just changed; export again", schedule.name.as_str());
+                let detail = format!("`{}` can't be read, or changed during the export; run the export again", schedule.name.as_str());
                 Problem::new(ProblemKind::NotReady, detail)
             };
             let exported = match schedule.definition() {

@@ -141,7 +141,7 @@ impl<'a> Planner<'a> {
         match (before.and_then(Fields::project), &self.project) {
             (Some(owner), Some(own)) if owner != own => {
                 let detail =
-                    format!("belongs to the project `{owner}`; remove it from there first, or choose another name");
+                    format!("belongs to the project `{owner}`; remove it from that project first, or choose another name");
                 Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", kind.as_str()), detail))
             }
             (owner, own) => Ok(own.as_ref().or(owner).cloned().map(field::Project)),
@@ -420,7 +420,7 @@ impl<'a> Planner<'a> {
             {
                 return Err(Problem::new(
                     ProblemKind::Conflict,
-                    format!("a cluster can have {most} {}s; delete some first", kind.as_str()),
+                    format!("a cluster can have at most {most} {}s; delete some first", kind.as_str()),
                 ));
             }
         }

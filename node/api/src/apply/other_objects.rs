@@ -14,7 +14,8 @@ use utoipa::ToSchema;
 pub(super) struct OtherObject {
     kind: &'static str,
     name: String,
-    /// Whether it can still start work automatically: a service, or a schedule or a workflow with triggers that isn't paused.
+    /// Whether the object can still start work automatically. True for services, and for schedules and workflows with triggers unless
+    /// they are paused.
     is_active: bool,
 }
 

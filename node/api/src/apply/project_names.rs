@@ -53,7 +53,7 @@ impl<'a> StoredProject<'a> {
 
     pub(super) fn check_name(&self) -> Result<(), Problem> {
         if (self.has_foreign_owner || self.has_foreign_objects()) && self.own == 0 {
-            let detail = format!("`{}` is a project in queues that the token lacks; choose another name", self.name);
+            let detail = format!("`{}` is an existing project in queues that the token can't access; choose another name", self.name);
             return Err(Problem::of_field(ProblemKind::Conflict, "/project", detail));
         }
         Ok(())
@@ -78,8 +78,8 @@ pub(super) fn check_replacement(
     }
 
     let detail = format!(
-        "would delete the whole project `{project}`, whose work is in other queues: {}. If it is another team's, rename yours; \
-         else apply once without --prune",
+        "would delete the entire project `{project}`, which runs in other queues: {}. If that project belongs to another team, \
+         rename yours; otherwise apply once without --prune",
         Vec::from_iter(old_queues).join(", ")
     );
     Err(Problem::of_field(ProblemKind::Conflict, "/prune", detail))

@@ -37,10 +37,11 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
         left.retain(|user| visible.contains(user));
         let left = uses::in_words(&left);
         if id.kind == DocumentKind::Channel {
-            let detail = format!("the {id} can't be pruned: it gets the alerts of {left}; change that first");
+            let detail = format!("the {id} can't be pruned because it receives alerts for {left}; send those alerts \
+                elsewhere first");
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
-        let detail = format!("pruning the {id} breaks {left}; put its document back, or change what uses it");
+        let detail = format!("pruning the {id} breaks {left}; restore its document, or remove the references to it");
         warnings.push(Warning::new("/prune", detail));
     }
     Ok(warnings)

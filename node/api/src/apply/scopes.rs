@@ -25,8 +25,8 @@ pub(super) fn implied(
         (Owner::None, None) => Ok(queues_if_left_out(caller, None)),
         (Owner::Ambiguous, None) => {
             let detail = format!(
-                "which queues may use the {id}? The files don't show which team owns them. Add `queues: [NAME]` to this document \
-                 or to relais.yaml, or `queues: []` to open it to all"
+                "which queues can use the {id}? The files don't say which team owns them. Add `queues: [NAME]` to this document \
+                 or to relais.yaml, or `queues: []` to allow all queues"
             );
             Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", id.kind.as_str()), detail))
         }
@@ -38,7 +38,8 @@ pub(super) fn implied(
 pub(super) fn note_if_open(owner: &Owner, id: &DocumentId, definition: &Document) -> Option<Warning> {
     let team = owner.team().filter(|_| definition.queues.is_empty())?;
     let detail = format!(
-        "every queue can use the {id}, although its project only uses {}; add `queues` to limit it, or `queues: []` to keep it open",
+        "every queue can use the {id}, although its project only uses {}; add `queues` to restrict it, or `queues: []` to \
+         allow all queues",
         in_words(team)
     );
     Some(Warning::new(&format!("/{}", id.kind.as_str()), detail))

@@ -28,24 +28,24 @@ pub(crate) struct AuditPage {
     next_cursor: Option<String>,
 }
 
-/// A request that changed something or was refused.
+/// A request that changed something or was rejected.
 #[derive(Serialize, ToSchema)]
 #[schema(as = AuditEntry)]
 struct AuditView {
     id: String,
     time: Time,
-    /// The name of the token; null if the request had none.
+    /// The token's name, or null if the request had no token.
     token: Option<String>,
     token_id: Option<String>,
     /// The IP address of the client, or of the proxy in front of the node.
     address: Option<String>,
-    /// The `operationId` of the request in this description.
+    /// The request's `operationId`, as listed in this API reference.
     action: String,
-    /// The name or id of the object, a filter, or settings with their new values.
+    /// The object's name or id, a filter, or the changed settings and their new values.
     target: Option<String>,
     #[schema(value_type = schema::AuditResult)]
     result: &'static str,
-    /// The number of changes, such as cancelled jobs, or of refused requests within a minute.
+    /// The number of changes, such as cancelled jobs, or the number of requests rejected within one minute.
     count: u64,
 }
 

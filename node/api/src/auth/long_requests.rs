@@ -30,11 +30,11 @@ pub(crate) fn check(api: &Api, caller: &Caller) -> Result<(), Problem> {
         return Err(Problem::new(ProblemKind::NotReady, "this node no longer has a journal; send the request again"));
     }
     let why = match caller.name.as_str() {
-        "" => "the cluster has got its first API token",
-        _ if caller.details.person.is_some() => "the login has ended or has lost a grant",
-        _ => "the token was revoked or has expired",
+        "" => "the cluster's first API token was created",
+        _ if caller.details.person.is_some() => "the login ended or lost a grant",
+        _ => "the token was revoked or expired",
     };
-    let detail = format!("{why} while this request was open. A job that it has submitted stays; use a valid token");
+    let detail = format!("{why} while this request was in progress. Any job that it already submitted is kept; use a valid token");
     Err(Problem::new(ProblemKind::Unauthorized, detail))
 }
 
@@ -130,7 +130,7 @@ fn watched(
         let next = unless_ended(&api, &caller, body.next()).await;
         match next.and_then(|piece| check(&api, &caller).map(|()| piece)) {
             Ok(piece) => piece.map(|piece| (piece, Some((api, caller, body)))),
-            Err(_) => Some((Err(io::Error::other("the token of the request has ended")), None)),
+            Err(_) => Some((Err(io::Error::other("the request's token is no longer valid")), None)),
         }
     })
     .boxed()

@@ -47,8 +47,8 @@ impl PlainClients {
         }
         (!names.is_empty()).then(|| {
             format!(
-                "node `{node}` gets unencrypted requests from {}; use https:// there (`relais login` stores address and \
-                 certificate authority), then refuse the others with `relais cluster set plain_http=refuse`",
+                "node `{node}` is receiving unencrypted requests from {}; switch those clients to https:// (`relais login` \
+                 saves the address and CA), then block plain HTTP with `relais cluster set plain_http=refuse`",
                 names.join(", ")
             )
         })
@@ -64,14 +64,14 @@ pub(crate) fn check_plain_http(api: &Api, peer: IpAddr, host: &str) -> Result<()
     }
     if api.backend.ledger().settings().refuse_plain_http {
         let detail = format!(
-            "this cluster serves other machines only over HTTPS (its setting `plain_http` is `refuse`). Use https://{host}; \
-             `relais login {host}` stores this address and the cluster's certificate authority"
+            "this cluster requires HTTPS for requests from other machines (`plain_http` is set to `refuse`). Use \
+             https://{host}; `relais login {host}` saves this address and the cluster's CA certificate"
         );
         return Err(Problem::new(ProblemKind::HttpsRequired, detail));
     }
     if api.plain_clients.lock().record(peer, Instant::now()) {
-        tracing::warn!(%peer, "another machine sends unencrypted requests: everyone on the way can read its API token; \
-                               it should use https://");
+        tracing::warn!(%peer, "another machine is sending unencrypted requests, which exposes its API token on the network; it \
+            should use https://");
     }
     Ok(())
 }

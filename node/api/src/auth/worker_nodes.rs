@@ -50,7 +50,7 @@ async fn identify(api: &Api, worker: NodeId, request: &Request, token: Option<&s
         Some((name, role)) => Ok(Caller { name, role, details: status.details.unwrap_or_default() }),
         None if status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
-            "a request through a worker-only node needs a valid API token; send `Authorization: Bearer TOKEN`",
+            "requests through a worker-only node require a valid API token; send `Authorization: Bearer TOKEN`",
         )),
         None => role_without_tokens(api, worker, request).map(unnamed),
     }
@@ -67,9 +67,9 @@ fn role_without_tokens(api: &Api, worker: NodeId, request: &Request) -> Result<T
     match request.route.id {
         // `relais leave` needs these two.
         "showNode" | "drainNode" if is_about_itself => Ok(TokenRole::Admin),
-        _ if has_limits => rejected("this worker-only node is limited to certain work, so its API needs a token"),
+        _ if has_limits => rejected("this worker-only node is restricted to certain jobs, so its API requires a token"),
         _ if request.route.permission == Permission::Admin => {
-            rejected("managing the cluster through a worker-only node needs an API token")
+            rejected("managing the cluster through a worker-only node requires an API token")
         }
         _ => Ok(TokenRole::Submit),
     }

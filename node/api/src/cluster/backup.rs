@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = BackupSpec)]
 pub(crate) struct BackupBody {
-    /// The public key (X25519) for which the response is encrypted.
+    /// The X25519 public key to encrypt the response with.
     #[schema(value_type = schema::PublicKey)]
     public_key: String,
 }
@@ -27,10 +27,10 @@ impl From<BackupFailed> for Problem {
             BackupFailed::Propose(failed) => failed.into(),
             BackupFailed::Busy => Self::new(
                 ProblemKind::Conflict,
-                "this node is writing another backup; try again when it is done, or send the request to another voter",
+                "this node is already writing a backup; try again when it has finished, or send the request to another voter",
             ),
             BackupFailed::NoAuthority | BackupFailed::Local(_) => {
-                Self::new(ProblemKind::Internal, format!("the backup can't be written: {failed}"))
+                Self::new(ProblemKind::Internal, format!("can't write the backup: {failed}"))
             }
         }
     }
@@ -42,7 +42,7 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
     // Some values, such as zero, are no keys: only a key agreement tells.
     let public_key = parse_hash(body.public_key.as_bytes())
         .filter(|key| encrypt_transfer(std::io::sink(), *key).is_ok())
-        .ok_or_else(|| Problem::invalid_field("/public_key", "is not a public key; send 32 bytes in hex"))?;
+        .ok_or_else(|| Problem::invalid_field("/public_key", "is not a valid public key; send 32 hex-encoded bytes"))?;
     let metadata = api.backend.response_metadata();
     let has_dispatcher = metadata.dispatcher.is_some_and(|dispatcher| dispatcher != metadata.node);
     match api.backend.backup(public_key).await {

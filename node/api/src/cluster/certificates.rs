@@ -13,37 +13,37 @@ use utoipa::ToSchema;
 #[schema(as = Certificates)]
 pub(crate) struct CertificatesView {
     authority: AuthorityView,
-    /// The replacement of the authority; null if none is under way.
+    /// The CA rotation in progress, or null if there is none.
     rotation: Option<RotationView>,
     nodes: Vec<NodeView>,
 }
 
-/// The certificate authority of the cluster.
+/// The cluster's certificate authority (CA).
 #[derive(Serialize, ToSchema)]
 #[schema(as = CertificateAuthority)]
 struct AuthorityView {
-    /// Its certificate in PEM.
+    /// The CA certificate, in PEM format.
     certificate: String,
     expires_at: Time,
 }
 
-/// The replacement of the certificate authority by a new one.
+/// The progress of a CA rotation.
 #[derive(Serialize, ToSchema)]
 #[schema(as = AuthorityRotation)]
 struct RotationView {
     #[schema(value_type = schema::RotationStep)]
     step: &'static str,
-    /// The nodes that have not done their part of the step, for example because they are off.
+    /// The nodes that haven't completed this step yet, for example because they are offline.
     waiting_for: Vec<String>,
 }
 
-/// When the certificates of a node expire; null if the node does not answer.
+/// When a node's certificates expire. The times are null if the node isn't responding.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeCertificates)]
 struct NodeView {
     name: String,
     expires_at: Option<Time>,
-    /// The same for the certificate of its HTTP API.
+    /// When the certificate for the node's HTTP API expires.
     http_expires_at: Option<Time>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn show(api: &Api) -> HandlerResult {
 
 /// `POST /v1/cluster:rotate-ca`. If the authority is being replaced already, nothing changes.
 pub(crate) async fn rotate(api: &Api) -> HandlerResult {
-    let refused = |why| Problem::of_operation(&why, format!("the authority was not replaced: {why}"));
+    let refused = |why| Problem::of_operation(&why, format!("the CA was not rotated: {why}"));
     premises::confirm(api, refused).await?;
     api.backend.rotate_ca().await.map_err(refused)?;
     show(api).await

@@ -32,7 +32,7 @@ struct FailoverView {
     fates_left_out: u64,
 }
 
-/// When each phase ended, in ms since the failure was suspected.
+/// When each phase ended, in ms after the failure was first suspected.
 #[derive(Serialize, ToSchema)]
 #[schema(as = FailoverPhases)]
 struct Phases {

@@ -45,15 +45,15 @@ pub(crate) struct PlanView {
     journals: Vec<JournalView>,
     /// The node whose journal would be used.
     most_complete: Option<String>,
-    /// Why the recovery is refused, if it is.
+    /// Why the recovery is rejected, if it is.
     refused: Option<String>,
-    /// Entries at the end of that journal that may not have been committed. All of them are kept.
+    /// The number of entries at the end of the chosen journal that may not have been committed. All of them are kept.
     uncommitted_entries: u64,
     jobs_in_doubt: Vec<JobInDoubt>,
     jobs_in_doubt_total: usize,
 }
 
-/// A job that was running on a lost node. It is unknown whether it has ended.
+/// A job that was running on a lost node, and may or may not have finished.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobInDoubt)]
 struct JobInDoubt {
@@ -103,7 +103,7 @@ pub(crate) struct RecoverBody {
 pub(crate) async fn recover(api: &Api, request: &Request) -> HandlerResult {
     let body: RecoverBody = json::read(&request.body)?;
     if body.lost.is_empty() {
-        return Err(Problem::invalid_field("/lost", "is empty; name each voter that is permanently lost"));
+        return Err(Problem::invalid_field("/lost", "is empty; list every voter that is permanently lost"));
     }
     let lost = lost(&body.lost, &NodeNames::of(&api.backend.ledger()))?;
     if body.dry_run {

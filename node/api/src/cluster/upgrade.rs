@@ -15,9 +15,10 @@ use utoipa::ToSchema;
 pub(crate) struct UpgradeView {
     /// Whether the cluster uses all features of this node's version.
     finished: bool,
-    /// The oldest version that nodes can run.
+    /// The oldest version that the cluster's nodes can run.
     oldest_version: String,
-    /// When the upgrade finishes by itself; null if it is finished, or nodes of an earlier version run.
+    /// When the upgrade will finish automatically. Null if it has already finished, or if some nodes are still running an earlier
+    /// version.
     finishes_at: Option<schema::Time>,
 }
 
@@ -36,7 +37,7 @@ pub(crate) async fn finish(api: &Api) -> HandlerResult {
     if let Some(record) = record {
         commit_and_wait(api, record).await?;
     } else {
-        let refused = |why| Problem::new(ProblemKind::Conflict, format!("the upgrade can't be finished: {why}"));
+        let refused = |why| Problem::new(ProblemKind::Conflict, format!("can't finish the upgrade: {why}"));
         api.backend.ledger().check_rules(RULES, api.backend.now()).map_err(refused)?;
         audit::nothing_changed();
     }

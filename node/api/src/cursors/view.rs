@@ -11,13 +11,13 @@ pub(crate) struct CursorPage {
     pub(super) cursors: Vec<CursorView>,
 }
 
-/// How far an incremental copy has come. It describes the copy that has used the cursor last.
+/// The position that an incremental copy has reached. The details describe the last copy that used the cursor.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Cursor)]
 pub(crate) struct CursorView {
-    /// Its name, or a label that begins with `unnamed-`.
+    /// The cursor's name, or a generated label that starts with `unnamed-`.
     pub(super) name: String,
-    /// Whether its copy gives it a name. Only then does it survive edits of the source and the target.
+    /// Whether the cursor has an explicit name. Only named cursors survive changes to the copy's source or destination.
     named: bool,
     workflow: Option<String>,
     schedule: Option<String>,
@@ -26,30 +26,30 @@ pub(crate) struct CursorView {
     pub(super) queue: String,
     source: String,
     target: String,
-    /// The column of `since`; null for files.
+    /// The column specified in `since`, or null for file copies.
     column: Option<String>,
     #[schema(value_type = schema::CursorCommit)]
     commit: &'static str,
-    /// The step after which it moves, if the workflow names one. `commit` is then `run`.
+    /// The step that must succeed before the cursor moves, if the workflow specifies one. In that case, `commit` is `run`.
     commit_after: Option<String>,
-    /// The highest value of the column, or the time of the newest file; null if it has none yet.
+    /// The column's highest value, or the timestamp of the newest file. Null if the cursor has no value yet.
     value: Option<String>,
-    /// When it was last moved or set.
+    /// When the cursor was last moved or set.
     moved_at: Option<Time>,
-    /// The copy that has moved it.
+    /// The copy job that last moved the cursor.
     job: Option<Id>,
-    /// The token or person that has set it, if no copy has moved it since; empty for a request without a token.
+    /// The token or person that set the cursor, unless a copy has moved it since. Empty if no token was used.
     set_by: Option<String>,
     pending: Option<PendingCursor>,
-    /// Why no copy can use it.
+    /// Why the cursor can't be used.
     problem: Option<String>,
 }
 
-/// A run that has read further, but has not moved the cursor.
+/// A run that has read past the cursor, but hasn't moved it yet.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PendingCursor {
     run: Id,
-    /// The value up to which it has read.
+    /// The value that the run has read up to.
     value: Option<String>,
 }
 

@@ -26,11 +26,11 @@ pub(crate) struct ChannelPage {
     channels: Vec<SettingsView>,
 }
 
-/// Whether a channel has taken a message.
+/// The result of sending a test message to a channel.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ChannelTest {
     delivered: bool,
-    /// Why it has not.
+    /// Why the message wasn't delivered.
     error: Option<String>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
     Channel::parse(&raw.settings)?;
     if name == "none" {
-        return Err(Problem::new(ProblemKind::InvalidRequest, "`none` stands for no channel; choose another name"));
+        return Err(Problem::new(ProblemKind::InvalidRequest, "`none` is reserved to mean no channel; choose another name"));
     }
     Ok(raw)
 }
@@ -66,7 +66,7 @@ pub(super) async fn check_unused(api: &Api, caller: &Caller, id: &DocumentId) ->
         return Ok(());
     }
     let named = uses::in_words(&users.visible_to(&api.backend.ledger(), caller, id));
-    Err(Problem::new(ProblemKind::Conflict, format!("the {id} gets the alerts of {named}; change that first")))
+    Err(Problem::new(ProblemKind::Conflict, format!("the {id} receives alerts for {named}; send those alerts elsewhere first")))
 }
 
 /// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't
@@ -76,7 +76,7 @@ pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> Handler
     let Change { id, .. } = Change::begin(api, &request.caller, DocumentKind::Channel.named(channel)).await?;
     super::find(&api.backend.ledger(), &request.caller, &id)?;
 
-    let (at, text) = (api.backend.now(), "Alerts for this channel arrive here.".to_owned());
+    let (at, text) = (api.backend.now(), "Alerts sent to this channel will appear here.".to_owned());
     let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text, ..Cause::default() });
     let alert = Alert { subject, event: AlertEvent::Test, since: at, count: 1, cause };
     let name = format!("{:013}-test-{:016x}", at.0, api.backend.random() as u64);
@@ -99,7 +99,7 @@ pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> Handler
             }
         }
     };
-    let no_answer = |_| Some("the dispatcher has not sent the message in time; see `relais cluster status`".to_owned());
+    let no_answer = |_| Some("the dispatcher didn't send the message in time; see `relais cluster status`".to_owned());
     let error = tokio::time::timeout(TEST_LIMIT, result).await.unwrap_or_else(no_answer);
     Response::json(&ChannelTest { delivered: error.is_none(), error })
 }

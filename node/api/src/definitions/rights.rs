@@ -36,7 +36,7 @@ impl Rights<'_> {
             None => self.check_new_name(ledger, &queues, id)?,
         }
         if let Some(why) = after.and_then(|after| why_not_managed(ledger, &queues, id.kind, after)) {
-            return Err(forbidden(format!("only the cluster's admin may set a {} that {why}", id.kind.as_str())));
+            return Err(forbidden(format!("only a cluster admin can set a {} that {why}", id.kind.as_str())));
         }
         Ok(vec![Premise::DocumentWithin(id.clone(), queues)])
     }
@@ -52,14 +52,14 @@ impl Rights<'_> {
             return Err(name_is_taken(&id.name));
         }
         if let Some(why) = why_not_managed(ledger, queues, id.kind, before) {
-            return Err(forbidden(format!("the {id} {why}, so only the cluster's admin may change it")));
+            return Err(forbidden(format!("the {id} {why}, so only a cluster admin can change it")));
         }
 
         // Jobs are checked against its queues whenever they start. Alerts and the cluster's own settings are not.
         let is_checked_on_use = |user: &User| id.kind != DocumentKind::Channel && !user.ignores_queues();
         if self.users.of(id).iter().any(|user| !is_checked_on_use(user) && is_foreign(ledger, queues, user)) {
             return Err(forbidden(format!(
-                "the cluster or another team also uses the {id}, so only the cluster's admin may change it"
+                "the cluster or another team also uses the {id}, so only a cluster admin can change it"
             )));
         }
         Ok(())

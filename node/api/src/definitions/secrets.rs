@@ -24,10 +24,10 @@ pub(crate) struct RawSecret {
     // Any JSON is read, because the error for a wrong type would quote the value.
     #[schema(value_type = String, min_length = 1)]
     value: Json,
-    /// The queues whose jobs may use it; empty for all. If it is omitted, a secret keeps its queues.
+    /// The queues whose jobs can use the secret. Empty means all queues. If omitted, an existing secret keeps its queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, max_items = 64)]
     queues: Option<Vec<String>>,
-    /// The labels that a node needs to get it. If it is omitted, a secret keeps its labels.
+    /// The labels that a node must have to receive the secret. If omitted, an existing secret keeps its labels.
     #[schema(value_type = Option<schema::Labels>)]
     nodes: Option<Labels>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct RawSecret {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct SecretScope {
-    /// The queues whose jobs may use it; empty for all.
+    /// The queues whose jobs can use the secret. Empty means all queues.
     #[schema(value_type = Vec<schema::QueuePattern>, max_items = 64)]
     queues: Vec<String>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct SecretPage {
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct KeyRotation {
-    /// The number of secrets that the new key seals.
+    /// The number of secrets encrypted with the new key.
     secrets: u32,
 }
 
@@ -67,11 +67,12 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 fn check_value(value: Json) -> Result<Plaintext, &'static str> {
     match value.as_str() {
-        Some(text) if text.is_empty() => Err("is empty; is the variable or file from which it comes set?"),
-        Some(text) if text.len() > VALUE_BYTES_MAX => Err("is longer than 64 KiB; store only the key to the data"),
-        Some(text) if text.contains('\0') => Err("contains a NUL character; write binary data in base64"),
+        Some(text) if text.is_empty() => Err("is empty; check the variable or file that it comes from"),
+        Some(text) if text.len() > VALUE_BYTES_MAX => Err("is larger than 64 KiB; keep the data elsewhere and store only the \
+            key needed to access it"),
+        Some(text) if text.contains('\0') => Err("contains a NUL character; encode binary data as base64"),
         Some(text) => Ok(Plaintext(text.into_owned())),
-        _ => Err("must be a string; write it in quotes"),
+        _ => Err("must be a string; put it in quotes"),
     }
 }
 
@@ -117,7 +118,8 @@ async fn shut_out(api: &Api, caller: &Caller, id: &DocumentId) -> Result<Vec<War
         return Ok(Vec::new());
     }
 
-    let detail = format!("this shuts out {}; add their queues, or give them another secret", uses::in_words(&users));
+    let detail = format!("this revokes access for {}; add the queues that need this secret, or use a different \
+        secret there", uses::in_words(&users));
     Ok(vec![Warning::new("/queues", detail)])
 }
 

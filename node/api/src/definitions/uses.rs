@@ -22,7 +22,7 @@ use utoipa::ToSchema;
 /// A message names so many users.
 const NAMED_MAX: usize = 20;
 
-/// Something that names a secret, a connection or a channel.
+/// An object that refers to a secret, connection or channel.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[schema(as = DefinitionUser)]
 pub(crate) struct User {
@@ -85,7 +85,7 @@ impl Users {
 pub(crate) fn in_words(users: &[User]) -> String {
     let named: Vec<_> = users.iter().take(NAMED_MAX).map(|user| format!("the {} `{}`", user.kind, user.name)).collect();
     match users.len() - named.len() {
-        _ if users.is_empty() => "work that the token may not see".to_owned(),
+        _ if users.is_empty() => "objects that the token can't see".to_owned(),
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     }

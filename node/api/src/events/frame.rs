@@ -51,7 +51,7 @@ pub(crate) struct EventData<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<&'a str>,
-    /// Where clients reach the instance of that service, if it has a port.
+    /// The address of the service instance, if the service has a port.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     address: Option<String>,

@@ -59,7 +59,7 @@ impl BodyMemory {
             return Ok(memory);
         }
         let full = || {
-            let detail = "this node is receiving too many large requests at once; send the request again in a moment";
+            let detail = "this node is receiving too many large requests; try again in a moment";
             Problem::new(ProblemKind::NotReady, detail).retry_after(1)
         };
         let _waiting = self.waiting.try_acquire().map_err(|_| full())?;
@@ -78,7 +78,7 @@ pub(crate) fn is_ndjson(headers: &HeaderMap, route: &Route) -> Result<bool, Prob
     }
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         if headers.contains_key(header::ORIGIN) {
-            return Err(unsupported("requests with an Origin header need a Content-Type"));
+            return Err(unsupported("requests with an Origin header must have a Content-Type"));
         }
         return Ok(false);
     };
@@ -93,7 +93,7 @@ pub(crate) fn is_ndjson(headers: &HeaderMap, route: &Route) -> Result<bool, Prob
 }
 
 fn unsupported(what: &str) -> Problem {
-    let next = "send JSON with `Content-Type: application/json` (`curl --json` does), or NDJSON to /v1/jobs:batch";
+    let next = "send JSON with `Content-Type: application/json` (as `curl --json` does), or send NDJSON to /v1/jobs:batch";
     Problem::new(ProblemKind::UnsupportedMediaType, format!("{what}; {next}"))
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn decoded(body: Bytes) -> Result<Bytes, Problem> {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into()),
         Err(InvalidText::NotUtf8 { .. }) => Ok(body),
-        Err(broken) => Err(Problem::new(ProblemKind::Malformed, format!("the request body can't be read: {broken}"))),
+        Err(broken) => Err(Problem::new(ProblemKind::Malformed, format!("can't read the request body: {broken}"))),
     }
 }
 
@@ -206,7 +206,7 @@ pub(crate) fn check_width(body: &[u8]) -> Result<(), Problem> {
     }
     if values > VALUES_MAX {
         let detail =
-            format!("the body has more than {VALUES_MAX} keys and values; send large data as a file of the job");
+            format!("the body contains more than {VALUES_MAX} keys and values; attach large data to the job as a file");
         return Err(Problem::new(ProblemKind::TooLarge, detail));
     }
     Ok(())
@@ -220,7 +220,7 @@ fn time_limit(bytes: usize) -> Duration {
 fn too_large(bytes_max: usize) -> Problem {
     Problem::new(
         ProblemKind::TooLarge,
-        format!("the request body is larger than {bytes_max} bytes, the limit of this route"),
+        format!("the request body exceeds this route's limit of {bytes_max} bytes"),
     )
 }
 

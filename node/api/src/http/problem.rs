@@ -53,15 +53,15 @@ pub(crate) struct ProblemDocument<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<&'a str>,
-    /// The node's data directory, whose owner may manage tokens. Only for such a request from the node's own machine,
-    /// while there is no valid admin token.
+    /// The node's data directory, whose owner can manage tokens. Only included for token management requests from the node's own
+    /// machine, and only while there is no valid admin token.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<&'a str>,
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     errors: &'a [FieldError],
-    /// The number of further errors that `errors` does not list, if there are any.
+    /// The number of additional errors that aren't listed in `errors`, if any.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     omitted_errors: Option<usize>,
@@ -224,7 +224,7 @@ impl Problem {
 
     /// Turns the problem of one item into the problem of a whole atomic batch.
     pub(crate) fn in_atomic_batch(mut self, index: usize) -> Self {
-        self.0.detail = format!("item {index}: {}; no job of this atomic batch was submitted", self.0.detail);
+        self.0.detail = format!("item {index}: {}; the batch is atomic, so no jobs were submitted", self.0.detail);
         self.with_pointer_prefix(&format!("/{index}"))
     }
 
@@ -309,22 +309,22 @@ impl From<ProposeFailed> for Problem {
             ProposeFailed::NoDispatcher(_) | ProposeFailed::TimedOut(_) => Self::new(
                 ProblemKind::NoDispatcher,
                 format!(
-                    "{failed}. The request may or may not have been carried out. Send it again; \
-                     with an Idempotency-Key, a submit never creates a second job"
+                    "{failed}. The request may or may not have taken effect. Send it again; with an Idempotency-Key, \
+                     resubmitting never creates a duplicate job"
                 ),
             ),
             ProposeFailed::DiskFull => Self::new(
                 ProblemKind::DiskFull,
-                "too many voters are low on disk space, so the cluster accepts no new work. Free disk space (GET \
-                 /v1/nodes shows the affected nodes) or delete ended jobs, then send the request again. The request \
-                 may have been carried out; with an Idempotency-Key, a submit never creates a second job",
+                "too many voters are low on disk space, so the cluster isn't accepting new work. Free up disk space (GET \
+                 /v1/nodes shows the affected nodes) or delete finished jobs, then send the request again. The request may have \
+                 taken effect; with an Idempotency-Key, resubmitting never creates a duplicate job",
             ),
             ProposeFailed::Refused(why) => Self::new(ProblemKind::Conflict, why),
             ProposeFailed::TooLong(bytes) => Self::new(
                 ProblemKind::TooLarge,
                 format!(
-                    "the request needs a journal record of {bytes} bytes; the limit is {RECORD_BYTES_MAX}. Nothing was \
-                     changed. Store the data elsewhere and put its location into the job"
+                    "the request needs a journal record of {bytes} bytes; the limit is {RECORD_BYTES_MAX}. Nothing was changed. \
+                     Store the data elsewhere and pass its location to the job"
                 ),
             ),
         }
@@ -344,7 +344,7 @@ impl Problem {
             OperationFailed::Refused(why) => Self::new(ProblemKind::Conflict, format!("{why}. Nothing was removed")),
             OperationFailed::Unavailable(why) => Self::new(
                 ProblemKind::NoDispatcher,
-                format!("the removal was not completed: {why}. Send the request again, which is always safe"),
+                format!("the removal was not completed: {why}. It is safe to send the request again"),
             ),
         }
     }
@@ -354,15 +354,15 @@ impl From<DispatcherUnavailable> for Problem {
     fn from(failed: DispatcherUnavailable) -> Self {
         Self::new(
             ProblemKind::NoDispatcher,
-            format!("{failed}. Try again in a moment, or add ?consistency=local to read this node's own data"),
+            format!("{failed}. Try again in a moment, or add ?consistency=local to read this node's local data"),
         )
     }
 }
 
 /// Stands in a refusal for a job that the caller may not see. No job has this id.
 pub(crate) const FOREIGN_JOB: JobId = JobId(0);
-const KEY_IS_FOREIGN: &str = "a job of another queue already has this key, \
-                              so no job was submitted; use another key, or give a unique key `scope: queue`";
+const KEY_IS_FOREIGN: &str = "a job in another queue already has this key, so no job was submitted; use another key, or add \
+    `scope: queue` if it is a unique key";
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
@@ -371,7 +371,7 @@ impl From<Refusal> for Problem {
             Refusal::UniqueHeld(FOREIGN_JOB) => conflict(KEY_IS_FOREIGN.to_owned()),
             Refusal::KeyReused(FOREIGN_JOB) => Self::new(ProblemKind::KeyReused, KEY_IS_FOREIGN),
             Refusal::JobNeeded(FOREIGN_JOB) => {
-                conflict("a job of another queue prevents this; use a token that is not limited to queues".to_owned())
+                conflict("a job in another queue prevents this; use a token that can access all queues".to_owned())
             }
             Refusal::NoSuchJob => Self::new(ProblemKind::NotFound, "there is no such job; GET /v1/jobs lists all jobs"),
             Refusal::NoSuchNode => {
@@ -381,11 +381,11 @@ impl From<Refusal> for Problem {
                 Self::new(ProblemKind::NotFound, "there is no such token; GET /v1/tokens lists all tokens")
             }
             Refusal::JobEnded(state) => {
-                conflict(format!("the job has already ended: it is {}. Nothing was changed", state.as_str()))
+                conflict(format!("the job has already finished (state: {}). Nothing was changed", state.as_str()))
             }
             Refusal::JobNotEnded(state) => conflict(format!(
-                "the job is {}. Only failed, cancelled and expired jobs can be retried, and only ended jobs can be \
-                 deleted",
+                "the job's state is {}. Only failed, cancelled and expired jobs can be retried, and only finished jobs \
+                 can be deleted",
                 state.as_str()
             )),
             Refusal::KeyReused(job) => Self::new(
@@ -398,28 +398,28 @@ impl From<Refusal> for Problem {
                 format!("there is no job {job}. Submit it first, or in the same batch with a `ref`"),
             ),
             Refusal::ParentEnded(job, state) => conflict(format!(
-                "this job depends on job {job}, which is {}, so it could never run. Retry job {job} first",
+                "this job could never run, because it depends on job {job} (state: {}). Retry job {job} first",
                 state.as_str()
             )),
             Refusal::JobNeeded(child) => {
-                conflict(format!("job {child} depends on this job and has not ended. Delete this job after that"))
+                conflict(format!("job {child} depends on this job and hasn't finished. Wait for it to finish before \
+                    deleting this job"))
             }
             Refusal::UniqueHeld(job) => Self::of_field(
                 ProblemKind::Conflict,
                 "/unique/key",
-                format!("job {job} already has this unique key. Wait until it ends, cancel it, or use another key"),
+                format!("job {job} already has this unique key. Wait for it to finish, cancel it, or use another key"),
             ),
             Refusal::Replaced(job) => conflict(format!(
-                "the newer job {job} has the same debounce key, and this job must not run after it. Retry the newest job \
-                 instead, or clone this one"
+                "this job was superseded by job {job}, which has the same debounce key. Retry the newest job instead, or \
+                 clone this one"
             )),
             Refusal::JobBlocked => conflict(
-                "the job waits for other jobs, or for an earlier run, and can't start before them. `relais explain` \
-                 names them"
+                "the job can't start yet, because it is waiting for other jobs or an earlier run. `relais explain` lists them"
                     .to_owned(),
             ),
             Refusal::JobStarted => conflict(
-                "the job is already running, so a priority would change nothing. Nothing was changed".to_owned(),
+                "the job is already running, so its priority no longer has any effect. Nothing was changed".to_owned(),
             ),
             Refusal::LeaseOver => {
                 conflict("the lease has ended. Stop working on the job and request another lease".to_owned())
@@ -427,11 +427,11 @@ impl From<Refusal> for Problem {
             Refusal::UnknownKind(kind) => Self::invalid_field(
                 "/kind",
                 format!(
-                    "no node has ever offered the kind `{kind}`. Use exec, http, noop or external (for workers that \
-                     request leases), or start a node that offers this kind"
+                    "no node has ever supported the kind `{kind}`. Use exec, http, noop or external (for workers that request \
+                     leases), or start a node that supports this kind"
                 ),
             ),
-            Refusal::NodeDispatches => conflict("the node is the dispatcher; move the role first".to_owned()),
+            Refusal::NodeDispatches => conflict("the node is the dispatcher; hand the role over to another node first".to_owned()),
             Refusal::KeyRemoved => conflict("the key belongs to a node that was removed".to_owned()),
             Refusal::NameTaken => conflict("another node already has this name; choose another name".to_owned()),
             Refusal::StaleTerm
@@ -445,36 +445,36 @@ impl From<Refusal> for Problem {
             Refusal::FileMissing => Self::of_field(
                 ProblemKind::Conflict,
                 "/files",
-                "the content of a file is not stored, or was deleted with its last job. Send the request \
-                             again, with `content` or `base64` for each file, or after POST /v1/files",
+                "a file's content was never uploaded, or was deleted along with the last job that used it. Include `content` or \
+                 `base64` for each file, or upload the files with POST /v1/files, then send the request again",
             ),
             Refusal::NoSuchSchedule => {
                 Self::new(ProblemKind::NotFound, "there is no such schedule; GET /v1/schedules lists all schedules")
             }
             Refusal::TooManySchedules => {
-                conflict("the cluster has the maximum number of schedules; remove some first".to_owned())
+                conflict("the cluster has reached the maximum number of schedules; delete some first".to_owned())
             }
             Refusal::Overlaps(job) => conflict(format!(
-                "job {job} of this schedule has not ended, and `overlap` is `forbid`. Wait until it ends, or cancel it"
+                "this schedule's job {job} hasn't finished, and `overlap` is `forbid`. Wait for it to finish, or cancel it"
             )),
             Refusal::PartOfRun(run) => conflict(format!(
-                "the job belongs to the run {run} of a workflow; continue or delete that run as a whole"
+                "the job is part of workflow run {run}; retry or delete the whole run instead"
             )),
-            Refusal::WorkerOnlyToken => conflict("this join token admits only worker-only nodes".to_owned()),
-            Refusal::EphemeralToken => conflict("this join token admits only ephemeral nodes".to_owned()),
+            Refusal::WorkerOnlyToken => conflict("this join token is only valid for worker-only nodes".to_owned()),
+            Refusal::EphemeralToken => conflict("this join token is only valid for ephemeral nodes".to_owned()),
             Refusal::PartOfService(name) => conflict(format!(
-                "the job is an instance of the service `{name}`, which starts its jobs itself; see `relais services restart`"
+                "the job is an instance of the service `{name}`, which manages its own jobs; see `relais services restart`"
             )),
             Refusal::RunChanged => {
-                conflict("the run has just changed; look at it, and send the request again".to_owned())
+                conflict("the run has just changed; check its state, then send the request again".to_owned())
             }
             Refusal::AccessEnded => Self::new(
                 ProblemKind::Unauthorized,
-                "the token was revoked or has expired, or the cluster has got its first token. What the request had \
-                 stored before that stays; use a valid token",
+                "the token was revoked or expired, or the cluster's first token was just created. Anything that the request had \
+                 already stored is kept; use a valid token",
             ),
             Refusal::PremiseChanged => {
-                conflict("the runs or rights that this request depends on have just changed; send it again".to_owned())
+                conflict("the runs or permissions that this request depends on have just changed; send it again".to_owned())
             }
             of_group => Self::of_group(of_group),
         }
@@ -488,28 +488,27 @@ impl Problem {
         match refusal {
             Refusal::NoSuchGroup => Self::new(
                 ProblemKind::NotFound,
-                "there is no such group; the field `group` of a job has the id of its group",
+                "there is no such group; a job's `group` field contains the id of its group",
             ),
             Refusal::GroupEnded(state) => {
-                conflict(format!("the group has already ended: it is {}. Nothing was changed", state.as_str()))
+                conflict(format!("the group has already finished (state: {}). Nothing was changed", state.as_str()))
             }
             Refusal::GroupNotEnded(group) => conflict(format!(
-                "group {group} of this job has not ended, or its idempotency key is still valid; its members can't be \
-                 deleted until then"
+                "this job belongs to group {group}; it can't be deleted until the group has finished and the group's \
+                 idempotency key has expired"
             )),
             Refusal::MemberNotCreated(group) => conflict(format!(
-                "this job of group {group} is not queued yet, because earlier members are still being created. Try \
-                 again later, or cancel the group"
+                "this job isn't queued yet, because earlier jobs in group {group} are still being created. Try again later, or \
+                 cancel the group"
             )),
             Refusal::NoNodeMatches => conflict(
-                "no available node meets the requirements of the job; GET /v1/nodes shows the slots, labels and queues of all \
-                 nodes"
+                "no available node meets the job's requirements; GET /v1/nodes shows each node's slots, labels and queues"
                     .to_owned(),
             ),
             Refusal::GroupIdTaken => {
                 conflict("the generated group id is already in use; send the request again".to_owned())
             }
-            other => Self::new(ProblemKind::Internal, format!("unexpected refusal of a group: {other:?}")),
+            other => Self::new(ProblemKind::Internal, format!("unexpected rejection of a group: {other:?}")),
         }
     }
 }

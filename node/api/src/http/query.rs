@@ -101,7 +101,7 @@ impl Query {
         let wait = Duration::from_millis(ms);
         if wait > WAIT_MAX {
             return Err(wrong(format!(
-                "`wait` is `{text}`, but may be at most 10m; send the request again to wait longer"
+                "`wait` is `{text}`, but must be at most 10m; send the request again to wait longer"
             )));
         }
         Ok(Some(wait))

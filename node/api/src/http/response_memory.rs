@@ -48,7 +48,7 @@ impl ResponseMemory {
                 Err(_) if self.granted.load(Ordering::Relaxed) != granted => {}
                 _ => {
                     let detail =
-                        "this node is sending too many large responses at once; send the request again in a moment";
+                        "this node is sending too many large responses; try again in a moment";
                     return Err(Problem::new(ProblemKind::NotReady, detail).retry_after(1));
                 }
             }

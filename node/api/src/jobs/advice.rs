@@ -63,7 +63,7 @@ impl<'a> Reviewer<'a> {
             warnings.extend(unusual_times(options, self.now));
         }
         if let Some(ms) = options.timeout_ms.filter(|ms| *ms < 1_000) {
-            let detail = format!("is under a second: each attempt ends after {}", duration_text(ms));
+            let detail = format!("is less than a second, so each attempt times out after {}", duration_text(ms));
             warnings.push(Warning::new("/timeout", detail));
         }
         if options.requires != Requires::default() && !options.requires.is_external() {
@@ -74,7 +74,7 @@ impl<'a> Reviewer<'a> {
 
     /// Warns of a rule that says when work is late, if no channel would hear of that. `own` is the rule of a schedule.
     pub(crate) fn unheard_alert(&mut self, own: Option<&AlertRule>, spec: &JobSpec) -> Option<Warning> {
-        let detail = "names no channel, and neither the queue nor the cluster has one, so nobody hears of trouble";
+        let detail = "specifies no channel, and neither the queue nor the cluster has a default, so nobody will be notified";
         self.ledger()?.channels_for(own, spec).is_empty().then(|| Warning::new("/alert", detail))
     }
 
@@ -89,8 +89,8 @@ impl<'a> Reviewer<'a> {
         };
         let enforces =
             |row: &NodeRow| row.label(limits::LABEL).is_some_and(|limited| limited.split(',').any(|r| r == "memory"));
-        let detail = "is reserved, but no node that can run this job enforces it, so the job can use more; see `relais \
-                      doctor`";
+        let detail = "is reserved, but none of the nodes that can run this job enforces the limit, so the job can use more; see \
+            `relais doctor`";
         (!self.ledger()?.nodes().filter(could_run).any(enforces)).then(|| Warning::new("/requires/memory", detail))
     }
 
@@ -112,7 +112,7 @@ impl<'a> Reviewer<'a> {
             let caller = self.caller;
             let mut names = self.ledger()?.queue_names().map(QueueName::as_str).filter(|name| caller.may_use(name));
             names.find(|known| is_misspelt(name.as_str(), known)).map(|known| {
-                Warning::new("/queue", format!("there was no queue `{name}` before; did you mean `{known}`?"))
+                Warning::new("/queue", format!("the queue `{name}` didn't exist before; did you mean `{known}`?"))
             })
         } else {
             None
@@ -127,7 +127,7 @@ impl<'a> Reviewer<'a> {
             return warning.clone();
         }
         let why = self.ledger()?.why_no_node_fits(requires);
-        let warning = why.map(|why| Warning::new("/requires", format!("{why}; the job waits until a node can run it")));
+        let warning = why.map(|why| Warning::new("/requires", format!("{why}; the job will wait until a node can run it")));
         self.requires = Some((requires.clone(), warning.clone()));
         warning
     }
@@ -137,7 +137,7 @@ fn unusual_times(options: &JobOptions, now: UnixMs) -> Option<Warning> {
     let is_past = |at: UnixMs| at.plus(DELAY_MS_MAX) < now;
     match options.start {
         StartTime::At(at) if is_past(at) => {
-            Some(Warning::new("/run_at", format!("is in the past ({at}), so the job starts at once")))
+            Some(Warning::new("/run_at", format!("is in the past ({at}), so the job starts immediately")))
         }
         StartTime::At(at) if at.since(now) > FAR_MS => {
             Some(Warning::new("/run_at", format!("is more than a year away: {at}")))
@@ -147,7 +147,7 @@ fn unusual_times(options: &JobOptions, now: UnixMs) -> Option<Warning> {
         }
         _ => {
             let past = options.expires_at.filter(|at| is_past(*at))?;
-            Some(Warning::new("/expires_at", format!("is in the past ({past}), so the job expires at once")))
+            Some(Warning::new("/expires_at", format!("is in the past ({past}), so the job expires immediately")))
         }
     }
 }
@@ -159,5 +159,5 @@ pub(crate) fn no_such_queue(ledger: &Ledger, caller: &Caller, name: &QueueName) 
     }
     let known = nearest(name.as_str(), ledger.queue_names().map(QueueName::as_str).filter(|name| caller.may_use(name)));
     let meant = known.map_or_else(String::new, |known| format!("; did you mean `{known}`?"));
-    Some(Warning::new("/name", format!("there was no queue `{name}` before{meant}")))
+    Some(Warning::new("/name", format!("the queue `{name}` didn't exist before{meant}")))
 }

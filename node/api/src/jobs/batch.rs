@@ -58,14 +58,14 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     if atomic && request.body.len() > ATOMIC_BYTES_MAX {
         return Err(Problem::new(
             ProblemKind::TooLarge,
-            "an atomic batch may have at most 1 MiB. Send a smaller batch, or omit `atomic`",
+            "an atomic batch is limited to 1 MiB. Send a smaller batch, or omit `atomic`",
         ));
     }
     if let Some(key) = &request.key
         && key.chars().count() + 6 > spec::KEY_CHARS_MAX
     {
         let detail =
-            "the Idempotency-Key of a batch may have at most 250 characters, because the item number is appended";
+            "a batch's Idempotency-Key is limited to 250 characters, because the item number is appended to it";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     let is_dry_run = request.query.boolean("dry_run")?;
@@ -131,7 +131,7 @@ async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<B
         };
         batch.push(api, request, valid);
         if batch.files.len() > FILES_MAX {
-            let detail = format!("the jobs have more than {FILES_MAX} files together; split them into several batches");
+            let detail = format!("the jobs have more than {FILES_MAX} files in total; split them into several batches");
             return Err(Problem::new(ProblemKind::TooLarge, detail));
         }
     }
@@ -357,7 +357,7 @@ fn write_result(text: &mut String, outcome: Option<Outcome>, warnings: &[Warning
         Some(Outcome::Done) => write!(text, "{{\"status\":200,\"dry_run\":true"),
         Some(Outcome::Refused(refusal)) => return write_problem(text, &refusal.into()),
         other => {
-            let detail = format!("unexpected outcome of a submit: {other:?}");
+            let detail = format!("unexpected outcome of a submission: {other:?}");
             return write_problem(text, &Problem::new(ProblemKind::Internal, detail));
         }
     };

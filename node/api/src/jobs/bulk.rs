@@ -38,35 +38,36 @@ fn states_for(action: BulkAction) -> Vec<StateName> {
     StateName::ALL.into_iter().filter(fits).collect()
 }
 
-/// Jobs of one role that match the filter, but that a filter does not change.
+/// Jobs that match the filter but are excluded from bulk actions, grouped by role.
 #[derive(Serialize, ToSchema)]
 struct LeftOut {
     /// `run`, `step`, `approval`, `instance` or `scan`.
     role: &'static str,
     count: usize,
-    /// Says why, or what to do instead.
+    /// Why the jobs were excluded, or what to do instead.
     reason: &'static str,
 }
 
-/// The outcome of a change of many jobs.
+/// The outcome of a bulk action on jobs.
 #[derive(Serialize, Default, ToSchema)]
 #[schema(as = BulkResult)]
 pub(crate) struct BulkOutcome {
-    /// Jobs that matched the filter, without those in `left_out`.
+    /// Jobs that matched the filter, excluding those in `left_out`.
     matched: usize,
     /// Jobs that were cancelled, are being stopped, were queued again, or were deleted.
     changed: usize,
     /// Jobs whose state no longer allowed the change.
     refused: usize,
-    /// Further jobs that were retried, because they had been cancelled for those. Left out if there are none.
+    /// Dependent jobs that were also retried, because they had been cancelled when the matching jobs didn't succeed. Omitted if there
+    /// are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "is_zero")]
     dependents: usize,
-    /// The parts of workflows and services that stay as they are. Missing if there are none.
+    /// Matching jobs that were left unchanged, such as those that belong to workflows and services. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<LeftOut>,
-    /// Says if a retry may do work twice. Missing if there are none.
+    /// Warnings that a retry may repeat work. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
@@ -93,7 +94,8 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));
     if !has_filter && failure.is_none() && !query.boolean("all")? {
-        let detail = "the request has no filter. Add one, as for GET /v1/jobs, or add all=true to change every job";
+        let detail = "the request has no filter. Add one (GET /v1/jobs accepts the same filters), or add all=true to \
+            change every job";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     if read::refresh(api, false).await.stale_ms.is_some() {
@@ -136,7 +138,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
 
 fn why_left_out(job: &Job, action: BulkAction) -> Option<&'static str> {
     if action == BulkAction::Retry && job.replaced_by.is_some() && job.spec.fields.debounce().is_some() {
-        return Some("a newer job with the same debounce key has replaced it");
+        return Some("superseded by a newer job with the same debounce key");
     }
     job.role().left_out_of(action)
 }

@@ -55,12 +55,12 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
 /// Only the schedule or the workflow of an incremental copy knows how far that has come.
 fn increments_warning(original: &JobSpec) -> Option<Warning> {
     let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
-    let detail = "the clone of an incremental copy begins anew, and takes again what earlier runs have taken; to get only \
-                  new data, start its schedule or its workflow";
+    let detail = "a clone of an incremental copy starts from the beginning, and copies everything that earlier runs already \
+        copied; to get only new data, trigger its schedule or workflow";
     if is_incremental && Json::parse(&original.payload).ok()?.given("cursor").is_some() {
         return Some(Warning::new(
             "/payload/cursor",
-            "the clone moves this cursor, so no later run gets the clone's data",
+            "the clone moves this cursor, so later runs will skip the data that the clone copies",
         ));
     }
     (is_incremental && original.run().is_some()).then(|| Warning::new("/payload", detail))

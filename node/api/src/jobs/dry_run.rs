@@ -10,12 +10,12 @@ use serde::Serialize;
 use std::collections::HashSet;
 use utoipa::ToSchema;
 
-/// The response to a valid submit with `dry_run=true`.
+/// The response to a valid submission with `dry_run=true`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DryRun {
     /// Always true.
     dry_run: bool,
-    /// Values of the request that may be mistakes.
+    /// Warnings about possible mistakes in the request.
     warnings: Vec<Warning>,
 }
 

@@ -19,7 +19,7 @@ use relais_protocol::time::UnixMs;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The events of a job, oldest first.
+/// A job's events, oldest first.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobStory)]
 pub(crate) struct JobEvents<'a> {
@@ -30,13 +30,13 @@ pub(crate) struct JobEvents<'a> {
     forgotten_attempts: u16,
 }
 
-/// An event in the life of a job.
+/// An event in a job's lifecycle.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobEvent)]
 struct JobEvent<'a> {
     at: Time,
     event: &'static str,
-    /// The state of the job after the event, if known.
+    /// The job's state after the event, if known.
     #[schema(value_type = Option<schema::State>, nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<&'static str>,
@@ -171,14 +171,14 @@ pub(crate) async fn result(api: &Api, request: &Request, text: &str) -> HandlerR
     let Some(result) = job.result else {
         let why = if is_run {
             format!(
-                "this is a run. `relais runs show {0} -o json` and GET /v1/runs/{0} have the results of its steps",
+                "this is a workflow run. For the results of its steps, use `relais runs show {0} -o json` or GET /v1/runs/{0}",
                 job.id
             )
         } else if state.is_terminal() {
-            "the job has ended without one. To return a result, a job writes JSON to the file in RELAIS_RESULT_FILE"
+            "the job finished without returning one. To return a result, write JSON to the file named in RELAIS_RESULT_FILE"
                 .to_owned()
         } else {
-            format!("the job is {}; try again when it has ended", state.as_str())
+            format!("the job is {}; try again when it has finished", state.as_str())
         };
         return Err(Problem::new(ProblemKind::NotFound, format!("there is no result: {why}")));
     };

@@ -32,13 +32,13 @@ pub(crate) struct Explanation {
     attempts: usize,
     failures: u16,
     losses: u16,
-    /// The first 20 jobs that it depends on.
+    /// The first 20 jobs that this job depends on.
     parents: Vec<Relative>,
-    /// The first 20 blocked jobs that depend on it.
+    /// The first 20 blocked jobs that depend on this job.
     waiting: Vec<Relative>,
-    /// Whether its state and its parents allow a retry.
+    /// Whether the job can be retried, given its state and its dependencies.
     can_retry: bool,
-    /// Says if a retry may do work twice. Missing if there are none.
+    /// Warnings that a retry may repeat work. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
@@ -78,7 +78,7 @@ fn never_retried(job: &Job) -> &'static str {
         state => !state.is_terminal() && *own != single,
     };
     if matters && own.max_attempts == 1 && !matches!(job.role().repeat(), Repeat::ByService(_)) {
-        "; it is not retried, because `retry.max_attempts` is 1"
+        "; it won't be retried, because `retry.max_attempts` is 1"
     } else {
         ""
     }
@@ -91,22 +91,22 @@ fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
     match job.role() {
         JobRole::Plain(_) | JobRole::Scan(_) => None,
         JobRole::Run(_) => match state {
-            StateName::Running => Some(format!("it waits for its steps; `relais runs show {}` lists them", job.id)),
-            StateName::Succeeded => Some("all its steps have ended as they should".to_owned()),
-            StateName::Failed => Some(format!("{error}; to continue the run, use `relais retry {}`", job.id)),
+            StateName::Running => Some(format!("it is waiting for its steps to finish; `relais runs show {}` lists them", job.id)),
+            StateName::Succeeded => Some("all its steps finished as expected".to_owned()),
+            StateName::Failed => Some(format!("{error}; to retry the run, use `relais retry {}`", job.id)),
             StateName::Cancelled => Some(error.to_owned()),
             _ => None,
         },
         JobRole::Approval(_) => match state {
-            StateName::Running => Some("it waits for `relais approve` or `relais reject`".to_owned()),
+            StateName::Running => Some("it is waiting for `relais approve` or `relais reject`".to_owned()),
             StateName::Succeeded => Some("it was approved".to_owned()),
             StateName::Failed | StateName::Cancelled => Some(error.to_owned()),
             _ => None,
         },
         JobRole::Wait(..) => match state {
             StateName::Succeeded => Some(job.child_id().map_or_else(
-                || "its wait is over".to_owned(),
-                |child| format!("its child, run {child}, has succeeded"),
+                || "it has finished waiting".to_owned(),
+                |child| format!("its child run {child} succeeded"),
             )),
             StateName::Failed | StateName::Cancelled => Some(error.to_owned()),
             _ => None,
@@ -116,7 +116,7 @@ fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
             never_ran.then(|| error.to_owned())
         }
         JobRole::Instance(_) => (state == StateName::Failed)
-            .then(|| format!("{}; its service starts the next job itself", last_end(job, names))),
+            .then(|| format!("{}; its service starts a replacement automatically", last_end(job, names))),
     }
 }
 
@@ -126,7 +126,7 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
         return None;
     }
     if let Some(mark) = job.spec.fields.mark() {
-        return Some(format!("it has not run, but was {mark}"));
+        return Some(format!("it didn't run, but was {mark}"));
     }
 
     let workflow = api.versions.of(&|| api.backend.ledger(), &job.spec).ok()?;
@@ -143,7 +143,7 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     let error = message(job).filter(|_| matches!(job.state, JobState::Failed | JobState::Cancelled))?;
     let unknown = if job.has_unknown_outcome() { job.id } else { api.backend.ledger().unknown_outcome_in(job.id)? };
     let whole = job.role().step().map_or(job.id, |step| step.run.id);
-    let advice = format!("check whether it did its work before you use `relais retry {whole}`");
+    let advice = format!("check whether it did its work before running `relais retry {whole}`");
 
     if unknown != job.id {
         return Some(format!("{error}; the outcome of job {unknown} is unknown, so {advice}"));
@@ -160,7 +160,7 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     } else if is_reported {
         format!("{error}; the last one was {attempt}; {advice}")
     } else {
-        format!("{error}; the last one was {attempt}, whose result counts if it still arrives; {advice}")
+        format!("{error}; the last one was {attempt}, and its result will still be accepted if it arrives; {advice}")
     })
 }
 
@@ -168,7 +168,7 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     if job.state.name() == StateName::Running
         && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
     {
-        return format!("it waits for run {earlier} of its backfill, which the merge of a split has opened again");
+        return format!("it is waiting for run {earlier} in the same backfill, which was reopened when the split cluster merged");
     }
     if let Some(explanation) = explanation_of_unknown_outcome(api, job, names) {
         return explanation;
@@ -178,29 +178,29 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     }
 
     if let Some(what) = relais_workflow::describe_wait(&api.backend.ledger(), &api.versions, job) {
-        return format!("it waits for {what}");
+        return format!("it is waiting for {what}");
     }
 
     match job.state {
         JobState::Scheduled { at } if job.spec.fields.debounce().is_some() => {
-            format!("it starts at {at} at the earliest, unless a job with its debounce key replaces it")
+            format!("it will start no earlier than {at}, unless a job with the same debounce key replaces it")
         }
-        JobState::Scheduled { at } => format!("it starts at {at} at the earliest"),
+        JobState::Scheduled { at } => format!("it will start no earlier than {at}"),
         JobState::Queued => api.backend.ledger().explain_waiting(job),
         JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } => {
             let outside = job.attempts.last().and_then(|last| last.external_worker.as_ref());
             let stop = if job.cancel.is_some() { "; it will be told to stop at its next heartbeat" } else { "" };
-            format!("it runs on the external worker `{}`{stop}", outside.map_or("", |outside| &outside.worker))
+            format!("it is running on the external worker `{}`{stop}", outside.map_or("", |outside| &outside.worker))
         }
         JobState::Running { node, .. } if job.cancel.is_some() => {
-            format!("it runs on {}, which was told to stop it and has not confirmed this yet", names.name(node))
+            format!("it is running on {}, which was told to stop it but hasn't confirmed yet", names.name(node))
         }
         JobState::Running { node, .. } => {
             let name = names.name(node);
             let ledger = api.backend.ledger();
             ledger.explain_silent_node(job).unwrap_or_else(|| match ledger.node(node).and_then(|row| row.why_unfit()) {
-                Some(reason) => format!("it runs on {name}, which is unfit: {reason}"),
-                None => format!("it runs on {name}"),
+                Some(reason) => format!("it is running on {name}, which is unfit: {reason}"),
+                None => format!("it is running on {name}"),
             })
         }
         JobState::Retrying { at } => {
@@ -214,14 +214,14 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         JobState::Cancelled => how_it_was_cancelled(job),
         JobState::Expired => message(job).unwrap_or("it did not start in time").to_owned(),
         JobState::Blocked if api.backend.ledger().waits_for_turn(job) => {
-            "it waits for the earlier runs of its schedule, because of `overlap`".to_owned()
+            "it is waiting for the schedule's earlier runs, because of the `overlap` setting".to_owned()
         }
         JobState::Blocked => {
             let (open, all) = api.backend.ledger().waits_for(job, SHOWN_MAX);
             let ids: Vec<String> = open.iter().map(ToString::to_string).collect();
             let more = if all > open.len() { " and others" } else { "" };
             let jobs = if all == 1 { "job" } else { "jobs" };
-            format!("it waits for {all} {jobs} that it depends on: {}{more}", ids.join(", "))
+            format!("it is waiting for {all} {jobs} that it depends on: {}{more}", ids.join(", "))
         }
     }
 }
@@ -263,7 +263,7 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
     }
     let was_given_up = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_none());
     let is_final = match job.failures < policy.max_attempts {
-        true if was_given_up => ", and the result only arrived after the job was given up",
+        true if was_given_up => ", and the result arrived after Relais had given up on the job",
         true => ", and `non_retryable` excludes this error from retries",
         false => "",
     };

@@ -53,7 +53,7 @@ impl FailureId {
             Ok(id) if text.len() == 16 => Ok(Some(Self(id))),
             _ => Err(Problem::new(
                 ProblemKind::InvalidRequest,
-                "`failure` must be the id of a group of failures, with 16 hex digits",
+                "`failure` must be a failure group id (16 hex digits)",
             )),
         }
     }
@@ -63,28 +63,28 @@ impl FailureId {
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct FailurePage {
     groups: Vec<FailureGroup>,
-    /// The number of smaller groups beyond `limit`.
+    /// The number of smaller groups that were omitted because of `limit`.
     more_groups: usize,
-    /// The number of matching runs, steps, instances and scans. They are in no group, since a filter does not retry them.
+    /// The number of matching runs, steps, instances and scans. They aren't grouped, because a bulk retry skips them.
     left_out: usize,
-    /// Whether the search has reached its limit, so that older jobs are not counted.
+    /// Whether the search reached its limit, in which case older jobs aren't counted.
     truncated: bool,
 }
 
-/// Jobs of one queue with the same task or name, whose errors differ only in ids and numbers.
+/// Failed jobs with the same queue and the same task or name, whose errors differ only in ids and numbers.
 #[derive(Serialize, ToSchema)]
 struct FailureGroup {
     /// `POST /v1/jobs:retry?failure=ID` retries the group.
     id: String,
-    /// The task, name or schedule of the jobs, or else the command, URL or kind of the newest one.
+    /// The jobs' task, name or schedule. If they have none, the newest job's command, URL or kind.
     name: String,
     queue: String,
-    /// The error of the newest job.
+    /// The newest job's error.
     error: String,
     count: usize,
     first_failed_at: Time,
     last_failed_at: Time,
-    /// The newest five jobs.
+    /// The five newest jobs.
     jobs: Vec<Id>,
 }
 

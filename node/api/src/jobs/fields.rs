@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 static KNOWN: LazyLock<Vec<String>> = LazyLock::new(|| schema_of::<JobView<'_>>().field_names());
 
-/// A page of jobs with some of their fields.
+/// A page of jobs, with only the requested fields.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct JobFieldsPage<'a> {
     #[schema(value_type = Vec<schema::Anything>)]
@@ -30,7 +30,7 @@ impl Fields {
     pub(crate) fn of(query: &Query) -> Result<Option<Self>, Problem> {
         let names: Vec<&str> = query.all("fields").flat_map(|names| names.split(',')).map(str::trim).collect();
         if let Some(unknown) = names.iter().find(|name| !KNOWN.iter().any(|known| known == *name)) {
-            let detail = format!("`fields` has `{unknown}`, but a job has only {}", KNOWN.join(", "));
+            let detail = format!("`fields` contains the unknown field `{unknown}`; valid fields: {}", KNOWN.join(", "));
             return Err(Problem::new(ProblemKind::InvalidRequest, detail));
         }
         Ok((!names.is_empty()).then(|| Self(names.into_iter().map(str::to_owned).collect())))

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
 
-/// The response to the submit of a group.
+/// The response to submitting a group.
 #[derive(Serialize, ToSchema)]
 #[schema(as = GroupSubmitted)]
 pub(crate) struct GroupSubmitted {
@@ -35,7 +35,7 @@ pub(crate) struct GroupSubmitted {
     deduplicated: bool,
     #[schema(value_type = schema::Durability)]
     durability: &'static str,
-    /// Values of the request that may be mistakes.
+    /// Warnings about possible mistakes in the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -52,7 +52,7 @@ pub(crate) struct GroupDetails<'a> {
     queue: &'a str,
     #[schema(value_type = schema::State)]
     state: &'static str,
-    /// Why the remaining jobs will not run, if so.
+    /// Why the remaining jobs won't run, if the group was stopped.
     reason: Option<&'a str>,
     /// When the group was cancelled, by a user or because of too many failures.
     halted_at: Option<Time>,
@@ -60,9 +60,9 @@ pub(crate) struct GroupDetails<'a> {
     #[schema(value_type = BTreeMap<String, u64>)]
     counts: BTreeMap<&'static str, u64>,
     ended: u64,
-    /// Members that were already deleted.
+    /// The number of jobs in the group that have already been deleted.
     forgotten: u64,
-    /// The share of ended jobs, from 0 to 1.
+    /// The fraction of jobs that have finished, from 0 to 1.
     progress: f64,
     max_failures: Option<u32>,
     first_id: Id,
@@ -74,20 +74,20 @@ pub(crate) struct GroupDetails<'a> {
     submitted_by: Option<&'a str>,
     #[schema(value_type = schema::Durability)]
     durability: &'static str,
-    /// Of a job for every node: the outcome on each matching node.
+    /// For a job that runs on every node: the outcome on each matching node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<NodeOutcomeView>,
 }
 
-/// The outcome of a job for every node on one of those nodes.
+/// The outcome on one node of a job that runs on every node.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeOutcome)]
 struct NodeOutcomeView {
     node: String,
-    /// The state of its job, or `left_out`.
+    /// The state of the node's job, or `left_out`.
     outcome: &'static str,
     job: Option<Id>,
-    /// Why its job has failed, or why the node was left out.
+    /// Why the node's job failed, or why the node was skipped.
     reason: Option<String>,
 }
 
@@ -101,7 +101,7 @@ pub(crate) async fn submit(
 ) -> HandlerResult {
     if request.query.wait()?.is_some() {
         let detail =
-            "`wait` works only for a single job. Submit the array without it, then call GET /v1/groups/ID?wait=30s";
+            "`wait` only works for a single job. Submit the array without it, then call GET /v1/groups/ID?wait=30s";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     let (id, window) = (GroupId::of(request.job_id(api)), window_of(&valid.spec));
@@ -117,7 +117,7 @@ pub(crate) async fn submit(
     }));
     let (outcome, index) = only_outcome(commit_with_files(api, vec![record], &valid.files).await?)?;
     let Outcome::Grouped { id: known, count, deduplicated } = outcome else {
-        return Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a group submit: {outcome:?}")));
+        return Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a group submission: {outcome:?}")));
     };
     wait_until_applied(api, index).await;
     submitted(api, known, count, deduplicated, warnings)
@@ -148,7 +148,7 @@ fn id_of(text: &str) -> Result<GroupId, Problem> {
 }
 
 fn no_such_group(text: &str) -> Problem {
-    let detail = format!("there is no group `{text}`. Use the full id from the field `group` of a job");
+    let detail = format!("there is no group `{text}`. Use the full id from a job's `group` field");
     Problem::new(ProblemKind::NotFound, detail)
 }
 

@@ -62,15 +62,15 @@ impl Reuse {
         };
         let why = match self {
             Self::Any => return Ok(()),
-            Self::None => "another token has submitted the job, and it has succeeded".to_owned(),
-            Self::Changed(field) => format!("`{field}` is changed"),
+            Self::None => "the job was submitted with another token and has already succeeded".to_owned(),
+            Self::Changed(field) => format!("`{field}` was changed"),
             Self::SameWork => match WORK.into_iter().chain(url).find(differs) {
-                Some((field, _)) => format!("`{field}` is changed"),
+                Some((field, _)) => format!("`{field}` was changed"),
                 None => return Ok(()),
             },
         };
         let detail =
-            format!("has a hidden value that only the cluster's admin may keep, because {why}; send the real value");
+            format!("contains a hidden value that only a cluster admin can reuse, because {why}; send the real value");
         Err(Problem::of_field(ProblemKind::Forbidden, format!("/{path}"), detail))
     }
 }
@@ -146,7 +146,7 @@ pub(crate) async fn restore(
 pub(crate) async fn ask_dispatcher(api: &Api, request: &Request) -> HandlerResult {
     // A forwarded request has tried the dispatcher already.
     if request.caller.details.entry.is_some() {
-        let detail = "no node that has the keys of the hidden values answers; try again in a moment";
+        let detail = "none of the nodes that can decrypt the hidden values is responding; try again in a moment";
         return Err(Problem::new(ProblemKind::NoDispatcher, detail));
     }
     audit::nothing_changed();
@@ -168,7 +168,7 @@ async fn real_value(api: &Api, stored: &JobSpec, path: &str) -> Result<String, N
     let Some(webhook) = stored.options().notify.as_ref().filter(|_| path != "payload") else {
         let Some(sealed) = stored.fields.sealed() else { return Ok(stored.payload.clone()) };
         let opened = with_opened(&stored.payload, &open(api, sealed).await?);
-        return opened.ok_or_else(|| unreadable("they don't fit the job"));
+        return opened.ok_or_else(|| unreadable("they don't match the job"));
     };
     if let Some(name) = webhook.fields.secret_name().filter(|_| path != WEBHOOK_URL) {
         return Ok(serde_json::json!({ "secret": name }).to_string());
@@ -190,7 +190,7 @@ async fn open(api: &Api, sealed: &str) -> Result<Plaintext, NotRestored> {
 }
 
 fn unreadable(why: &str) -> NotRestored {
-    let detail = format!("the hidden values can't be opened: {why}. Send the real values in place of `{HIDDEN}`");
+    let detail = format!("can't decrypt the hidden values: {why}. Send the real values instead of `{HIDDEN}`");
     NotRestored::Refused(Problem::new(ProblemKind::Conflict, detail))
 }
 

@@ -119,7 +119,7 @@ impl AttemptOutput {
         let query = OutputQuery { job: self.job, attempt: self.attempt, view, start, bytes_max, with_times };
         let failed = match backend.output(self.node, query).await {
             Ok(chunk) if wrote && chunk.lengths.of(View::Merged) == 0 => {
-                let why = "its node deleted it to free disk space (--max-output, --min-free)";
+                let why = "the node deleted the output to free disk space (--max-output, --min-free)";
                 OutputFailed::Gone(why.to_owned())
             }
             Ok(chunk) => return own(chunk),
@@ -181,7 +181,7 @@ impl From<OutputFailed> for Problem {
         };
         Self::new(
             kind,
-            format!("{failed}. If the attempt has reported its end, its last 4 KiB are in `attempts[].output_tail`"),
+            format!("{failed}. If the attempt reported its outcome, the last 4 KiB of output are in `attempts[].output_tail`"),
         )
     }
 }
@@ -194,7 +194,7 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     if matches!(job.role(), JobRole::Run(_)) {
-        let detail = format!("a run has no output of its own; GET /v1/runs/{} has the jobs of its steps", job.id);
+        let detail = format!("a run has no output itself; GET /v1/runs/{} lists the job for each step", job.id);
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let source = source(&job, output_request.attempt)?.filter(|source| source.external_worker.is_none());
@@ -236,7 +236,7 @@ fn source(job: &Job, attempt: Option<u16>) -> Result<Option<AttemptOutput>, Prob
         Some(attempt) => Ok(Some(AttemptOutput::of(job, attempt))),
         None => {
             let last = job.attempts.last().map_or(0, |last| last.number);
-            let detail = format!("job {} has no attempt {number}, or no longer; its last attempt is {last}", job.id);
+            let detail = format!("job {} has no record of attempt {number}; its last attempt is {last}", job.id);
             Err(Problem::new(ProblemKind::NotFound, detail))
         }
     }

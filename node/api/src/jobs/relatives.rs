@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 /// The most jobs of each list.
 const LISTED_MAX: usize = 20;
 
-/// A job or a group that depends on another one, or that another one depends on.
+/// A dependency or dependent of a job. It can be a job or a group.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Relative {
     id: Id,

@@ -13,7 +13,7 @@ pub(crate) fn warning(kind: &str, before: &Json, after: &Json, body: &str) -> Op
     find_resets("", before, after, Some(body), &mut resets);
 
     let detail = format!(
-        "the whole {kind} was replaced, which has reset {}; `relais {kind}s update`, or PATCH, changes single fields",
+        "this replaced the whole {kind} and reset {}; to change individual fields, use `relais {kind}s update` or PATCH",
         resets.join(", ")
     );
     (!resets.is_empty()).then(|| Warning::new("", detail))

@@ -27,7 +27,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct RetryBody {
-    /// Forget the job's checkpoint.
+    /// Discard the job's checkpoint and start from the beginning.
     from_start: Option<bool>,
 }
 

@@ -34,10 +34,10 @@ const NEW_LISTS_BYTES_MAX: u64 = 16 << 20;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct StoreFilesBody {
-    /// Contents, as text.
+    /// File contents, as text.
     #[schema(value_type = Option<Vec<String>>)]
     texts: Option<Box<RawValue>>,
-    /// Contents, in base64.
+    /// File contents, base64-encoded.
     #[schema(value_type = Option<Vec<String>>)]
     base64: Option<Box<RawValue>>,
 }
@@ -45,18 +45,18 @@ pub(crate) struct StoreFilesBody {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct MissingFilesBody {
-    /// The SHA-256 of each content, in hex digits.
+    /// The hex-encoded SHA-256 of each file.
     #[schema(value_type = Option<Vec<String>>)]
     files: Option<BTreeSet<FileHash>>,
-    /// The SHA-256 of the list of each set.
+    /// The SHA-256 of each file set's listing.
     #[schema(value_type = Option<Vec<String>>)]
     sets: Option<BTreeSet<FileHash>>,
 }
 
-/// The contents to send.
+/// The files that need to be uploaded.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct MissingFiles {
-    /// Their hashes. The files of a set appear once its list is stored.
+    /// The hashes of the missing files. The files in a set are only reported once the set's listing has been uploaded.
     #[schema(value_type = Vec<String>)]
     missing: BTreeSet<FileHash>,
 }
@@ -64,15 +64,15 @@ pub(crate) struct MissingFiles {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct ReadFilesBody {
-    /// The SHA-256 of each content, in hex digits.
+    /// The hex-encoded SHA-256 of each file.
     #[schema(value_type = Vec<String>)]
     files: BTreeSet<FileHash>,
 }
 
-/// Stored contents.
+/// The contents of stored files.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct FileContents {
-    /// In base64, by their hashes. Missing ones are left out.
+    /// The contents, base64-encoded and keyed by hash. Files that aren't stored are omitted.
     contents: BTreeMap<String, String>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn store(api: &Api, request: &Request) -> HandlerResult {
         contents.push(content.into());
     }
     if contents.iter().any(|content| content.len() as u64 > FILES_BYTES_MAX) {
-        return Err(Problem::new(ProblemKind::TooLarge, "a file can have 16 MiB; let the job fetch larger data"));
+        return Err(Problem::new(ProblemKind::TooLarge, "a file is limited to 16 MiB; have the job download larger data itself"));
     }
 
     let by_hash: BTreeMap<FileHash, Bytes> = contents.into_iter().map(|content| (hash(&content), content)).collect();
@@ -131,7 +131,7 @@ pub(crate) async fn read_contents(api: &Api, request: &Request) -> HandlerResult
     let ReadFilesBody { files } = json::read(&request.body)?;
     // A kept file can have a secret. A caller who may run programs could print that anyway.
     if !request.caller.grants_with(Permission::Submit).iter().any(|grant| grant.has_kind(JobKind::Exec.name())) {
-        return Err(Problem::new(ProblemKind::Forbidden, "only a token that may submit the kind `exec` reads files"));
+        return Err(Problem::new(ProblemKind::Forbidden, "reading files requires a token that can submit `exec` jobs"));
     }
 
     read::refresh(api, false).await.require_current()?;
@@ -147,7 +147,7 @@ pub(crate) async fn read_contents(api: &Api, request: &Request) -> HandlerResult
             if bytes > FILES_BYTES_MAX {
                 return Err(Problem::new(
                     ProblemKind::TooLarge,
-                    "these files have more than 16 MiB; ask for fewer at once",
+                    "these files total more than 16 MiB; request fewer at a time",
                 ));
             }
             contents.insert(sha256.to_string(), STANDARD.encode(content));
@@ -184,7 +184,7 @@ async fn missing_in_sets(api: &Api, sets: BTreeSet<FileHash>) -> Result<BTreeSet
                 return Err(too_many_sets());
             }
             let wrong = |why: file_set::ListError| {
-                Problem::new(ProblemKind::InvalidRequest, format!("{set} is not the list of a set: {why}"))
+                Problem::new(ProblemKind::InvalidRequest, format!("{set} is not a valid file set listing: {why}"))
             };
             let files = file_set::read(&list).map_err(wrong)?;
             members.extend(files.iter().filter(|file| file.size > 0).map(|file| (file.sha256, file.size)));
@@ -200,8 +200,8 @@ async fn missing_in_sets(api: &Api, sets: BTreeSet<FileHash>) -> Result<BTreeSet
 }
 
 fn too_many_sets() -> Problem {
-    let detail = "the different sets have too many files together; let the jobs name a shared folder with the same exclusions, \
-                  or send a part of them first";
+    let detail = "the file sets contain too many files in total; use the same exclusions wherever jobs share a directory, or \
+        send some of the jobs first";
     Problem::new(ProblemKind::TooLarge, detail)
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct JobSummary {
     deduplicated: bool,
     #[schema(value_type = schema::Durability)]
     durability: &'static str,
-    /// Values of the request that may be mistakes.
+    /// Warnings about possible mistakes in the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -113,7 +113,7 @@ fn outcome(mut committed: Committed) -> Result<SubmitOutcome, Problem> {
             Ok(SubmitOutcome { id, deduplicated, state, index: committed.index })
         }
         Some(Outcome::Refused(refusal)) => Err(refusal.into()),
-        other => Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a submit: {other:?}"))),
+        other => Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a submission: {other:?}"))),
     }
 }
 

@@ -23,8 +23,8 @@ pub(super) async fn warning(api: &Api, queue: &QueueName, holder: JobId, index: 
 pub(super) fn warning_now(api: &Api, queue: &QueueName, holder: JobId) -> Option<Warning> {
     let other = api.backend.ledger().job(holder)?.spec.queue.clone();
     let detail = format!(
-        "a job of the queue `{other}` has this key, so nothing was submitted to `{queue}`; add `scope: queue` if each queue \
-         has its own keys"
+        "a job in the queue `{other}` already has this key, so nothing was submitted to `{queue}`; add `scope: queue` to make \
+         keys unique per queue"
     );
     (other != *queue).then(|| Warning::new("/unique/key", detail))
 }

@@ -43,39 +43,39 @@ pub(crate) struct JobView<'a> {
     idempotency_key: Option<&'a str>,
     depends_on: Vec<DependencyView>,
     alert: Option<AlertRuleView>,
-    /// The schedule that has made the job, and the time for which it runs.
+    /// The schedule that created the job, if any.
     schedule: Option<&'a str>,
     scheduled_at: Option<Time>,
-    /// The run of a workflow that the job is, or whose step it is. Left out for other jobs.
+    /// The id of the workflow run, if the job is a run or one of its steps. Omitted for other jobs.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     run: Option<Id>,
-    /// The name of that step.
+    /// The step's name, if the job is a workflow step.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<&'a str>,
-    /// Present if that run is a trial.
+    /// Present if the run is a trial.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     trial: bool,
-    /// Present if that step has not run, but was marked as done.
+    /// Present if the step was marked as done instead of running.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     marked_done: Option<MarkedDone>,
-    /// The service whose instance the job is. Left out for other jobs.
+    /// The service that this job is an instance of. Omitted for other jobs.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<&'a str>,
-    /// The number of that instance.
+    /// The instance number within the service.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<u32>,
-    /// The units of counted resources that its last attempt has got, if any.
+    /// The units of counted resources that were allocated to the last attempt, if any.
     #[schema(nullable = false, value_type = Option<std::collections::BTreeMap<String, Vec<String>>>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     units: Option<&'a relais_protocol::units::Units>,
     group: Option<Id>,
-    /// The index of the job in its array, and its own input.
+    /// The job's index in its array, and its input.
     array: Option<ArrayView<'a>>,
     #[schema(no_recursion, value_type = Option<Box<JobTemplateView>>)]
     on_complete: Option<Box<JobTemplateView<'a>>>,
@@ -86,7 +86,7 @@ pub(crate) struct JobView<'a> {
     /// When a scheduled or retrying job is due.
     due_at: Option<Time>,
     attempt: u16,
-    /// The failed and timed-out attempts that count towards `retry.max_attempts`. Left out if there are none.
+    /// The number of failed and timed-out attempts that count towards `retry.max_attempts`. Omitted if there are none.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     failures: Option<u16>,
@@ -100,7 +100,7 @@ pub(crate) struct JobView<'a> {
     fence: Option<u64>,
     exit_code: Option<i32>,
     progress: Option<Cow<'a, str>>,
-    /// The newest checkpoint in the journal, and when it was stored. The next attempt begins with it.
+    /// The latest checkpoint stored in the journal. The next attempt resumes from it.
     checkpoint: Option<String>,
     checkpoint_at: Option<Time>,
     #[schema(value_type = Option<Value>)]
@@ -111,24 +111,25 @@ pub(crate) struct JobView<'a> {
     durability: &'static str,
     submitted_by: Option<&'a str>,
     attempts: Vec<AttemptView<'a>>,
-    /// Attempts that ended the job again after it had already ended. This happens only when a split cluster is merged.
+    /// The number of attempts that finished the job after it had already finished. This only happens when a split cluster merges.
     duplicate_executions: u32,
-    /// Other endings besides the current one: from before a retry, and from the other side of a split cluster.
+    /// The job's other outcomes: those from before a retry, and those from the other side of a split cluster.
     endings: Vec<EndingView<'a>>,
     /// The job with the same idempotency key that the other side of a split cluster had accepted earlier.
     alias_of: Option<Id>,
-    /// The webhook for the end of the job, and the state of its delivery.
+    /// The job's completion webhook and its delivery status.
     notify: Option<NotifyView<'a>>,
-    /// The job that took over the unique key, which is why this job was cancelled.
+    /// The job that took over this job's unique key, causing this job to be cancelled.
     replaced_by: Option<Id>,
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     deduplicated: Option<bool>,
-    /// After a retry: the jobs that were retried with it, because they had been cancelled for it.
+    /// After a retry: the number of dependent jobs that were also retried, because they had been cancelled when this job didn't
+    /// succeed.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     retried_dependents: Option<usize>,
-    /// Values of the submit that may be mistakes, or the ways in which a retry may do work twice.
+    /// Warnings about possible mistakes in the submission, or that a retry may repeat work.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -150,10 +151,10 @@ impl<'a> ArrayView<'a> {
     }
 }
 
-/// A person's word that the work of a step is done. Relais has not seen it succeed.
+/// A record that someone manually marked a step as done. Relais didn't see the step succeed.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct MarkedDone {
-    /// The name of the person's token.
+    /// The name of the token that marked the step.
     by: Option<String>,
     note: String,
 }
@@ -234,11 +235,11 @@ struct AttemptView<'a> {
     signal: Option<i32>,
     error: Option<ErrorView<'a>>,
     progress: Option<&'a str>,
-    /// The user and system time of its processes. Only an attempt whose process has ended on a node has it.
+    /// The user and system CPU time of the attempt's processes. Only available once the process has exited on a node.
     cpu_ms: Option<u64>,
-    /// The peak memory of its control group, or else that of its largest process.
+    /// The peak memory use of the attempt's cgroup or, failing that, of its largest process.
     peak_memory_bytes: Option<u64>,
-    /// The first 200 bytes of the checkpoint with which the attempt began.
+    /// The first 200 bytes of the checkpoint that the attempt resumed from.
     resumed_from: Option<String>,
     output_tail: Option<Cow<'a, str>>,
 }

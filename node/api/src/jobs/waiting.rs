@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 const PRIORITY_MAX: u8 = 100;
 
-/// The new values of a job that waits.
+/// The changes to make to a waiting job.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct JobPatch {
@@ -29,7 +29,7 @@ pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     if !job.role().takes_slot() && job.state.name() == StateName::Running {
-        let detail = "this run, approval or wait has begun already. `relais explain` says what it waits for";
+        let detail = "this run, approval or wait has already started. `relais explain` shows what it is waiting for";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 
@@ -47,7 +47,8 @@ pub(crate) async fn update(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     if !job.role().takes_slot() {
-        let detail = "a run, an approval or a wait takes no slot, so it has no priority. Change the job of a step";
+        let detail = "runs, approvals and waits don't use a slot, so they have no priority. Change the priority of a \
+            step's job instead";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 

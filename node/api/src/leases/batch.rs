@@ -24,10 +24,10 @@ const REPORTS_MAX: usize = 200;
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = LeaseBatch)]
 pub(crate) struct RawBatch {
-    /// The heartbeats among them are handled first.
+    /// Reports on existing leases. Heartbeats are processed first.
     #[schema(value_type = Option<Vec<RawReport>>, max_items = 200)]
     reports: Option<Vec<Object<RawReport>>>,
-    /// With reports, it does not wait.
+    /// A request for new leases. If the batch also contains reports, it doesn't wait for jobs to become available.
     #[schema(value_type = Option<RawLeaseRequest>)]
     lease: Option<Object<RawLeaseRequest>>,
 }
@@ -39,7 +39,7 @@ struct RawReport {
     lease_id: String,
     #[schema(inline)]
     action: LeaseAction,
-    /// The body that the route of this action takes.
+    /// The same request body as for this action's own route.
     #[schema(value_type = Option<serde_json::Value>)]
     body: Option<Box<RawValue>>,
 }
@@ -47,14 +47,14 @@ struct RawReport {
 #[derive(Serialize, ToSchema)]
 #[schema(as = LeaseBatchAnswer)]
 pub(crate) struct BatchAnswer<'a> {
-    /// One for each report, in the same order.
+    /// One result for each report, in the same order.
     results: &'a [ReportResult],
     leases: Vec<LeaseView<'a>>,
-    /// How long the request has waited for the leases. They began so long after it was sent.
+    /// How long the request waited for the leases. The leases started this long after the request was sent.
     waited_ms: u64,
 }
 
-/// What the route of an action would answer.
+/// The response that the action's own route would have returned.
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = LeaseReportResult)]
 struct ReportResult {

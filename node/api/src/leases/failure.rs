@@ -19,10 +19,10 @@ const NO_MESSAGE: &str = "the worker reported a failure without a message";
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = FailureError)]
 pub(super) struct RawError {
-    /// For example the class of an exception. `Billing::Declined` is stored as `Billing.Declined`.
+    /// The error type, such as an exception class. `Billing::Declined` is stored as `Billing.Declined`.
     #[serde(rename = "type")]
     kind: Option<String>,
-    /// Of more than 4,096 characters, the beginning and the end are kept.
+    /// The error message. If it is longer than 4,096 characters, only the beginning and end are kept.
     message: Option<String>,
 }
 

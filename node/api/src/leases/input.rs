@@ -30,7 +30,7 @@ pub(super) async fn of(
         Ok(Reply::AttemptInput(Err(message))) => LeaseOutcome::Failed(JobError { kind: ErrorKind::Spawn, message }),
         // A repetition at another node may have brought the job to the worker, so it must not be released.
         _ if is_repeatable => {
-            let detail = "the dispatcher has not sent the input of a job; repeat the request with its Idempotency-Key";
+            let detail = "the dispatcher didn't send a job's input; repeat the request with the same Idempotency-Key";
             return Err(Problem::new(ProblemKind::NotReady, detail));
         }
         _ => LeaseOutcome::Released,
@@ -64,11 +64,11 @@ pub(super) async fn masked(
 
 /// Checks the checkpoint of a heartbeat, and returns the text that the next attempt gets.
 pub(super) fn check_checkpoint(json: &str) -> Result<String, Problem> {
-    let not_unicode = |_| Problem::invalid_field("/checkpoint", "is not valid Unicode; send other data in base64");
+    let not_unicode = |_| Problem::invalid_field("/checkpoint", "is not valid Unicode; encode binary data as base64");
     let text: String =
         if json.starts_with('"') { serde_json::from_str(json).map_err(not_unicode)? } else { json.to_owned() };
     if text.len() > CHECKPOINT_BYTES_MAX {
-        return Err(Problem::invalid_field("/checkpoint", "is longer than 4 KiB; send only the position of the work"));
+        return Err(Problem::invalid_field("/checkpoint", "is larger than 4 KiB; send only what the job needs to resume"));
     }
     Ok(text)
 }

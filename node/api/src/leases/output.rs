@@ -16,14 +16,15 @@ use utoipa::ToSchema;
 /// The most text in one report, in bytes, and the most pieces.
 const BYTES_MAX: usize = 256 << 10;
 const PIECES_MAX: usize = 1_000;
-const CUT_NOTE: &str = "\nrelais: the rest is missing, because one report carries at most 256 KiB in 1,000 pieces\n";
+const CUT_NOTE: &str = "\nrelais: output truncated, because a report is limited to 256 KiB and 1,000 pieces\n";
 
-/// What the attempt has written since the last report: up to 256 KiB.
+/// The output that the attempt has written since the last report, up to 256 KiB.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = WorkerOutput)]
 pub(super) struct RawOutput {
-    /// How many bytes of UTF-8 the worker has sent before, in both streams. With it, a repeated report adds nothing.
+    /// The number of UTF-8 bytes that the worker has already sent, across both streams. This prevents a repeated report from
+    /// duplicating output.
     #[schema(maximum = 9_007_199_254_740_991_u64)]
     offset: Option<u64>,
     #[schema(value_type = Vec<RawPiece>)]

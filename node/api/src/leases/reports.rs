@@ -65,7 +65,7 @@ pub(super) fn as_utf8(request: &Request) -> Cow<'_, str> {
 
 pub(super) fn check_id(text: &str) -> Result<(JobId, Fence), Problem> {
     parse_id(text).ok_or_else(|| {
-        let detail = format!("`{text}` is not a lease id; use the `lease_id` from the response of POST /v1/leases");
+        let detail = format!("`{text}` is not a lease id; use the `lease_id` returned by POST /v1/leases");
         Problem::new(ProblemKind::NotFound, detail)
     })
 }
@@ -76,8 +76,8 @@ fn check_fence(given: Option<u64>, fence: Fence) -> Result<(), Problem> {
         Some(given) if given != fence.0 => Err(Problem::new(
             ProblemKind::Conflict,
             format!(
-                "the body has the fencing token {given}, but the lease has {fence}. Stop working on this job: the \
-                 request is about another attempt"
+                "the body has the fencing token {given}, but the lease has {fence}. Stop working on this job: the request \
+                 refers to a different attempt"
             ),
         )),
         _ => Ok(()),
@@ -91,7 +91,8 @@ pub(crate) struct RawHeartbeat {
     #[schema(value_type = Option<Value>)]
     #[serde(default, deserialize_with = "super::output::readable")]
     progress: Option<json::Json>,
-    /// Up to 4 KiB that the next attempt gets as `checkpoint` of its job. Other values than strings become JSON text.
+    /// Up to 4 KiB of data that the next attempt receives in the job's `checkpoint`. Values other than strings are converted to JSON
+    /// text.
     #[schema(value_type = Option<Value>)]
     checkpoint: Option<Box<RawValue>>,
     #[schema(value_type = Option<RawOutput>)]
@@ -118,10 +119,10 @@ pub(crate) struct RawFail {
     #[schema(value_type = Option<RawError>)]
     error: Option<RawError>,
     retryable: Option<bool>,
-    /// The time until the next attempt, in place of the pause of `retry`.
+    /// The delay before the next attempt. Overrides the delay from the job's `retry` settings.
     #[schema(value_type = Option<schema::Duration>)]
     delay: Option<String>,
-    /// What programs should know of the failure. It is left out if it has more than 64 KiB.
+    /// Machine-readable details of the failure. Discarded if larger than 64 KiB.
     #[schema(value_type = Option<Value>)]
     result: Option<Box<RawValue>>,
     #[schema(value_type = Option<RawOutput>)]
@@ -133,7 +134,7 @@ pub(crate) struct RawFail {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = Release)]
 pub(crate) struct RawRelease {
-    /// The time until the next attempt.
+    /// The delay before the next attempt.
     #[schema(value_type = Option<schema::Duration>)]
     delay: Option<String>,
     #[schema(value_type = Option<RawOutput>)]
@@ -200,7 +201,7 @@ async fn completed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<E
     if result.as_ref().is_some_and(|text| text.len() > RESULT_BYTES_MAX) {
         return Err(Problem::invalid_field(
             "/result",
-            "is longer than 64 KiB; store the data elsewhere and put its location into the result",
+            "is larger than 64 KiB; store the data elsewhere and return its location instead",
         ));
     }
     let result = input::masked(api, job, fence, result).await?;
@@ -275,7 +276,7 @@ pub(super) fn answer_to_end(job: JobId, fence: Fence, outcome: Option<Outcome>) 
         other => {
             return Err(Problem::new(
                 ProblemKind::Internal,
-                format!("unexpected outcome of the end of a lease: {other:?}"),
+                format!("unexpected outcome when ending a lease: {other:?}"),
             ));
         }
     };
@@ -286,8 +287,8 @@ pub(super) fn lease_ended(job: JobId, fence: Fence) -> Problem {
     Problem::new(
         ProblemKind::Conflict,
         format!(
-            "the lease of job {job} with the fencing token {fence} has ended: it expired, was completed, or another \
-             attempt has started. Stop working on the job, and request another lease"
+            "the lease on job {job} with fencing token {fence} has ended: it expired or was completed, or another attempt has \
+             started. Stop working on the job, and request another lease"
         ),
     )
 }

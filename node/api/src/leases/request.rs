@@ -32,7 +32,7 @@ pub(crate) struct RawLeaseRequest {
     queues: Option<Vec<String>>,
     #[schema(min_items = 1, max_items = 64)]
     kinds: Option<Vec<String>>,
-    /// The tasks that the worker offers. Then it gets jobs without a task only if it names `kinds`.
+    /// The tasks that the worker can run. If this is set, the worker only receives jobs without a task if it also specifies `kinds`.
     #[schema(min_items = 1, max_items = 1000)]
     tasks: Option<Vec<String>>,
     #[schema(value_type = Option<schema::Labels>)]
@@ -82,7 +82,7 @@ pub(crate) async fn check_kinds(api: &Api, ask: &LeaseRequest) -> Result<(), Pro
         None => Ok(()),
         Some(index) => {
             let detail =
-                format!("no node has ever offered the kind `{}`; start a node that offers it", ask.kinds[index]);
+                format!("no node has ever supported the kind `{}`; start a node that supports it", ask.kinds[index]);
             Err(Problem::invalid_field(format!("/kinds/{index}"), detail))
         }
     }
@@ -114,7 +114,7 @@ pub(super) fn duration(
 fn worker(name: Option<String>, errors: &mut FieldErrors) -> String {
     let name = name.unwrap_or_else(|| EXTERNAL.to_owned());
     if !(1..=WORKER_CHARS_MAX).contains(&name.chars().count()) || name.chars().any(char::is_control) {
-        push(errors, "/worker", "must have 1 to 200 characters and no control characters");
+        push(errors, "/worker", "must be 1 to 200 characters long, with no control characters");
     }
     name
 }
@@ -131,7 +131,7 @@ fn max(max: Option<i64>, errors: &mut FieldErrors) -> u16 {
 fn listed(names: Option<Vec<String>>, pointer: &str, errors: &mut FieldErrors) -> Option<Vec<String>> {
     let names = names?;
     if names.is_empty() || names.len() > NAMES_MAX {
-        push(errors, pointer, &format!("must have 1 to {NAMES_MAX} items; omit it for all"));
+        push(errors, pointer, &format!("must have 1 to {NAMES_MAX} items; omit it to match all"));
     }
     Some(names)
 }
@@ -169,7 +169,7 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
     };
     for (index, kind) in names.iter().enumerate() {
         if kind.starts_with(TASK_PREFIX) {
-            push(errors, &format!("/kinds/{index}"), "is not a kind; name tasks in `tasks`");
+            push(errors, &format!("/kinds/{index}"), "is not a kind; list tasks in `tasks` instead");
         }
         if JobKind::named(kind).is_built_in() {
             push(

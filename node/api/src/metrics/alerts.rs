@@ -11,10 +11,10 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     let waiting = ledger.message_names().len();
     drop(ledger);
 
-    page.gauges("relais_alerts_open", "Alerts that are neither mended nor dismissed.", |add| {
+    page.gauges("relais_alerts_open", "Alerts that haven't been resolved or dismissed.", |add| {
         for event in [AlertEvent::Failed, AlertEvent::Late, AlertEvent::Waiting] {
             add(&[("event", event.as_str())], open.iter().filter(|one| **one == event).count() as f64);
         }
     });
-    page.gauge("relais_alerts_undelivered", "Messages that their channels have not taken yet.", waiting as f64);
+    page.gauge("relais_alerts_undelivered", "Messages that haven't been delivered to their channels yet.", waiting as f64);
 }

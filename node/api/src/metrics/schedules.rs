@@ -41,7 +41,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     });
     rows.sort_by_key(|row| !row.status.needs_attention());
     rows.truncate(ROWS_MAX);
-    page.gauges("relais_schedule_status", "Always 1; the label says how the schedule fares.", |add| {
+    page.gauges("relais_schedule_status", "Always 1; the label gives the schedule's status.", |add| {
         rows.iter().for_each(|row| add(&[("schedule", row.name.as_str()), ("status", row.status.as_str())], 1.0));
     });
     let mut by_schedule = |name: &str, help: &str, value: fn(&Row) -> Option<f64>| {
@@ -51,7 +51,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
             }
         });
     };
-    by_schedule("relais_schedule_consecutive_failures", "Runs of the schedule that have failed in a row.", |row| {
+    by_schedule("relais_schedule_consecutive_failures", "The schedule's number of consecutive failed runs.", |row| {
         Some(row.health.failures.into())
     });
     by_schedule(
@@ -59,7 +59,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
         "When a run of the schedule last succeeded.",
         |row| row.health.succeeded_at.map(|at| at.0 as f64 / 1_000.0),
     );
-    by_schedule("relais_schedule_last_duration_seconds", "How long the last ended run of the schedule took.", |row| {
+    by_schedule("relais_schedule_last_duration_seconds", "How long the schedule's last finished run took.", |row| {
         row.duration_ms.map(|ms| ms as f64 / 1_000.0)
     });
 }

@@ -28,7 +28,7 @@ pub(crate) struct DrillBody {
     lasts: Option<String>,
 }
 
-/// The fault that is about to happen.
+/// The fault that is about to be injected.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Struck)]
 pub(crate) struct DrillStarted<'a> {

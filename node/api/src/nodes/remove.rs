@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 pub(crate) struct NodeRemoved<'a> {
     name: &'a str,
     id: u32,
-    /// The folder with the data of the node, if that node itself responds. Its process ends shortly after.
+    /// The node's data directory, if the removed node itself handled the request. Its process exits shortly afterwards.
     data_dir: Option<String>,
 }
 

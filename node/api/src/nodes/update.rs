@@ -78,7 +78,7 @@ fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Pro
 /// The new value of a label; `None` removes the label.
 fn label(key: &str, value: &Value) -> Result<Option<String>, String> {
     if key == ISOLATED_LABEL {
-        return Err("is set only by the node itself; see `relais start --job-users`".to_owned());
+        return Err("can only be set by the node itself; see `relais start --job-users`".to_owned());
     }
 
     let text = match value {

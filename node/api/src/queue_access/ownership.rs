@@ -29,7 +29,7 @@ pub(crate) fn why_not_managed(
 
     let settings: Map<String, Value> = serde_json::from_str(&definition.text).unwrap_or_default();
     if kind == DocumentKind::Connection && opens_files_of_nodes(&settings) {
-        return Some("opens the files of the nodes".to_owned());
+        return Some("gives access to files on the nodes".to_owned());
     }
 
     // Whoever chooses the host gets the value.

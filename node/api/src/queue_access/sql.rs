@@ -30,8 +30,8 @@ pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec, planned: &Pl
         let connection = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
         if connection.is_none_or(|connection| connection.sql != Some(true)) {
             let detail = format!(
-                "only an admin may send SQL through the connection `{name}`; to allow it for all who may use the \
-                 connection, its admin adds `sql=true` to its settings"
+                "only an admin can run SQL on the connection `{name}`; to allow this for everyone who can use the connection, \
+                 ask its admin to add `sql=true` to its settings"
             );
             return Err(Problem::of_field(ProblemKind::Forbidden, String::new(), detail));
         }

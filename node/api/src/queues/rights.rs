@@ -21,7 +21,7 @@ pub(crate) fn check(
     check_permission(caller, Permission::Admin)?;
     let Some(own_queues) = caller.admin_queues().filter(|queues| !queues.is_empty()) else { return Ok(Vec::new()) };
     if !selects(&own_queues, queue.as_str()) {
-        let detail = format!("the token is an admin only of {}; use another token", in_words(&own_queues));
+        let detail = format!("the token only has admin rights for {}; use another token", in_words(&own_queues));
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
 
@@ -30,7 +30,7 @@ pub(crate) fn check(
     check_ceiling(ledger, &before, after).map_err(|Excess { pointer, most }| {
         forbidden(
             pointer,
-            format!("the cluster's admin allows at most {most}; set it to that or less, or ask for more"),
+            format!("the maximum set by a cluster admin is {most}; use that value or less, or ask for a higher limit"),
         )
     })?;
     Ok(vec![Premise::SameQueueSettings(queue.clone(), Box::new(before.of_cluster_admin()))])
@@ -46,7 +46,7 @@ fn check_fixed_settings(before: &QueueConfig, after: &QueueConfig) -> Result<(),
     ];
     match changes.into_iter().find(|(_, is_changed)| *is_changed) {
         Some((pointer, _)) => {
-            Err(forbidden(pointer, "only the cluster's admin may change this; leave it out".to_owned()))
+            Err(forbidden(pointer, "only a cluster admin can change this; omit it".to_owned()))
         }
         None => Ok(()),
     }
@@ -115,7 +115,7 @@ fn forbidden(pointer: &str, detail: String) -> Problem {
 /// A deleted queue comes back with the default settings, and is not paused.
 pub(super) fn check_deletion(ledger: &Ledger, caller: &Caller, queue: &QueueName) -> Result<Vec<Premise>, Problem> {
     if !caller.is_cluster_admin() && ledger.queue_config(queue).of_cluster_admin() != QueueConfig::default() {
-        let detail = format!("the cluster's admin has configured the queue `{queue}`, so only they may delete it");
+        let detail = format!("a cluster admin configured the queue `{queue}`, so only a cluster admin can delete it");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     check_resume(ledger, caller, queue)?;
@@ -125,7 +125,7 @@ pub(super) fn check_deletion(ledger: &Ledger, caller: &Caller, queue: &QueueName
 pub(super) fn check_resume(ledger: &Ledger, caller: &Caller, queue: &QueueName) -> Result<(), Problem> {
     let is_held = ledger.queue_row(queue).is_some_and(|row| row.paused && row.fields.paused_by_queue_admin().is_none());
     if is_held && !caller.is_cluster_admin() {
-        let detail = format!("the cluster's admin has paused the queue `{queue}`; ask them to resume it");
+        let detail = format!("a cluster admin paused the queue `{queue}`; ask them to resume it");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     Ok(())

@@ -15,7 +15,7 @@ use relais_spec::number::{number, text};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The limits of each share.
+/// The limits that apply to each share.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ShareLimits)]
 pub(super) struct ShareLimitsView {
@@ -50,7 +50,7 @@ impl RetentionView {
     }
 }
 
-/// The limits that the cluster's admin has set.
+/// The limits set by a cluster admin.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Ceiling)]
 pub(super) struct CeilingView {
@@ -78,29 +78,29 @@ impl CeilingView {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = QueueSpec)]
 pub(crate) struct RawQueue {
-    /// The queue's part of the slots while several queues have waiting jobs.
+    /// The queue's relative share of slots when several queues have waiting jobs.
     #[schema(minimum = 1, maximum = 1000, default = 1)]
     #[serde(default, deserialize_with = "number")]
     weight: Option<i64>,
-    /// How many of its jobs may run at once.
+    /// The maximum number of the queue's jobs that can run at the same time.
     #[schema(minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     concurrency: Option<i64>,
-    /// How many of its jobs may start within a time.
+    /// The maximum number of the queue's jobs that can start per period.
     #[schema(value_type = Option<RawRate>)]
     rate: Option<Object<RawRate>>,
     #[schema(value_type = Option<RawShareLimits>)]
     per_share: Option<Object<RawShareLimits>>,
-    /// How long its ended jobs are kept; by default as the cluster's settings say.
+    /// How long the queue's finished jobs are kept. Defaults to the cluster's settings.
     #[schema(value_type = Option<RawRetention>)]
     retention: Option<Object<RawRetention>>,
     #[schema(value_type = Option<RawAlert>)]
     alert: Option<Object<RawAlert>>,
-    /// The user that its jobs run as. Queues that are not tied to this user can't use it.
+    /// The user that the queue's jobs run as. Only queues that are tied to this user can run jobs as that user.
     user: Option<String>,
-    /// Its jobs need no isolated node, even with `isolation=required`.
+    /// Allows the queue's jobs to run on nodes without isolation, even with `isolation=required`.
     trusted: Option<bool>,
-    /// The most slots that its services take together. Each instance counts as one at least.
+    /// The maximum total number of slots for the queue's services. Each instance counts as at least one slot.
     #[schema(minimum = 0, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     service_slots: Option<i64>,
@@ -110,11 +110,11 @@ pub(crate) struct RawQueue {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = RateSpec)]
 struct RawRate {
-    /// The number of starts.
+    /// The number of jobs that can start in each period.
     #[schema(required = true, nullable = false, minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     count: Option<i64>,
-    /// The time in which they may happen.
+    /// The length of the period.
     #[schema(required = true, value_type = Duration)]
     #[serde(default, deserialize_with = "text")]
     per: Option<String>,
@@ -124,25 +124,25 @@ struct RawRate {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = RetentionSpec)]
 struct RawRetention {
-    /// An ended job is deleted after this time.
+    /// How long a finished job is kept.
     #[schema(value_type = Option<Duration>)]
     age: Option<String>,
-    /// The most ended jobs that are kept.
+    /// The maximum number of finished jobs to keep.
     #[schema(minimum = 0)]
     #[serde(default, deserialize_with = "number")]
     count: Option<i64>,
 }
 
-/// The limits of each share.
+/// The limits that apply to each share.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ShareLimitsSpec)]
 struct RawShareLimits {
-    /// How many jobs of one share may run at once.
+    /// The maximum number of jobs per share that can run at the same time.
     #[schema(minimum = 1, maximum = 1000000)]
     #[serde(default, deserialize_with = "number")]
     concurrency: Option<i64>,
-    /// How many jobs of one share may start within a time.
+    /// The maximum number of jobs per share that can start per period.
     #[schema(value_type = Option<RawRate>)]
     rate: Option<Object<RawRate>>,
 }
@@ -213,11 +213,11 @@ fn own_config(raw: RawQueue) -> Result<QueueConfig, Problem> {
         let detail = match parse_duration_ms(text) {
             // Whoever writes `"age": "30"` means days.
             Ok(_) if pointer == "/retention/age" && is_plain_number(text) => {
-                format!("`{text}` has no unit; write it like \"30d\" or \"12h\"")
+                format!("`{text}` has no unit; use a duration such as \"30d\" or \"12h\"")
             }
             Ok(ms) if (minimum..=maximum).contains(&ms) => return Some(ms),
             Ok(_) => {
-                "is out of range: it must be longer than 0, and the period of a rate may be at most 31 days".to_owned()
+                "is out of range: it must be greater than 0, and a rate limit's period can't exceed 31 days".to_owned()
             }
             Err(why) => why,
         };

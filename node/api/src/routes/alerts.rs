@@ -13,31 +13,31 @@ use futures::FutureExt;
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/alerts", "listAlerts", "List what is in trouble")
+        operation("GET", "/v1/alerts", "listAlerts", "List alerts")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| alerts::list(api, request).boxed())
             .query(&ALERT_FILTER)
             .query(&[CONSISTENCY])
-            .response(200, Json(schema_of::<AlertPage>()), "The alerts, and the messages that wait.")
+            .response(200, Json(schema_of::<AlertPage>()), "The alerts and undelivered messages.")
             .problems(&[404]),
-        operation("GET", "/v1/alerts/{id}", "showAlert", "Show an alert, also one that was closed lately")
+        operation("GET", "/v1/alerts/{id}", "showAlert", "Show an open or recently closed alert")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| alerts::one(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<AlertView>()), "The alert."),
-        operation("POST", "/v1/alerts:dismiss", "dismissAlerts", "Close alerts without a success of their work")
+        operation("POST", "/v1/alerts:dismiss", "dismissAlerts", "Dismiss alerts")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| dismiss(api, request).boxed())
             .idempotent()
-            .details("The alerts of nodes and backups need the role `admin`.")
+            .details("Dismissing node and backup alerts requires the `admin` role.")
             .request_body(schema_of::<DismissRequest>())
-            .response(200, Json(schema_of::<Dismissal>()), "The alerts are closed.")
+            .response(200, Json(schema_of::<Dismissal>()), "The alerts were dismissed.")
             .problems(&[404, 409]),
-        operation("GET", "/v1/silences", "listSilences", "List the silences")
+        operation("GET", "/v1/silences", "listSilences", "List silences")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| silences::list(api, request).boxed())
             .query(&[CONSISTENCY])
-            .response(200, Json(schema_of::<SilencePage>()), "The silences that have not ended."),
-        operation("POST", "/v1/silences", "setSilence", "Hold back the messages about a target for a time")
+            .response(200, Json(schema_of::<SilencePage>()), "The active silences."),
+        operation("POST", "/v1/silences", "setSilence", "Silence a target's alerts temporarily")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| silences::set(api, request).boxed())
             .idempotent()
-            .details("It replaces an earlier silence of the target. A node needs the role `admin`.")
+            .details("Replaces any existing silence for the target. Silencing a node requires the `admin` role.")
             .request_body(schema_of::<SilenceRequest>())
             .response(200, Json(schema_of::<SilenceView>()), "The silence.")
             .problems(&[404, 409]),
@@ -45,7 +45,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| silences::lift(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<LiftRequest>())
-            .no_content("The target has no silence. What is still wrong is told.")
+            .no_content("The target is no longer silenced. Messages are sent for any alerts that are still open.")
             .problems(&[404]),
     ]
 }

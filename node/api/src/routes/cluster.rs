@@ -51,7 +51,7 @@ fn nodes() -> Vec<Operation> {
             })
             .query(&[CONSISTENCY])
             .response(200, node(), "The node."),
-        operation("PATCH", "/v1/nodes/{name}", "setNode", "Change the slots and labels of a node")
+        operation("PATCH", "/v1/nodes/{name}", "setNode", "Change a node's slots and labels")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
                 update::set(api, request, &request.object).boxed()
             })
@@ -64,7 +64,7 @@ fn nodes() -> Vec<Operation> {
             .optional_request_body(schema_of::<nodes::DrainBody>())
             .response(200, node(), "The node.")
             .problems(&[409]),
-        operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Send new jobs to a node again")
+        operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Resume sending new jobs to a node")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| nodes::undrain(api, request).boxed())
             .idempotent()
             .counted_as("/v1/nodes/{name}:drain")
@@ -74,9 +74,9 @@ fn nodes() -> Vec<Operation> {
                 drill::start(api, request, &request.object).boxed()
             })
             .local()
-            .details("Refused unless the setting `drill` is on.")
+            .details("Rejected unless the `drill` setting is enabled.")
             .request_body(schema_of::<DrillBody>())
-            .response(202, json(schema_of::<DrillStarted<'_>>()), "The fault begins in a moment.")
+            .response(202, json(schema_of::<DrillStarted<'_>>()), "The fault will be injected shortly.")
             .problems(&[409]),
         removal("POST", "/v1/nodes/{name}:remove", "removeNode"),
         removal("DELETE", "/v1/nodes/{name}", "deleteNode"),
@@ -84,42 +84,43 @@ fn nodes() -> Vec<Operation> {
 }
 
 fn removal(method: &'static str, path: &'static str, id: &'static str) -> Operation {
-    operation(method, path, id, "Remove a node from the cluster for good")
+    operation(method, path, id, "Permanently remove a node from the cluster")
         .served(Permission::Admin, QueueAccess::Refused, |api, request| {
             remove::remove(api, request, &request.object).boxed()
         })
         .local()
         .counted_as("/v1/nodes/{name}:remove")
         .details(
-            "Its name is free then, and all nodes refuse its certificate. A node that is online must be drained first. \
-             If the node itself gets the request, it leaves and its process ends.",
+            "The node's name becomes available again, and all nodes reject its certificate. An online node must be drained \
+             first. If the request is sent to the node itself, it leaves the cluster and its process exits.",
         )
         .query(&REMOVE)
-        .response(200, json(schema_of::<NodeRemoved<'_>>()), "The node is removed.")
+        .response(200, json(schema_of::<NodeRemoved<'_>>()), "The node was removed.")
         .problems(&[409])
 }
 
 fn cluster() -> Vec<Operation> {
     let settings = || json(schema_of::<schema::Settings>());
     vec![
-        operation("GET", "/v1/cluster", "showCluster", "Show the status of the cluster").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(cluster::show(api, request)).boxed())
-            .details("Never waits for the dispatcher, because the response shows whether there is one.")
+        operation("GET", "/v1/cluster", "showCluster", "Show the cluster's status").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(cluster::show(api, request)).boxed())
+            .details("Never waits for a dispatcher. The response shows whether there is one.")
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<ClusterView>()), "The cluster."),
-        operation("GET", "/v1/cluster/ca", "showAuthority", "Show the certificate of the cluster's authority").served(Permission::None, QueueAccess::NoJobs, |api, _| ready(cluster::authority(api)).boxed()).local()
-            .details("With it, clients verify the certificates of the nodes. The request needs no token.")
+        operation("GET", "/v1/cluster/ca", "showAuthority", "Show the cluster's CA certificate").served(Permission::None, QueueAccess::NoJobs, |api, _| ready(cluster::authority(api)).boxed()).local()
+            .details("Clients use this certificate to verify the nodes' certificates. No token is required.")
             .response(200, Content::Text, "The certificate (PEM)."),
-        operation("GET", "/v1/cluster/failovers", "listFailovers", "List the failovers, newest first").served(Permission::Read, QueueAccess::Filtered, |api, request| failovers::list(api, request).boxed())
+        operation("GET", "/v1/cluster/failovers", "listFailovers", "List failovers, newest first").served(Permission::Read, QueueAccess::Filtered, |api, request| failovers::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(
                 200,
                 json(schema_of::<FailoverPage>()),
                 "The failovers, with their phases and the affected jobs.",
             ),
-        operation("GET", "/v1/history", "showHistory", "Show how many jobs were submitted, waited, ran and ended").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(history::show(api, request)).boxed())
+        operation("GET", "/v1/history", "showHistory", "Show job statistics over time").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(history::show(api, request)).boxed())
             .details(
-                "Each node with a ledger records the whole cluster: every 10 s for the last hour, and every 5 minutes for \
-                 the last 2 days. A node begins anew when it restarts. All lists have one value for each time in `at`.",
+                "Every node with a journal records statistics for the whole cluster: every 10 seconds for the last hour, and \
+                 every 5 minutes for the last 2 days. A node's history is reset when it restarts. Each list has one value for \
+                 each timestamp in `at`.",
             )
             .query(&[RANGE, NODE])
             .response(200, json(schema_of::<HistoryView>()), "The history, oldest values first.")
@@ -128,35 +129,35 @@ fn cluster() -> Vec<Operation> {
             .optional_request_body(schema_of::<HandoverBody>())
             .response(200, json(schema_of::<HandedOver>()), "The new dispatcher.")
             .problems(&[409]),
-        operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the certificate authority and all nodes").served(Permission::Read, QueueAccess::NoJobs, |api, _| certificates::show(api).boxed()).local()
+        operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the CA and the nodes' certificates").served(Permission::Read, QueueAccess::NoJobs, |api, _| certificates::show(api).boxed()).local()
             .details("Asks every node when its certificates expire.")
-            .response(200, json(schema_of::<CertificatesView>()), "The certificate authority, and the nodes."),
-        operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Replace the certificate authority").served(Permission::Admin, QueueAccess::Refused, |api, _| certificates::rotate(api).boxed()).local()
+            .response(200, json(schema_of::<CertificatesView>()), "The CA, and each node's certificate expiry."),
+        operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Rotate the CA").served(Permission::Admin, QueueAccess::Refused, |api, _| certificates::rotate(api).boxed()).local()
             .details(
-                "The nodes first learn to trust the new authority, then get certificates of it, and at last they no \
-                 longer trust the old one. Every node has to take part. If a replacement is under way, nothing changes.",
+                "The nodes first start trusting the new CA, then receive certificates signed by it, and finally stop trusting \
+                 the old CA. Every node has to take part. Has no effect if a rotation is already in progress.",
             )
-            .response(200, json(schema_of::<CertificatesView>()), "The replacement has begun.")
+            .response(200, json(schema_of::<CertificatesView>()), "The rotation has started.")
             .problems(&[409]),
-        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish the upgrade of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, _| upgrade::finish(api).boxed()).idempotent()
+        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish a cluster upgrade").served(Permission::Admin, QueueAccess::Refused, |api, _| upgrade::finish(api).boxed()).idempotent()
             .details(
-                "The cluster uses the features of the new version from now on, and can't go back. All running nodes must \
-                 have that version. If the upgrade is finished already, nothing changes.",
+                "Enables the new version's features. After this, the cluster can't be downgraded. All running nodes must be on \
+                 the new version. Has no effect if the upgrade has already finished.",
             )
             .response(200, json(schema_of::<UpgradeView>()), "The state of the upgrade.")
             .problems(&[409]),
-        operation("GET", "/v1/cluster/settings", "showSettings", "Show the settings of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::show(api, request).boxed())
+        operation("GET", "/v1/cluster/settings", "showSettings", "Show cluster settings").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::show(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, settings(), "All settings."),
-        operation("PATCH", "/v1/cluster/settings", "changeSettings", "Change settings of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::change(api, request).boxed())
-            .details("If one value is invalid, nothing changes.")
+        operation("PATCH", "/v1/cluster/settings", "changeSettings", "Change cluster settings").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::change(api, request).boxed())
+            .details("If any value is invalid, nothing is changed.")
             .request_body(schema_of::<schema::SettingsPatch>())
             .response(200, settings(), "All settings after the change."),
-        operation("GET", "/v1/events", "listEvents", "Stream the events of the cluster").served(Permission::Read, QueueAccess::Filtered, |api, request| ready(events::stream(api, request)).boxed()).waits(Waits::Always)
+        operation("GET", "/v1/events", "listEvents", "Stream cluster events").served(Permission::Read, QueueAccess::Filtered, |api, request| ready(events::stream(api, request)).boxed()).waits(Waits::Always)
             .details(
-                "The id of an event is valid at every node. After an interruption of up to one hour, a client can \
-                 continue with `Last-Event-ID` without missing an event. If events are missing, it first gets an event \
-                 `reset` and should read the current state again.",
+                "Event ids are valid on every node. After an interruption of up to one hour, a client can resume with \
+                 `Last-Event-ID` without missing any events. If events were lost, the client first receives a `reset` event, \
+                 and should reload the current state.",
             )
             .query(&[TYPES, JOB, FOLLOW])
             .header(&[LAST_EVENT_ID])
@@ -192,7 +193,7 @@ fn rescue() -> Vec<Operation> {
             .served(Permission::Read, QueueAccess::NoJobs, |api, _| ready(recover::show(api)).boxed())
             .local()
             .response(200, json(schema_of::<JournalView>()), "The state of the journal."),
-        operation("POST", "/v1/cluster:recover", "recoverCluster", "Continue without voters that are permanently lost")
+        operation("POST", "/v1/cluster:recover", "recoverCluster", "Recover the cluster after voters are permanently lost")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| recover::recover(api, request).boxed())
             .local()
             .details("With `dry_run`, returns only the plan. Works without a dispatcher.")
@@ -208,9 +209,9 @@ fn rescue() -> Vec<Operation> {
             .idempotent()
             .waits(Waits::Always)
             .details(
-                "`relais backup` uses it. The response is encrypted for the public key of the request, and `relais \
-                 restore` needs the file that `relais backup` makes of it. The backup has every change that was \
-                 acknowledged before the request.",
+                "Used by `relais backup`. The response is encrypted with the public key in the request, and can't be restored \
+                 directly: `relais restore` requires the file that `relais backup` creates from it. The backup contains every \
+                 change that was acknowledged before the request.",
             )
             .request_body(schema_of::<BackupBody>())
             .response(200, Content::Binary, "The encrypted backup.")
@@ -227,7 +228,7 @@ fn tokens() -> Vec<Operation> {
         ),
         operation("POST", "/v1/tokens", "makeToken", "Create a token").served(Permission::Admin, QueueAccess::Filtered, |api, request| tokens::create(api, request).boxed())
             .details(
-                "The secret appears only in this response. Once the first token exists, every request needs a token.",
+                "The secret appears only in this response. Once the first token exists, every request requires a token.",
             )
             .request_body(schema_of::<TokenBody>())
             .response(201, json(schema_of::<TokenView<'_>>()), "The token with its secret.")
@@ -237,8 +238,8 @@ fn tokens() -> Vec<Operation> {
             .no_content("The token is no longer valid."),
         operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Filtered, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
             .details(
-                "Has an entry for each request that changed something, except submits and leases, and for requests that \
-                 the token did not allow.",
+                "Contains an entry for every request that changed something, except job submissions and leases, and for \
+                 requests that were rejected because the token lacked permission.",
             )
             .query(&AUDIT_FILTER)
             .query(&[AUDIT_CURSOR, AUDIT_LIMIT, AUDIT_FORMAT, CONSISTENCY])
@@ -260,17 +261,17 @@ fn probes() -> Vec<Operation> {
             .response(
                 200,
                 Content::Text,
-                "The node is ready. With `verbose`, the response has the state of each component.",
+                "The node is ready. With `verbose`, the response includes the state of each component.",
             )
             .response(200, json(schema_of::<ReadinessView>()), "")
             .response(503, Content::Problem, "The node is not ready.")
             .response(503, json(schema_of::<ReadinessView>()), "")
             .problems(&[400]),
-        operation("GET", "/metrics", "metrics", "Show the metrics of this node")
+        operation("GET", "/metrics", "metrics", "Show this node's metrics")
             .served(Permission::Metrics, QueueAccess::Refused, |api, _| ready(metrics::metrics(api)).boxed())
             .local()
             .response(200, Content::Text, "The metrics in the Prometheus text format."),
-        operation("GET", "/v1/version", "version", "Show the version of this node")
+        operation("GET", "/v1/version", "version", "Show this node's version")
             .served(Permission::AnyRole, QueueAccess::NoJobs, |_, _| ready(probes::version()).boxed())
             .local()
             .response(200, json(schema_of::<Version>()), "The version."),
@@ -279,27 +280,27 @@ fn probes() -> Vec<Operation> {
 
 fn documents() -> Vec<Operation> {
     vec![
-        operation("GET", "/", "page", "Show the web page")
+        operation("GET", "/", "page", "Show the web UI")
             .served(Permission::None, QueueAccess::NoJobs, |_, request| {
                 ready(page::serve(&request.object, &HeaderMap::new())).boxed()
             })
             .local()
-            .response(200, Content::Html, "The web page."),
-        operation("GET", "/v1/openapi.json", "description", "Show this description of the API")
+            .response(200, Content::Html, "The web UI."),
+        operation("GET", "/v1/openapi.json", "description", "Show the OpenAPI document")
             .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::description()).boxed())
             .local()
             .response(200, Content::AnyJson, "The OpenAPI 3.1 document."),
-        operation("GET", "/v1/docs", "docs", "Show this description as a web page")
+        operation("GET", "/v1/docs", "docs", "Show the API reference as a web page")
             .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::docs()).boxed())
             .local()
             .response(200, Content::Html, "The API documentation."),
-        operation("GET", "/v1/problems", "problems", "Show the causes and remedies of all problems")
+        operation("GET", "/v1/problems", "problems", "Show the cause and fix for each problem type")
             .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::problems()).boxed())
             .local()
             .response(
                 200,
                 Content::Html,
-                "The documentation of problems. `/v1/problems#SLUG` explains the type `urn:relais:problem:SLUG`.",
+                "The reference of problem types. `/v1/problems#SLUG` explains the type `urn:relais:problem:SLUG`.",
             ),
     ]
 }

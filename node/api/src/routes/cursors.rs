@@ -19,30 +19,30 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("GET", "/v1/cursors", "listCursors", "List the cursors of incremental copies")
             .served(Permission::Read, CHECKED, |api, request| cursors::list(api, request).boxed())
             .query(&[CURSORS_OF, CONSISTENCY])
-            .response(200, Json(schema_of::<CursorPage>()), "The cursors, by name."),
+            .response(200, Json(schema_of::<CursorPage>()), "The cursors, sorted by name."),
         operation("GET", "/v1/cursors/{name}", "showCursor", "Show a cursor")
             .served(Permission::Read, CHECKED, |api, request| cursors::one(api, request).boxed())
             .query(&[CURSOR_QUEUE, CONSISTENCY])
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),
-        operation("POST", "/v1/cursors/{name}:set", "setCursor", "Move a cursor to a value")
+        operation("POST", "/v1/cursors/{name}:set", "setCursor", "Set a cursor's value")
             .served(Permission::Submit, CHECKED, |api, request| cursors::set(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .details("The next copy takes the rows above the value, or the files from that time on.")
+            .details("The next copy reads rows with a greater value, or files from that time onwards.")
             .request_body(schema_of::<SetCursorBody>())
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),
-        operation("POST", "/v1/cursors/{name}:reset", "resetCursor", "Move a cursor back to its start")
+        operation("POST", "/v1/cursors/{name}:reset", "resetCursor", "Reset a cursor to the beginning")
             .served(Permission::Submit, CHECKED, |api, request| cursors::reset(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .details("The next copy takes everything again. Its target is not emptied.")
+            .details("The next copy reads everything again. Its destination is not emptied.")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),
-        operation("DELETE", "/v1/cursors/{name}", "deleteCursor", "Delete a cursor that has a name")
+        operation("DELETE", "/v1/cursors/{name}", "deleteCursor", "Delete a named cursor")
             .served(Permission::Submit, CHECKED, |api, request| cursors::remove(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .no_content("The cursor is deleted. A copy that still names it takes everything again.")
+            .no_content("The cursor was deleted. Any copy that still uses its name will read everything again.")
             .problems(&[409]),
     ]
 }

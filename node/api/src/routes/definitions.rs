@@ -32,25 +32,25 @@ fn for_jobs() -> Vec<Operation> {
             // A value of 64 KiB, with every character escaped.
             .body_bytes_max(512 << 10)
             .request_body(schema_of::<RawSecret>())
-            .response(201, Json(schema_of::<DefinitionView>()), "The secret is created.")
-            .response(200, Json(schema_of::<DefinitionView>()), "Attempts that start from now on get the new value.")
+            .response(201, Json(schema_of::<DefinitionView>()), "The secret was created.")
+            .response(200, Json(schema_of::<DefinitionView>()), "The secret was updated. New attempts receive the new value.")
             .problems(&[409]),
-        operation("PATCH", "/v1/secrets/{name}", "limitSecret", "Change the queues of a secret, and keep its value")
+        operation("PATCH", "/v1/secrets/{name}", "limitSecret", "Change which queues can use a secret")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| secrets::limit(api, request).boxed())
             .request_body(schema_of::<SecretScope>())
             .response(
                 200,
                 Json(schema_of::<DefinitionView>()),
-                "Attempts that start from now on need one of these queues.",
+                "The secret was updated. New attempts can only use it from these queues.",
             )
             .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 definitions::delete(api, request, DocumentKind::Secret).boxed()
             })
-            .no_content("The secret is deleted. Attempts that need it fail.")
+            .no_content("The secret was deleted. Attempts that need it will fail.")
             .problems(&[409]),
-        operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Seal all secrets with a new key")
+        operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Re-encrypt all secrets with a new key")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| secrets::rotate_key(api, request).boxed())
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, Json(schema_of::<KeyRotation>()), "The new key is in use.")
@@ -69,16 +69,17 @@ fn for_jobs() -> Vec<Operation> {
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 connections::set(api, request, &request.object).boxed()
             })
-            .details("If `queues` or `nodes` is omitted, the connection keeps them. `[]` and `{}` open it to all.")
+            .details("If `queues` or `nodes` is omitted, an existing connection keeps its current value. Use `[]` or `{}` to \
+                remove the restriction.")
             .request_body(schema_of::<ConnectionSpec>())
-            .response(201, Json(schema_of::<Connection>()), "The connection is created.")
-            .response(200, Json(schema_of::<Connection>()), "The connection is replaced.")
+            .response(201, Json(schema_of::<Connection>()), "The connection was created.")
+            .response(200, Json(schema_of::<Connection>()), "The connection was replaced.")
             .problems(&[409]),
         operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 definitions::delete(api, request, DocumentKind::Connection).boxed()
             })
-            .no_content("The connection is deleted. Attempts that need it fail.")
+            .no_content("The connection was deleted. Attempts that need it will fail.")
             .problems(&[409]),
     ]
 }
@@ -99,22 +100,23 @@ fn for_alerts() -> Vec<Operation> {
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 channels::set(api, request, &request.object).boxed()
             })
-            .details("Only work in its `queues` may name it. If they are omitted, the channel keeps them. `[]` opens it to all.")
+            .details("Only work in the channel's `queues` can use it. If `queues` is omitted, an existing channel keeps its \
+                current value. Use `[]` to allow all queues.")
             .request_body(schema_of::<ChannelSpec>())
-            .response(201, Json(schema_of::<Channel>()), "The channel is created.")
-            .response(200, Json(schema_of::<Channel>()), "The channel is replaced.")
+            .response(201, Json(schema_of::<Channel>()), "The channel was created.")
+            .response(200, Json(schema_of::<Channel>()), "The channel was replaced.")
             .problems(&[409]),
-        operation("DELETE", "/v1/channels/{name}", "deleteChannel", "Delete a channel that no rule names")
+        operation("DELETE", "/v1/channels/{name}", "deleteChannel", "Delete an unused channel")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 definitions::delete(api, request, DocumentKind::Channel).boxed()
             })
-            .no_content("The channel is deleted.")
+            .no_content("The channel was deleted.")
             .problems(&[409]),
-        operation("POST", "/v1/channels/{name}:test", "testChannel", "Send a message to a channel")
+        operation("POST", "/v1/channels/{name}:test", "testChannel", "Send a test message to a channel")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 channels::test(api, request, &request.object).boxed()
             })
             .optional_request_body(schema_of::<EmptyBody>())
-            .response(200, Json(schema_of::<ChannelTest>()), "Whether the receiver has taken it."),
+            .response(200, Json(schema_of::<ChannelTest>()), "Whether the message was delivered."),
     ]
 }

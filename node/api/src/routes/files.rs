@@ -11,7 +11,7 @@ const WITH_HASHES: usize = 2 << 20;
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![
-        operation("POST", "/v1/files:missing", "findMissingFiles", "Find the contents that the cluster lacks")
+        operation("POST", "/v1/files:missing", "findMissingFiles", "Find out which files need to be uploaded")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
                 stored_files::find_missing(api, request).boxed()
             })
@@ -19,19 +19,19 @@ pub(crate) fn operations() -> Vec<Operation> {
             .not_audited()
             .body_bytes_max(WITH_HASHES)
             .request_body(schema_of::<MissingFilesBody>())
-            .response(200, Content::Json(schema_of::<MissingFiles>()), "The contents to send.")
+            .response(200, Content::Json(schema_of::<MissingFiles>()), "The files that need to be uploaded.")
             .problems(&[409]),
-        operation("POST", "/v1/files", "storeFiles", "Store contents, so that jobs can name them by their hashes")
+        operation("POST", "/v1/files", "storeFiles", "Upload files so that jobs can refer to them by hash")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| stored_files::store(api, request).boxed())
             .idempotent()
             .not_audited()
             // A file of 16 MiB fits in base64.
             .body_bytes_max(24 << 20)
-            .details("A content that no job, schedule, workflow or service uses is deleted after an hour.")
+            .details("Files that no job, schedule, workflow or service uses are deleted after an hour.")
             .request_body(schema_of::<StoreFilesBody>())
-            .no_content("The contents are committed.")
+            .no_content("The files were stored.")
             .problems(&[409]),
-        operation("POST", "/v1/files:read", "readFiles", "Return stored contents, up to 16 MiB")
+        operation("POST", "/v1/files:read", "readFiles", "Download stored files, up to 16 MiB")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
                 stored_files::read_contents(api, request).boxed()
             })
@@ -39,6 +39,6 @@ pub(crate) fn operations() -> Vec<Operation> {
             .not_audited()
             .body_bytes_max(WITH_HASHES)
             .request_body(schema_of::<ReadFilesBody>())
-            .response(200, Content::Json(schema_of::<FileContents>()), "The contents."),
+            .response(200, Content::Json(schema_of::<FileContents>()), "The file contents."),
     ]
 }

@@ -43,21 +43,21 @@ fn submits() -> Vec<Operation> {
             // Files of 16 MiB in base64, a payload of 1 MiB, and the JSON around them.
             .body_bytes_max(24 << 20)
             .details(
-                "An `array`, or `placement: every`, creates a group of jobs. If there is no dispatcher, the node holds \
-                 the request for up to 3 s and sends it again with the same job id.",
+                "Specifying `array` or `placement: every` creates a group of jobs. If there is no dispatcher, the node holds \
+                 the request for up to 3 seconds and retries it with the same job id.",
             )
             .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
             .request_body(schema_of::<RawSpec<'_>>())
-            .response(201, submitted(), "The job or group is committed.")
+            .response(201, submitted(), "The job or group was committed.")
             .response_headers(&["Location"])
             .response(
                 200,
                 known_or_checked(),
-                "The job or group already existed, with the same key; or a dry run has passed.",
+                "A job or group with the same key already exists, or the dry run passed.",
             )
             .response_headers(&["Location"])
-            .response(202, job(), "The waiting time ended before the job.")
+            .response(202, job(), "The job didn't finish within `wait`.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a clone of a job, with changes")
@@ -68,29 +68,29 @@ fn submits() -> Vec<Operation> {
             // A payload of 1 MiB, a list of files, and the JSON around them.
             .body_bytes_max(2 << 20)
             .details(
-                "The clone has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
-                 `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only \
-                 the members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep \
-                 one and change what the job does or where it runs.",
+                "The clone inherits all of the job's fields except its start time, `expires_at`, `idempotency_key` and \
+                 `depends_on`. Changes to `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs are \
+                 merged with the existing values. Send `(left out)` to keep a hidden value. Only an admin can keep a hidden \
+                 value while changing what the job does or where it runs.",
             )
             .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
             .optional_request_body(schema_of::<schema::JobChanges>())
-            .response(201, submitted(), "The copy is committed.")
+            .response(201, submitted(), "The clone was committed.")
             .response_headers(&["Location"])
-            .response(200, known_or_checked(), "A job with the same key already existed; or a dry run has passed.")
+            .response(200, known_or_checked(), "A job with the same key already exists, or the dry run passed.")
             .response_headers(&["Location"])
-            .response(202, job(), "The waiting time ended before the copy.")
+            .response(202, job(), "The clone didn't finish within `wait`.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
-        operation("POST", "/v1/jobs:batch", "submitBatch", "Submit many jobs")
+        operation("POST", "/v1/jobs:batch", "submitBatch", "Submit a batch of jobs")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| batch::submit(api, request).boxed())
             // The node assigns the ids, and needs only the outcomes of the commit.
             .local()
             .not_audited()
             .body_bytes_max(16 << 20)
             .details(
-                "The body is a JSON array or has one job per line: at most 10,000 jobs and 16 MiB. An invalid item \
+                "The body is a JSON array, or one job per line, and is limited to 10,000 jobs and 16 MiB. An invalid item \
                  affects only itself and the jobs that depend on it, unless the batch is atomic.",
             )
             .query(&[ATOMIC, ONLY_CHECK])
@@ -122,22 +122,23 @@ fn lists() -> Vec<Operation> {
                 Content::AnyOf(vec![schema_of::<Page<'_>>(), schema_of::<JobFieldsPage<'_>>()]),
                 "A page of jobs.",
             ),
-        operation("GET", "/v1/logs:search", "searchLogs", "Search the output of jobs, newest job first")
+        operation("GET", "/v1/logs:search", "searchLogs", "Search job output, newest job first")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| logs::search::search(api, request).boxed())
             .details(
-                "A page can be short or empty while it has a `next_cursor`. No line matches only if all pages have \
-                 neither `matches` nor `not_searched`.",
+                "A page can be short or empty and still have a `next_cursor`. To be sure that no line matches, check that \
+                 `matches` and `not_searched` are empty on every page.",
             )
             .query(&LOG_SEARCH)
             .query(&FILTER)
             .query(&[CONSISTENCY])
-            .response(200, Content::Json(schema_of::<LogSearch>()), "A page of lines, and what was not searched.")
+            .response(200, Content::Json(schema_of::<LogSearch>()), "A page of matching lines, and any output that was \
+                not searched.")
             .problems(&[404]),
         operation("GET", "/v1/jobs:count", "countJobs", "Count jobs")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| jobs::count(api, request).boxed())
             .query(&FILTER)
             .query(&[GROUP_BY, CONSISTENCY])
-            .response(200, Content::Json(schema_of::<Counts>()), "The total, and the number by state or queue."),
+            .response(200, Content::Json(schema_of::<Counts>()), "The total, and the counts by state or queue."),
     ]
 }
 
@@ -161,7 +162,7 @@ fn changes() -> Vec<Operation> {
             .query(&[FAILURE, DRY_RUN, ALL])
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
-        operation("POST", "/v1/jobs:delete", "deleteJobs", "Delete all ended jobs that match a filter")
+        operation("POST", "/v1/jobs:delete", "deleteJobs", "Delete all finished jobs that match a filter")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
                 bulk::change(api, request, BulkAction::Delete).boxed()
             })
@@ -169,58 +170,58 @@ fn changes() -> Vec<Operation> {
             .query(&FILTER)
             .query(&[DRY_RUN, ALL])
             .response(200, tally(), "The number of deleted jobs."),
-        operation("PATCH", "/v1/jobs/{id}", "updateJob", "Give a waiting job another priority")
+        operation("PATCH", "/v1/jobs/{id}", "updateJob", "Change a waiting job's priority")
             .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::update(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<JobPatch>())
-            .response(200, job(), "The job has the priority.")
+            .response(200, job(), "The job with its new priority.")
             .problems(&[409, 422]),
         operation(
             "POST",
             "/v1/jobs/{id}:start",
             "startJob",
-            "Queue a job now that waits for its time or its next attempt",
+            "Queue a scheduled or retrying job immediately",
         )
         .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::start(api, request).boxed())
-        .details("The job still needs a free slot, and obeys the limits of its queue.")
+        .details("The job still needs a free slot, and its queue's limits still apply.")
         .idempotent()
         .response(200, job(), "The job is queued, or has started.")
         .problems(&[409]),
-        operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")
+        operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete a finished job")
             .served(Permission::Submit, QueueAccess::Job, |api, request| jobs::delete(api, &request.object).boxed())
-            .no_content("The job is deleted.")
+            .no_content("The job was deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
             .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
-            .details("The role `run` is enough only for the run of a workflow. Other jobs need the role `submit`.")
+            .details("The `run` role is only sufficient for workflow runs. Other jobs require the `submit` role.")
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
-            .response(200, job(), "The job is cancelled.")
+            .response(200, job(), "The job was cancelled.")
             .response(202, job(), "The job is running; its worker will stop it.")
             .problems(&[409]),
-        operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
+        operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry a finished job")
             .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
-            .details("The role `run` is enough only for the run of a workflow. Other jobs need the role `submit`.")
+            .details("The `run` role is only sufficient for workflow runs. Other jobs require the `submit` role.")
             .optional_request_body(schema_of::<RetryBody>())
-            .response(200, job(), "The job is queued again, and so are the jobs that were cancelled because of it.")
+            .response(200, job(), "The job was requeued, along with any jobs that were cancelled because of it.")
             .problems(&[409, 422]),
     ]
 }
 
 fn reads() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/jobs/{id}", "showJob", "Show a job, at once or when it has ended").served(Permission::Read, QueueAccess::Job, |api, request| jobs::show(api, request, &request.object).boxed())
+        operation("GET", "/v1/jobs/{id}", "showJob", "Show a job, optionally waiting for it to finish").served(Permission::Read, QueueAccess::Job, |api, request| jobs::show(api, request, &request.object).boxed())
             .query(&[WAIT, CONSISTENCY])
             .response(200, Content::Json(schema_of::<JobView<'_>>()), "The job.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/logs", "showLogs", "Show the output of a job").served(Permission::Read, QueueAccess::Job, |api, request| logs::logs(api, request, &request.object).boxed()).waits(Waits::Always)
+        operation("GET", "/v1/jobs/{id}/logs", "showLogs", "Show a job's output").served(Permission::Read, QueueAccess::Job, |api, request| logs::logs(api, request, &request.object).boxed()).waits(Waits::Always)
             .details(
-                "Of long output, the middle is dropped. Its size is in the header `Relais-Output-Dropped`, and its place \
-                 in an event `gap`.",
+                "If the output is too long, the middle is dropped. The `Relais-Output-Dropped` header gives the size of the \
+                 gap, and a `gap` event marks its position.",
             )
             .query(&[STREAM, ATTEMPT, OFFSET, TAIL, FOLLOW_LOGS, FORMAT, TIMESTAMPS, CONSISTENCY])
             .header(&[LAST_EVENT_ID])
-            .response(200, Content::Text, "The output. With `follow` it is streamed until the job ends.")
+            .response(200, Content::Text, "The output. With `follow`, it is streamed until the job finishes.")
             .response_headers(&[
                 "Relais-Attempt",
                 "Relais-Output-Total",
@@ -239,15 +240,15 @@ fn reads() -> Vec<Operation> {
                 "",
             )
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/events", "listJobEvents", "List the events of a job, oldest first").served(Permission::Read, QueueAccess::Job, |api, request| events::list(api, request, &request.object).boxed())
+        operation("GET", "/v1/jobs/{id}/events", "listJobEvents", "List a job's events, oldest first").served(Permission::Read, QueueAccess::Job, |api, request| events::list(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
-            .response(200, Content::Json(schema_of::<JobEvents<'_>>()), "The events of the job.")
+            .response(200, Content::Json(schema_of::<JobEvents<'_>>()), "The job's events.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/result", "showResult", "Show the result of a job").served(Permission::Read, QueueAccess::Job, |api, request| events::result(api, request, &request.object).boxed())
+        operation("GET", "/v1/jobs/{id}/result", "showResult", "Show a job's result").served(Permission::Read, QueueAccess::Job, |api, request| events::result(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
             .response(200, Content::AnyJson, "The JSON result, unchanged.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/explain", "explainJob", "Explain the current state of a job").served(Permission::Read, QueueAccess::Job, |api, request| explain::explain(api, request, &request.object).boxed())
+        operation("GET", "/v1/jobs/{id}/explain", "explainJob", "Explain a job's current state").served(Permission::Read, QueueAccess::Job, |api, request| explain::explain(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
             .response(200, Content::Json(schema_of::<Explanation>()), "The explanation.")
             .problems(&[409]),
@@ -257,19 +258,19 @@ fn reads() -> Vec<Operation> {
 fn groups() -> Vec<Operation> {
     let group = || Content::Json(schema_of::<GroupDetails<'_>>());
     vec![
-        operation("GET", "/v1/groups/{id}", "showGroup", "Show a group of jobs, at once or when it has ended")
+        operation("GET", "/v1/groups/{id}", "showGroup", "Show a group of jobs, optionally waiting for it to finish")
             .served(Permission::Read, QueueAccess::Group, |api, request| {
                 groups::show(api, request, &request.object).boxed()
             })
             .query(&[WAIT, CONSISTENCY])
             .response(200, group(), "The group."),
-        operation("POST", "/v1/groups/{id}:cancel", "cancelGroup", "Cancel all jobs of a group")
+        operation("POST", "/v1/groups/{id}:cancel", "cancelGroup", "Cancel all jobs in a group")
             .served(Permission::Submit, QueueAccess::Group, |api, request| {
                 groups::cancel(api, request, &request.object).boxed()
             })
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
-            .response(200, group(), "The group is cancelled.")
+            .response(200, group(), "The group was cancelled.")
             .response(202, group(), "Some jobs are running; their workers will stop them.")
             .problems(&[409]),
     ]

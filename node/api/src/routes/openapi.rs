@@ -24,10 +24,10 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The description of the whole API.
-const ABOUT: &str = "The API of a Relais node. All nodes of a cluster give the same responses. Unknown fields and \
-                     parameters are refused. Durations are strings such as `90s` or `1h30m`, and times are RFC 3339 in \
-                     UTC. Errors are `application/problem+json` with a stable `type`; `/v1/problems` explains each of \
-                     them. While there is no dispatcher, requests that need one get status 503 with `Retry-After`.";
+const ABOUT: &str = "The Relais HTTP API. Every node in a cluster returns the same responses. Unknown fields and parameters are \
+    rejected. Durations are strings such as `90s` or `1h30m`, and timestamps are RFC 3339 in UTC. Errors are \
+    `application/problem+json` with a stable `type`; `/v1/problems` explains each type. While there is no dispatcher, requests \
+    that require one return status 503 with `Retry-After`.";
 
 static TEXT: LazyLock<Bytes> = LazyLock::new(|| text(&plain::description(&document())).into());
 static DOCS: LazyLock<docs::Page> = LazyLock::new(|| docs::of_operations(&document()));
@@ -80,8 +80,8 @@ fn document() -> Value {
             "headers": parameter::headers(),
             "responses": responses(),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer",
-                "description": "An API token from `POST /v1/tokens`. While there are no tokens, only requests from the \
-                                node's own machine are allowed."}},
+                "description": "An API token from `POST /v1/tokens`. Until the first token is created, only requests from the \
+                    node's own machine are allowed."}},
         },
     })
 }

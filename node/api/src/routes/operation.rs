@@ -92,8 +92,8 @@ impl Content {
             Self::Events(events) => {
                 let events: Map<String, Value> =
                     events.iter().map(|(name, schema)| ((*name).to_owned(), schema.reference())).collect();
-                json!({"type": "object", "description": "A server-sent event. `x-events` has the schema of the data \
-                                                         for each event name.",
+                json!({"type": "object", "description": "A server-sent event. `x-events` contains the data schema for \
+                    each event name.",
                     "properties": {"id": {"type": "string"}, "event": {"type": "string"},
                         "data": {"type": "string", "contentMediaType": "application/json"}},
                     "x-events": events})
@@ -329,10 +329,10 @@ impl Operation {
         let permission = match self.route.permission {
             Permission::None => String::new(),
             Permission::Metrics => {
-                "Needs a token with the role `read`, except for requests from the node's own machine.".to_owned()
+                "Requires a token with the `read` role, except for requests from the node's own machine.".to_owned()
             }
-            Permission::AnyRole => "Needs a token with any role if the cluster has tokens.".to_owned(),
-            permission => format!("Needs a token with the role `{}` if the cluster has tokens.", role(permission)),
+            Permission::AnyRole => "Requires a token with any role if the cluster has tokens.".to_owned(),
+            permission => format!("Requires a token with the `{}` role if the cluster has tokens.", role(permission)),
         };
         [self.details, permission.as_str()].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ")
     }

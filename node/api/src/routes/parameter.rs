@@ -58,32 +58,32 @@ fn one_of(values: &[&str]) -> Value {
 pub(crate) const FILTER: [Parameter; 13] = [
     parameter(
         "state",
-        "Jobs in any of these states. Repeat the parameter or separate the states by commas.",
+        "Jobs in any of these states. Repeat the parameter, or separate the states with commas.",
         || json!({"type": "array", "items": named("State")}),
     ),
-    parameter("queue", "Jobs of this queue.", || named("QueueName")),
+    parameter("queue", "Jobs in this queue.", || named("QueueName")),
     parameter(
         "label",
-        "Jobs with this label, as `KEY:VALUE` or `KEY=VALUE`. If the parameter is repeated, jobs must have all labels.",
+        "Jobs with this label, as `KEY:VALUE` or `KEY=VALUE`. Repeat the parameter to require several labels.",
         || json!({"type": "array", "items": {"type": "string", "pattern": "[:=]"}}),
     ),
     parameter("name", "Jobs whose name contains this text.", any_text),
     parameter("name_is", "Jobs with exactly this name.", || json!({"type": "string", "minLength": 1})),
     parameter(
         "submitted_by",
-        "Jobs that were submitted with the token of this name. `@me` stands for the token of the request.",
+        "Jobs submitted by the token with this name. Use `@me` for the token that makes this request.",
         any_text,
     ),
-    parameter("node", "Jobs whose last attempt is on this node.", any_text),
+    parameter("node", "Jobs whose latest attempt was assigned to this node.", any_text),
     parameter("since", "Jobs that were created at this time or later.", time),
     parameter("until", "Jobs that were created before this time.", time),
-    parameter("group", "Jobs of this group.", || named("Id")),
-    parameter("schedule", "Jobs of the schedule with this name.", || named("QueueName")),
+    parameter("group", "Jobs in this group.", || named("Id")),
+    parameter("schedule", "Jobs created by the schedule with this name.", || named("QueueName")),
     parameter("task", "Tasks with exactly this name.", any_text),
     parameter(
         "search",
-        "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL, label (`KEY=VALUE`), \
-         task, arguments or error contains it. Upper and lower case are the same.",
+        "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL, label (`KEY=VALUE`), task, \
+         arguments or error contains it. Case-insensitive.",
         any_text,
     ),
 ];
@@ -102,20 +102,21 @@ pub(crate) const FIELDS: Parameter =
 pub(crate) const SCHEDULE_LIMIT: Parameter =
     parameter("limit", "The maximum number of schedules per page; all by default.", || number(1, 10_000));
 pub(crate) const NEEDS_ATTENTION: Parameter =
-    parameter("needs_attention", "Leave out the schedules whose status is `ok`, `new` or `paused`.", switch);
+    parameter("needs_attention", "Omit schedules whose status is `ok`, `new` or `paused`.", switch);
 pub(crate) const SCHEDULE_CURSOR: Parameter = parameter("cursor", "The `next_cursor` of the previous page.", any_text);
-pub(crate) const KEPT_BY: Parameter = parameter("step", "Only the files of this step.", any_text);
-pub(crate) const KEPT_PATH: Parameter = parameter("path", "The path of the file, as the list has it.", any_text);
+pub(crate) const KEPT_BY: Parameter = parameter("step", "Only this step's artifacts.", any_text);
+pub(crate) const KEPT_PATH: Parameter = parameter("path", "The artifact's path, as shown in the list of artifacts.", any_text);
 pub(crate) const CURSORS_OF: Parameter =
     parameter("workflow", "Only the cursors of the workflow or schedule with this name.", || named("QueueName"));
 pub(crate) const CURSOR_QUEUE: Parameter = parameter(
     "queue",
-    "The queue that owns the cursor. Required if several of the token's queues have one with this name.",
+    "The queue that owns the cursor. Required if several of the token's queues have a cursor with this name.",
     || named("QueueName"),
 );
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
-    "Show only this number of queues: first those with a job that no node fits, then those with the most jobs.",
+    "The maximum number of queues to return. Queues with a job that no node can run come first, followed by those with \
+     the most jobs.",
     || number(1, 10_000),
 );
 pub(crate) const QUEUE_NAME: Parameter = parameter("name", "Queues whose name contains this text.", any_text);
@@ -123,13 +124,13 @@ pub(crate) const RANGE: Parameter = parameter("range", "How far back to go, at m
 pub(crate) const NODE: Parameter = parameter("node", "Also return the history of this node.", any_text);
 pub(crate) const CONSISTENCY: Parameter = parameter(
     "consistency",
-    "`linearizable` waits until the node has all changes that were acknowledged before the request. `local` returns \
-     the node's own data at once, which may be outdated.",
+    "`linearizable` waits until the node has every change that was acknowledged before the request. `local` immediately returns \
+     the node's own data, which may be stale.",
     || json!({"type": "string", "enum": ["linearizable", "local"], "default": "linearizable"}),
 );
 pub(crate) const WAIT: Parameter = parameter(
     "wait",
-    "How long to wait for the end, at maximum 10m. If the time runs out, the response has the current state.",
+    "How long to wait for completion, at most 10m. If the wait times out, the response contains the current state.",
     duration,
 );
 pub(crate) const GROUP_BY: Parameter = parameter(
@@ -138,72 +139,72 @@ pub(crate) const GROUP_BY: Parameter = parameter(
     || json!({"type": "string", "enum": ["state", "queue"], "default": "state"}),
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
-pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request, but submit nothing.", switch);
+pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Validate the request without submitting anything.", switch);
 pub(crate) const RUN_FILTER: [Parameter; 7] = [
     parameter("workflow", "Only the runs of this workflow.", any_text),
     parameter("state", "Only runs in these states, separated by commas.", any_text),
     parameter(
         "since",
-        "Only the runs for this `time` or a later one. A date begins in the time zone of the workflow.",
+        "Only runs whose `time` is at or after this. A date means the start of that day in the workflow's time zone.",
         any_text,
     ),
-    parameter("until", "Only the runs for an earlier `time`.", any_text),
+    parameter("until", "Only runs whose `time` is before this.", any_text),
     parameter(
         "param",
-        "Only runs with this parameter, as `NAME=VALUE`. If it is repeated, runs must have all.",
+        "Only runs with this parameter, as `NAME=VALUE`. Repeat it to require several parameters.",
         || json!({"type": "array", "items": {"type": "string", "pattern": "="}}),
     ),
-    parameter("parent", "Only the children of the run with this id.", any_text),
-    parameter("parent_step", "Only the children that a step with this name has started.", any_text),
+    parameter("parent", "Only child runs of the run with this id.", any_text),
+    parameter("parent_step", "Only child runs started by the step with this name.", any_text),
 ];
 pub(crate) const RUN_PAGE: [Parameter; 2] =
     [parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 200)), SCHEDULE_CURSOR];
 pub(crate) const HISTORY_PAGE: [Parameter; 4] = [
     parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 1_000)),
     SCHEDULE_CURSOR,
-    parameter("without_steps", "Leave out the steps.", switch),
-    parameter("with_trials", "Also list trials.", switch),
+    parameter("without_steps", "Omit the steps.", switch),
+    parameter("with_trials", "Include trials.", switch),
 ];
 pub(crate) const WITHOUT_RESULTS: Parameter =
-    parameter("without_results", "Leave out the results of the steps.", switch);
+    parameter("without_results", "Omit the steps' results.", switch);
 pub(crate) const VERSION: Parameter =
-    parameter("version", "The version, as a run shows it; by default the newest one.", any_text);
+    parameter("version", "The version, as shown in a run. Defaults to the latest version.", any_text);
 pub(crate) const FAILURE: Parameter = parameter(
     "failure",
-    "Jobs of this group of `GET /v1/jobs:failures`.",
+    "Jobs in this failure group, as returned by `GET /v1/jobs:failures`.",
     || json!({"type": "string", "pattern": "^[0-9a-f]{16}$"}),
 );
 pub(crate) const FAILURE_LIMIT: Parameter =
     parameter("limit", "The maximum number of groups; 50 by default.", || number(1, 500));
 pub(crate) const EXPORT: [Parameter; 2] = [
-    parameter("project", "Only the objects of this project.", any_text),
-    parameter("contents", "Also return the contents of files.", switch),
+    parameter("project", "Only the objects in this project.", any_text),
+    parameter("contents", "Include file contents.", switch),
 ];
 pub(crate) const SIGNATURE: [Parameter; 3] = [
-    parameter("webhook-id", "The id of the delivery. The same id starts no second run for 24 hours.", any_text),
-    parameter("webhook-timestamp", "The time of the signature, in seconds since 1970.", any_text),
-    parameter("webhook-signature", "`v1,` and the base64 of the HMAC-SHA256 of `ID.TIMESTAMP.BODY`.", any_text),
+    parameter("webhook-id", "The delivery id. Repeating an id within 24 hours doesn't start another run.", any_text),
+    parameter("webhook-timestamp", "When the request was signed, in Unix seconds.", any_text),
+    parameter("webhook-signature", "`v1,` followed by the base64-encoded HMAC-SHA256 of `ID.TIMESTAMP.BODY`.", any_text),
 ];
 pub(crate) const ALL: Parameter =
-    parameter("all", "Confirms that all jobs should be changed, if there is no filter.", switch);
+    parameter("all", "Confirms that a request without a filter should change all jobs.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
-    parameter("force", "Also remove a node that is online and not drained. Its jobs count as lost.", switch),
-    parameter("purge", "Delete the data of the node. Only that node itself accepts this.", switch),
+    parameter("force", "Remove the node even if it is online and not drained. Its jobs count as lost.", switch),
+    parameter("purge", "Delete the node's data. The request must be sent to that node.", switch),
     parameter("dry_run", "Check whether the node can be removed, but change nothing.", switch),
 ];
 pub(crate) const ATOMIC: Parameter =
-    parameter("atomic", "Submit all jobs or none: at maximum 1,000 jobs and 1 MiB.", switch);
+    parameter("atomic", "Submit either all of the jobs or none. Limited to 1,000 jobs and 1 MiB.", switch);
 pub(crate) const VERBOSE: Parameter = parameter("verbose", "Show the state of each component, as JSON.", switch);
 pub(crate) const STREAM: Parameter = parameter(
     "stream",
-    "The output stream. `merged` has both, in the order in which the node received them.",
+    "The output stream. `merged` contains both streams, in the order that the node received them.",
     || json!({"type": "string", "enum": ["stdout", "stderr", "merged"], "default": "merged"}),
 );
 pub(crate) const ATTEMPT: Parameter =
-    parameter("attempt", "The number of the attempt; by default the last one.", || number(1, u64::from(u16::MAX)));
+    parameter("attempt", "The attempt number. Defaults to the latest attempt.", || number(1, u64::from(u16::MAX)));
 pub(crate) const OFFSET: Parameter = parameter(
     "offset",
-    "The first byte to return. In `merged` output, the bytes of both streams count. Can't be combined with `tail`.",
+    "The first byte to return. For `merged` output, the offset counts bytes from both streams. Can't be combined with `tail`.",
     || json!({"type": "integer", "minimum": 0}),
 );
 pub(crate) const TAIL: Parameter = parameter(
@@ -212,53 +213,53 @@ pub(crate) const TAIL: Parameter = parameter(
     || json!({"type": "integer", "minimum": 0}),
 );
 pub(crate) const TIMESTAMPS: Parameter =
-    parameter("timestamps", "Begin each line of text with the time of its arrival. Events get `time` instead.", switch);
+    parameter("timestamps", "Prefix each line of text with the time it was received. Events get a `time` field instead.", switch);
 const PATTERN: Parameter =
-    parameter("pattern", "A regular expression that a line must contain, of at most 1,000 bytes.", any_text);
+    parameter("pattern", "The regular expression to search for, at most 1,000 bytes long.", any_text);
 pub(crate) const LOG_SEARCH: [Parameter; 7] = [
     PATTERN,
-    parameter("fixed", "The pattern is plain text.", switch),
-    parameter("ignore_case", "Upper and lower case are the same.", switch),
+    parameter("fixed", "Treat the pattern as literal text.", switch),
+    parameter("ignore_case", "Match case-insensitively.", switch),
     parameter("run", "Only the steps of this run.", || named("Id")),
     parameter("workflow", "Only the steps of this workflow's runs.", any_text),
     parameter("limit", "The maximum number of lines per page; 100 by default.", || number(1, 1_000)),
     SCHEDULE_CURSOR,
 ];
 pub(crate) const FOLLOW_LOGS: Parameter =
-    parameter("follow", "Stream the output as server-sent events until the job ends.", switch);
+    parameter("follow", "Stream the output as server-sent events until the job finishes.", switch);
 pub(crate) const FORMAT: Parameter = parameter(
     "format",
-    "`events` sends the present output as server-sent events, which tell the streams apart. With `follow`, it is the \
-     default.",
+    "`events` returns the output so far as server-sent events, which distinguish stdout from stderr. This is the default \
+     with `follow`.",
     || json!({"type": "string", "enum": ["text", "events"], "default": "text"}),
 );
 pub(crate) const FOLLOW: Parameter = parameter(
     "follow",
-    "`false` returns the stored events and ends. By default, the stream continues with new events.",
+    "With `false`, the stream closes after the stored events. By default, it stays open for new events.",
     switch,
 );
 pub(crate) const TYPES: Parameter = parameter(
     "types",
-    "The types of events, separated by commas; by default all.",
+    "A comma-separated list of event types. Defaults to all types.",
     || json!({"type": "string", "pattern": "^(job|node|cluster|schedule|service)?(,(job|node|cluster|schedule|service)?)*$"}),
 );
-pub(crate) const JOB: Parameter = parameter("job", "Only events of this job.", || named("Id"));
+pub(crate) const JOB: Parameter = parameter("job", "Only events for this job.", || named("Id"));
 
 pub(crate) const ALERT_FILTER: [Parameter; 3] = [
-    parameter("target", "The alerts of a workflow, schedule, service, queue or node, like `queue/etl`.", || {
+    parameter("target", "Only alerts for this workflow, schedule, service, queue or node, such as `queue/etl`.", || {
         named("AlertTarget")
     }),
-    parameter("dismissed", "The dismissed alerts instead of the open ones.", switch),
+    parameter("dismissed", "List dismissed alerts instead of open ones.", switch),
     parameter("limit", "The maximum length of each list.", || number(1, crate::alerts::LISTED_MAX as u64)),
 ];
 
 /// The filter for entries of the audit trail.
 pub(crate) const AUDIT_FILTER: [Parameter; 6] = [
-    parameter("action", "Entries whose action contains this text. Upper and lower case are the same.", any_text),
+    parameter("action", "Entries whose action contains this text. Case-insensitive.", any_text),
     parameter("target", "Entries whose target contains this text.", any_text),
-    parameter("token", "Entries of tokens with exactly this name.", any_text),
+    parameter("token", "Entries for tokens with exactly this name.", any_text),
     parameter("result", "Entries with this result.", || named("AuditResult")),
-    parameter("since", "Entries of this time or later.", time),
+    parameter("since", "Entries at or after this time.", time),
     parameter("until", "Entries before this time.", time),
 ];
 pub(crate) const AUDIT_CURSOR: Parameter = parameter(
@@ -276,29 +277,30 @@ pub(crate) const AUDIT_FORMAT: Parameter = parameter(
 
 pub(crate) const IDEMPOTENCY_KEY: Parameter = parameter(
     "Idempotency-Key",
-    "A key of your choice, valid for 24 h. A repeated request with the same key is carried out only once. For a batch, \
-     the key may have at maximum 250 characters, and item *i* gets the key `KEY/i`.",
+    "A key of your choice, valid for 24 hours. Requests with the same key take effect only once. For a batch, the key is \
+     limited to 250 characters, and item *i* gets the key `KEY/i`.",
     || json!({"type": "string", "minLength": 1, "maxLength": 256}),
 );
 pub(crate) const LEASE_KEY: Parameter = parameter(
     "Idempotency-Key",
-    "A new random key for each request. If the answer is lost, a request with the same key gets the same leases.",
+    "Use a new random key for each request. If the response is lost, repeating the request with the same key returns the \
+     same leases.",
     || json!({"type": "string", "minLength": 1, "maxLength": 256}),
 );
 pub(crate) const PREFER: Parameter = parameter(
     "Prefer",
-    "`return=minimal` requests a response with only the id and state of the job. For a single job or array, `alert=delayed` \
-     holds the message about its failure for ten seconds, so that a client can dismiss an alert that a person has already seen.",
+    "`return=minimal` returns only the job's id and state. For a single job or array, `alert=delayed` delays the failure \
+     message by ten seconds, so that a client can dismiss the alert if the user has already seen the failure.",
     || one_of(&["return=minimal", "alert=delayed"]),
 );
 pub(crate) const TRACEPARENT: Parameter = parameter(
     "traceparent",
-    "W3C trace context. It is stored as `metadata.traceparent` of each job, unless the job has its own, and passed to \
-     its attempts as `TRACEPARENT`. An invalid value is ignored.",
+    "W3C trace context. It is stored in each job's `metadata.traceparent`, unless the job sets its own, and passed to attempts \
+     as `TRACEPARENT`. An invalid value is ignored.",
     any_text,
 );
 pub(crate) const TRACESTATE: Parameter =
-    parameter("tracestate", "Additional trace data of vendors, at maximum 512 characters.", any_text);
+    parameter("tracestate", "Vendor-specific trace data, at most 512 characters.", any_text);
 pub(crate) const LAST_EVENT_ID: Parameter = parameter(
     "Last-Event-ID",
     "The id of the last event that the client has seen. The stream continues after it.",
@@ -307,13 +309,13 @@ pub(crate) const LAST_EVENT_ID: Parameter = parameter(
 
 pub(crate) const IF_NONE_MATCH: Parameter = parameter(
     "If-None-Match",
-    "The `ETag` of a previous response. The status is 304 if the response would be the same.",
+    "The `ETag` of a previous response. Returns status 304 if the response hasn't changed.",
     any_text,
 );
 pub(crate) const REQUEST_ID: Parameter = parameter(
     "X-Request-Id",
-    "An id of your choice for the request, with 1 to 128 printable ASCII characters. It is returned in the response. \
-     An invalid id is replaced.",
+    "A request id of your choice: 1 to 128 printable ASCII characters. It is returned in the response. An invalid id is \
+     replaced with a generated one.",
     any_text,
 );
 
@@ -363,10 +365,10 @@ pub(crate) fn headers() -> Map<String, Value> {
     let header = |description: &str, schema: Value| json!({"description": description, "schema": schema});
     let count = || json!({"type": "integer", "minimum": 0});
     let rows = [
-        ("Relais-Generation", header("The current generation of the cluster.", count())),
-        ("Relais-Epoch", header("The highest epoch that the node knows.", count())),
+        ("Relais-Generation", header("The cluster's current generation.", count())),
+        ("Relais-Epoch", header("The highest epoch that the node has seen.", count())),
         ("Relais-Node", header("The node that sent the response.", any_text())),
-        ("Relais-Dispatcher", header("The dispatcher, or `none` if the node knows none.", any_text())),
+        ("Relais-Dispatcher", header("The current dispatcher, or `none` if the node doesn't know of one.", any_text())),
         (
             "Relais-Staleness-Ms",
             header(
@@ -378,8 +380,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         (
             "Relais-Outdated",
             header(
-                "Present if the data is old, because the node reaches no dispat\
-                 cher. What it shows as running may have ended.",
+                "Present if the data is stale because the node can't reach a dispatcher. Jobs shown as running may have finished.",
                 json!({"type": "boolean"}),
             ),
         ),
@@ -392,25 +393,25 @@ pub(crate) fn headers() -> Map<String, Value> {
         (
             "Relais-Output-Truncated",
             header(
-                "`true` if a part of the output was dropped because the output was too long.",
+                "`true` if part of the output was dropped because it was too long.",
                 one_of(&["true", "false"]),
             ),
         ),
         (
             "Relais-Output-Copy",
             header(
-                "The node with the copy that was read. Only present if the node that ran the attempt can't be reached or \
+                "The node whose copy of the output was read. Only present if the node that ran the attempt is unreachable or \
                  has deleted the output.",
                 any_text(),
             ),
         ),
-        ("X-Request-Id", header("The id of the request: the client's id, or a generated one.", any_text())),
+        ("X-Request-Id", header("The request id, either supplied by the client or generated.", any_text())),
         ("ETag", header("The version of the response, for `If-None-Match`.", any_text())),
         (
             "Location",
-            header("The address of the created object.", json!({"type": "string", "format": "uri-reference"})),
+            header("The URL of the created object.", json!({"type": "string", "format": "uri-reference"})),
         ),
-        ("Retry-After", header("The number of seconds after which to try again.", count())),
+        ("Retry-After", header("The number of seconds to wait before trying again.", count())),
         ("WWW-Authenticate", header("How to authenticate.", any_text())),
     ];
     rows.into_iter().map(|(name, header)| (name.to_owned(), header)).collect()

@@ -45,7 +45,7 @@ fn queues() -> Vec<Operation> {
         operation("GET", "/v1/queues", "listQueues", "List all queues")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| queues::list(api, request).boxed())
             .query(&[QUEUE_LIMIT, QUEUE_NAME, CONSISTENCY])
-            .response(200, json(schema_of::<QueuePage>()), "The queues, with their configuration and numbers of jobs."),
+            .response(200, json(schema_of::<QueuePage>()), "The queues, with their configuration and job counts."),
         operation("GET", "/v1/queues/{name}", "showQueue", "Show a queue")
             .served(Permission::Read, QueueAccess::Queue, |api, request| {
                 queues::one(api, request, &request.object).boxed()
@@ -57,13 +57,13 @@ fn queues() -> Vec<Operation> {
                 queues::set(api, request, Form::Whole).boxed()
             })
             .details(
-                "Replaces the whole configuration: omitted fields get their defaults. For the queue's own admin, they get \
-                 the values that the cluster's admin has set.",
+                "Replaces the whole configuration, and resets omitted fields to their defaults. For a team admin, omitted \
+                 fields are reset to the values that a cluster admin set.",
             )
             .request_body(schema_of::<RawQueue>())
             .response(200, row(), "The queue.")
             .problems(&[409]),
-        operation("PATCH", "/v1/queues/{name}", "changeQueue", "Change some settings of a queue")
+        operation("PATCH", "/v1/queues/{name}", "changeQueue", "Update a queue's settings")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| queues::set(api, request, Form::Changes).boxed())
             .details("Omitted fields keep their values. `null` removes a setting.")
             .request_body(schema_of::<RawQueue>())
@@ -73,7 +73,7 @@ fn queues() -> Vec<Operation> {
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::delete(api, request).boxed()
             })
-            .no_content("The queue is deleted. A job that names it creates it again, with the default settings.")
+            .no_content("The queue was deleted. Submitting a job to it creates it again with the default settings.")
             .problems(&[409]),
         operation("POST", "/v1/queues/{name}:pause", "pauseQueue", "Pause a queue, so that no more of its jobs start")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
@@ -90,7 +90,7 @@ fn queues() -> Vec<Operation> {
             .counted_as("/v1/queues/{name}:pause")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
-        operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs of a queue that have not started")
+        operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs in a queue that haven't started")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::purge(api, request, &request.object).boxed()
             })
@@ -106,7 +106,7 @@ fn schedules() -> Vec<Operation> {
         operation("GET", "/v1/schedules", "listSchedules", "List all schedules")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| schedules::list(api, request).boxed())
             .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, NEEDS_ATTENTION, CONSISTENCY])
-            .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, with their next five times."),
+            .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, each with its next five scheduled times."),
         operation("POST", "/v1/schedules:preview", "previewSchedule", "Show what a cron expression means")
             .served(Permission::Read, QueueAccess::NoJobs, |api, request| {
                 ready(schedules::preview(api, request)).boxed()
@@ -115,7 +115,7 @@ fn schedules() -> Vec<Operation> {
             .idempotent()
             .not_audited()
             .request_body(schema_of::<RawPreview>())
-            .response(200, json(schema_of::<PreviewView<'_>>()), "The times in words, and the next ten."),
+            .response(200, json(schema_of::<PreviewView<'_>>()), "A plain-English description, and the next ten scheduled times."),
         operation("GET", "/v1/schedules/{name}", "showSchedule", "Show a schedule")
             .served(Permission::Read, QueueAccess::Schedule, |api, request| {
                 schedules::one(api, request, &request.object).boxed()
@@ -130,35 +130,35 @@ fn schedules() -> Vec<Operation> {
             // As much as a job with files.
             .body_bytes_max(24 << 20)
             .details(
-                "`(left out)` keeps a hidden value of the schedule. Only an admin can keep one and change what the job \
-                 does or where it runs.",
+                "Send `(left out)` to keep one of the schedule's hidden values. Only an admin can keep a hidden value while \
+                 changing what the job does or where it runs.",
             )
             .request_body(schema_of::<RawSchedule<'_>>())
-            .response(201, schedule(), "The schedule is created.")
+            .response(201, schedule(), "The schedule was created.")
             .response_headers(&["Location"])
-            .response(200, schedule(), "The schedule is replaced.")
+            .response(200, schedule(), "The schedule was replaced.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
-        operation("PATCH", "/v1/schedules/{name}", "changeSchedule", "Change some fields of a schedule")
+        operation("PATCH", "/v1/schedules/{name}", "changeSchedule", "Update a schedule")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
                 edit::change(api, request, &request.object).boxed()
             })
             .body_bytes_max(24 << 20)
             .details(
-                "A JSON merge patch. But `array`, `metadata`, `on_complete` and the payloads of your own kinds are replaced as \
-                 a whole, and `cron` and `every` replace each other.",
+                "The body is a JSON merge patch, with two exceptions: `array`, `metadata`, `on_complete` and the payloads of \
+                 custom kinds are replaced entirely, and setting either `cron` or `every` removes the other.",
             )
             .request_body(schema_of::<ScheduleChanges>())
-            .response(200, schedule(), "The schedule is changed.")
+            .response(200, schedule(), "The schedule was updated.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("DELETE", "/v1/schedules/{name}", "removeSchedule", "Delete a schedule")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
                 schedules::remove(api, &request.object).boxed()
             })
-            .no_content("The schedule is deleted. Its jobs are kept.")
+            .no_content("The schedule was deleted. Its jobs are kept.")
             .problems(&[409]),
-        operation("POST", "/v1/schedules/{name}:trigger", "triggerSchedule", "Submit the job of a schedule now")
+        operation("POST", "/v1/schedules/{name}:trigger", "triggerSchedule", "Trigger a schedule now")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
                 schedules::trigger(api, request, &request.object).boxed()
             })
@@ -187,7 +187,7 @@ fn schedules() -> Vec<Operation> {
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, schedule(), "The schedule.")
             .problems(&[409]),
-        operation("GET", "/v1/schedules/{name}/firings", "listFirings", "List the latest firings of a schedule")
+        operation("GET", "/v1/schedules/{name}/firings", "listFirings", "List a schedule's recent firings")
             .served(Permission::Read, QueueAccess::Schedule, |api, request| {
                 schedules::firings(api, request, &request.object).boxed()
             })
@@ -205,8 +205,8 @@ fn leases() -> Vec<Operation> {
             .not_audited()
             .waits(Waits::InHandler)
             .details(
-                "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. \
-                 With `Prefer: lease=brief`, here and in a batch, `job` has only the fields that a worker needs.",
+                "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. With \
+                 `Prefer: lease=brief`, here or in a batch, `job` contains only the fields that a worker needs.",
             )
             .header(&[LEASE_KEY])
             .optional_request_body(schema_of::<RawLeaseRequest>())
@@ -215,7 +215,7 @@ fn leases() -> Vec<Operation> {
                 Content::List(schema_of::<LeaseView<'_>>()),
                 "The leases; an empty array if no job was available in time.",
             ),
-        operation("POST", "/v1/leases:batch", "batchLeases", "Renew and end leases, and take new ones")
+        operation("POST", "/v1/leases:batch", "batchLeases", "Renew, end and request leases in one batch")
             .served(Permission::Work, QueueAccess::Filtered, |api, request| batch::batch(api, request).boxed())
             .not_audited()
             .waits(Waits::InHandler)
@@ -223,12 +223,12 @@ fn leases() -> Vec<Operation> {
             .header(&[LEASE_KEY])
             .optional_request_body(schema_of::<RawBatch>())
             .response(200, json(schema_of::<BatchAnswer<'_>>()), "The result of each report, and the new leases."),
-        operation("GET", "/v1/workers", "listWorkers", "List the live external workers")
+        operation("GET", "/v1/workers", "listWorkers", "List active external workers")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| workers::list(api, request).boxed())
             .response(
                 200,
                 json(schema_of::<WorkerPage<'_>>()),
-                "Those that run a job, or have asked for one in the last 15 s.",
+                "The workers that are running a job, or have requested one in the last 15 seconds.",
             )
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:heartbeat", "beatLease", "Renew a lease")
@@ -240,7 +240,7 @@ fn leases() -> Vec<Operation> {
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
             .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawHeartbeat>())
-            .response(200, json(schema_of::<HeartbeatResponse>()), "The lease is renewed.")
+            .response(200, json(schema_of::<HeartbeatResponse>()), "The lease was renewed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:complete", "completeLease", "Complete a job")
             .served(Permission::Work, QueueAccess::Job, |api, request| {
@@ -251,7 +251,7 @@ fn leases() -> Vec<Operation> {
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
             .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawComplete<'_>>())
-            .response(200, ended(), "The result is committed.")
+            .response(200, ended(), "The result was committed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:fail", "failLease", "Report that a job failed")
             .served(Permission::Work, QueueAccess::Job, |api, request| {
@@ -262,9 +262,9 @@ fn leases() -> Vec<Operation> {
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
             .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawFail>())
-            .response(200, ended(), "The failure is committed.")
+            .response(200, ended(), "The failure was committed.")
             .problems(&[409]),
-        operation("POST", "/v1/leases/{id}:release", "releaseLease", "Return a job without a result")
+        operation("POST", "/v1/leases/{id}:release", "releaseLease", "Release a job without a result")
             .served(Permission::Work, QueueAccess::Job, |api, request| {
                 reports::act(api, request, &request.object, LeaseAction::Release).boxed()
             })
@@ -273,7 +273,7 @@ fn leases() -> Vec<Operation> {
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
             .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawRelease>())
-            .response(200, ended(), "The job is queued again.")
+            .response(200, ended(), "The job was requeued.")
             .problems(&[409]),
     ]
 }

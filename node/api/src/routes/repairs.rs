@@ -17,7 +17,7 @@ use futures::FutureExt;
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/jobs:failures", "listFailures", "Group the failed jobs by task and error")
+        operation("GET", "/v1/jobs:failures", "listFailures", "Group failed jobs by task and error")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| failures::list(api, request).boxed())
             .query(&FILTER)
             .query(&[FAILURE_LIMIT, CONSISTENCY])
@@ -27,38 +27,38 @@ pub(crate) fn operations() -> Vec<Operation> {
             .query(&[VERSION, CONSISTENCY])
             .response(200, Json(schema_of::<WorkflowSource>()), "The version.")
             .problems(&[409]),
-        operation("GET", "/v1/runs/{id}/source", "showRunSource", "Show the version that a run has")
+        operation("GET", "/v1/runs/{id}/source", "showRunSource", "Show the workflow version that a run uses")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| source::of_run(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<WorkflowSource>()), "The version.")
             .problems(&[409]),
-        operation("GET", "/v1/runs/{id}/files", "listKeptFiles", "List the files that the steps of a run have kept")
+        operation("GET", "/v1/runs/{id}/files", "listKeptFiles", "List a run's artifacts")
             .served(Permission::Run, QueueAccess::Filtered, |api, request| kept_files::list(api, request).boxed())
             .query(&[KEPT_BY, CONSISTENCY])
-            .response(200, Json(schema_of::<KeptFilePage>()), "The files.")
+            .response(200, Json(schema_of::<KeptFilePage>()), "The artifacts.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/file", "downloadKeptFile", "Download a file that a step has kept")
+        operation("GET", "/v1/jobs/{id}/file", "downloadKeptFile", "Download an artifact")
             .served(Permission::Run, QueueAccess::Job, |api, request| kept_files::download(api, request).boxed())
             .query(&[KEPT_PATH, CONSISTENCY])
-            .response(200, Binary, "The content.")
+            .response(200, Binary, "The artifact's contents.")
             .problems(&[409]),
-        operation("POST", "/v1/runs:retry", "continueRuns", "Continue many runs")
+        operation("POST", "/v1/runs:retry", "continueRuns", "Retry several runs")
             .served(Permission::Run, QueueAccess::Filtered, |api, request| retry_many::go_on(api, request).boxed())
-            .details("A filter without `state` selects the runs that have failed.")
+            .details("A filter without `state` selects failed runs.")
             .query(&RUN_FILTER)
             .query(&[ONLY_CHECK])
             .optional_request_body(schema_of::<ContinueManyBody>())
-            .response(200, Json(schema_of::<ContinuedRuns>()), "Each run, also those that were refused.")
+            .response(200, Json(schema_of::<ContinuedRuns>()), "All selected runs, including those that couldn't be retried.")
             .problems(&[409]),
         // A mark passes over a step and can invent its result. That is a change of the workflow, which the role `run` may not make.
-        operation("POST", "/v1/runs/{id}:mark-done", "markStepsDone", "Mark steps as done, and continue the run")
+        operation("POST", "/v1/runs/{id}:mark-done", "markStepsDone", "Mark steps as done and resume the run")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| mark::mark_done(api, request).boxed())
             .query(&[ONLY_CHECK])
             .request_body(schema_of::<MarkBody>())
             .response(
                 200,
                 AnyOf(vec![schema_of::<WorkflowRun>(), schema_of::<MarkPreview>()]),
-                "The run; in a dry run, the preview.",
+                "The run, or a preview for a dry run.",
             )
             .problems(&[409]),
     ]

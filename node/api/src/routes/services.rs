@@ -26,7 +26,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("POST", path, id, summary)
             .served(Permission::Submit, CHECKED, handler)
             .optional_request_body(schema_of::<EmptyBody>())
-            .response(200, service(), "The service. Its instances follow a moment later.")
+            .response(200, service(), "The service. The change reaches its instances shortly afterwards.")
     };
     vec![
         operation("GET", "/v1/services", "listServices", "List all services")
@@ -40,42 +40,44 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("GET", "/v1/services/{name}/here", "serviceIsHere", "Check that this node has a healthy instance")
             .served(Permission::None, QueueAccess::NoJobs, |api, request| ready(services::here(api, request)).boxed())
             .local()
-            .details("For load balancers. The status is 503 on all other nodes, and for an unknown name.")
-            .response(200, Text, "A healthy instance runs on this node.")
+            .details("For load balancers. Returns status 503 if this node has no healthy instance, or if the service \
+                doesn't exist.")
+            .response(200, Text, "A healthy instance is running on this node.")
             .problems(&[503]),
         operation("PUT", "/v1/services/{name}", "setService", "Create or replace a service")
             .served(Permission::Submit, CHECKED, |api, request| edit::set(api, request).boxed())
             .body_bytes_max(WITH_FILES)
             .request_body(schema_of::<RawService<'_>>())
-            .response(201, service(), "The service is created.")
+            .response(201, service(), "The service was created.")
             .response_headers(&["Location"])
-            .response(200, service(), "The service is changed. Its instances are replaced in turn, if they must.")
+            .response(200, service(), "The service was updated. If necessary, its instances are replaced one at a time.")
             .response_headers(&["Location"])
             .problems(&[409]),
-        operation("PATCH", "/v1/services/{name}", "changeService", "Change some fields of a service")
+        operation("PATCH", "/v1/services/{name}", "changeService", "Update a service")
             .served(Permission::Submit, CHECKED, |api, request| edit::change(api, request).boxed())
             .body_bytes_max(WITH_FILES)
             .details(
-                "A JSON merge patch. In `health`, the fields `http`, `tcp`, `command` and `notify` replace each other.",
+                "The body is a JSON merge patch. In `health`, setting one of `http`, `tcp`, `command` or `notify` \
+                 removes the others.",
             )
             .request_body(schema_of::<ServiceChanges>())
-            .response(200, service(), "The service is changed. Its instances are replaced in turn, if they must.")
+            .response(200, service(), "The service was updated. If necessary, its instances are replaced one at a time.")
             .response_headers(&["Location"])
             .problems(&[409]),
-        operation("GET", "/v1/services/{name}/deploys", "listDeploys", "List the last deploys of a service")
+        operation("GET", "/v1/services/{name}/deploys", "listDeploys", "List a service's recent deploys")
             .served(Permission::Read, CHECKED, |api, request| deploys::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<DeployPage>()), "The deploys."),
-        operation("POST", "/v1/services/{name}:rollback", "rollBackService", "Go back to an earlier deploy")
+        operation("POST", "/v1/services/{name}:rollback", "rollBackService", "Roll back to an earlier deploy")
             .served(Permission::Submit, CHECKED, |api, request| deploys::roll_back(api, request).boxed())
             .optional_request_body(schema_of::<RollbackRequest>())
-            .response(200, service(), "The service. Its instances are replaced in turn.")
+            .response(200, service(), "The service. Its instances are replaced one at a time.")
             .problems(&[409]),
         operation("DELETE", "/v1/services/{name}", "removeService", "Delete a service")
             .served(Permission::Submit, CHECKED, |api, request| services::remove(api, request).boxed())
-            .no_content("The service is deleted, and its instances are told to stop.")
+            .no_content("The service was deleted, and its instances are being stopped.")
             .problems(&[409]),
-        action("/v1/services/{name}:restart", "restartService", "Replace the instances in turn", |api, request| {
+        action("/v1/services/{name}:restart", "restartService", "Restart the instances one at a time", |api, request| {
             services::change(api, request, Record::ServiceRestarted).boxed()
         })
         .problems(&[409]),

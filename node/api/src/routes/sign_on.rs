@@ -19,28 +19,28 @@ pub(super) fn operations() -> Vec<Operation> {
 
 fn of_admins() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/sign-on", "showSignOn", "Show the provider and the rules of sign-on")
+        operation("GET", "/v1/sign-on", "showSignOn", "Show the single sign-on provider and rules")
             .served(Permission::Admin, QueueAccess::Refused, |api, _| setup::show(api).boxed())
             .response(200, Json(schema_of::<SignOnView>()), "The settings.")
             .problems(&[404]),
-        operation("PUT", "/v1/sign-on", "setSignOn", "Set the provider and the rules of sign-on")
+        operation("PUT", "/v1/sign-on", "setSignOn", "Set the single sign-on provider and rules")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| setup::set(api, request).boxed())
-            .details("From then on, every request needs a token. The rules also apply to open logins.")
+            .details("Once sign-on is set up, every request requires a token. The rules also apply to existing logins.")
             .request_body(schema_of::<Settings>())
             .response(200, Json(schema_of::<SignOnView>()), "The settings.")
             .problems(&[409]),
-        operation("DELETE", "/v1/sign-on", "removeSignOn", "Turn sign-on off")
+        operation("DELETE", "/v1/sign-on", "removeSignOn", "Disable single sign-on")
             .served(Permission::Admin, QueueAccess::Refused, |api, _| setup::remove(api).boxed())
-            .no_content("All logins have ended. Requests still need a token.")
+            .no_content("All logins were revoked. Requests still require a token.")
             .problems(&[404]),
-        operation("GET", "/v1/logins", "listLogins", "List the open logins")
+        operation("GET", "/v1/logins", "listLogins", "List active logins")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| logins::list(api, &request.caller).boxed())
             .response(200, Json(schema_of::<LoginPage>()), "The logins, without their secrets."),
-        operation("DELETE", "/v1/logins/{name}", "revokeLogins", "End all logins of a person")
+        operation("DELETE", "/v1/logins/{name}", "revokeLogins", "Revoke all of a person's logins")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 logins::revoke(api, &request.caller, &request.object).boxed()
             })
-            .no_content("The logins have ended."),
+            .no_content("The logins were revoked."),
     ]
 }
 
@@ -50,41 +50,41 @@ fn step(heading: Heading, handler: Handler) -> Operation {
 }
 
 fn of_strangers() -> Vec<Operation> {
-    let start = operation("POST", "/v1/login:start", "startLogin", "Begin a login in a browser");
+    let start = operation("POST", "/v1/login:start", "startLogin", "Start a browser login");
     let finish = operation("POST", "/v1/login", "logIn", "Exchange the provider's code for a login");
-    let start_device = operation("POST", "/v1/login/device:start", "startDeviceLogin", "Begin a login in a terminal");
+    let start_device = operation("POST", "/v1/login/device:start", "startDeviceLogin", "Start a terminal login");
     let poll_device = operation("POST", "/v1/login/device", "logInDevice", "Exchange a device code for a login");
 
     vec![
         operation("GET", "/v1/login", "showLoginOffer", "Show whether people can sign in")
             .served(Permission::None, QueueAccess::NoJobs, |api, _| flows::offer(api).boxed())
-            .response(200, Json(schema_of::<LoginOffer>()), "Whether sign-on is on.")
+            .response(200, Json(schema_of::<LoginOffer>()), "Whether single sign-on is enabled.")
             .problems(&[400, 503]),
         step(start, |api, request| flows::start(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<LoginStart>())
-            .response(200, Json(schema_of::<StartedLogin>()), "Where the person signs in."),
+            .response(200, Json(schema_of::<StartedLogin>()), "The URL to sign in at."),
         step(finish, |api, request| flows::finish(api, request).boxed())
             .request_body(schema_of::<LoginFinish>())
             .response(201, Json(schema_of::<LoginView>()), "The login with its token."),
         step(start_device, |api, request| flows::start_device(api, request).boxed()).idempotent().response(
             200,
             Json(schema_of::<DeviceLogin>()),
-            "Where the person signs in.",
+            "The URL to sign in at.",
         ),
         step(poll_device, |api, request| flows::poll_device(api, request).boxed())
             .request_body(schema_of::<DevicePoll>())
             .response(201, Json(schema_of::<LoginView>()), "The login with its token.")
-            .response(202, Json(schema_of::<PendingLogin>()), "The person has not signed in yet. Ask again."),
+            .response(202, Json(schema_of::<PendingLogin>()), "The person hasn't signed in yet. Keep polling."),
     ]
 }
 
 fn of_callers() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/me", "showMe", "Show who the caller is, and what the caller may do")
+        operation("GET", "/v1/me", "showMe", "Show the caller's identity and permissions")
             .served(Permission::AnyRole, QueueAccess::NoJobs, |api, request| ready(logins::me(api, request)).boxed())
             .response(200, Json(schema_of::<Me>()), "The caller."),
-        operation("DELETE", "/v1/login", "logOut", "End the caller's login")
+        operation("DELETE", "/v1/login", "logOut", "Sign out")
             .served(Permission::AnyRole, QueueAccess::NoJobs, |api, request| logins::log_out(api, request).boxed())
             .no_content("The token is no longer valid.")
             .problems(&[409]),

@@ -45,23 +45,23 @@ fn of_workflows() -> Vec<Operation> {
             .served(Permission::Read, CHECKED, |api, request| workflows::one(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, workflow(), "The workflow."),
-        operation("PUT", "/v1/workflows/{name}", "setWorkflow", "Create a workflow, or give it a new version")
+        operation("PUT", "/v1/workflows/{name}", "setWorkflow", "Create or update a workflow")
             .served(Permission::Submit, CHECKED, |api, request| workflows::set(api, request).boxed())
             .body_bytes_max(WITH_FILES)
             .request_body(schema_of::<WorkflowSpec>())
-            .response(201, workflow(), "The workflow is created.")
+            .response(201, workflow(), "The workflow was created.")
             .response_headers(&["Location"])
-            .response(200, workflow(), "New runs get this version.")
+            .response(200, workflow(), "The workflow was updated. New runs use this version.")
             .response_headers(&["Location"])
             .problems(&[409]),
         operation("DELETE", "/v1/workflows/{name}", "removeWorkflow", "Delete a workflow")
             .served(Permission::Submit, CHECKED, |api, request| workflows::remove(api, request).boxed())
-            .no_content("The workflow is deleted. Its runs are kept, and those that have begun go on."),
+            .no_content("The workflow was deleted. Its runs are kept, and any that have already started continue."),
         operation(
             "POST",
             "/v1/workflows/{name}:pause",
             "pauseWorkflow",
-            "Pause the schedule and the webhook of a workflow",
+            "Pause a workflow's schedule and webhook",
         )
         .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
         .idempotent()
@@ -84,9 +84,9 @@ fn starts(operation: Operation) -> Operation {
         .header(&[IDEMPOTENCY_KEY])
         .response(201, run(), "The run.")
         .response_headers(&["Location"])
-        .response(200, run(), "An earlier request with this idempotency key has started the run.")
+        .response(200, run(), "An earlier request with this idempotency key already started the run.")
         .response_headers(&["Location"])
-        .response(202, run(), "The run has not ended within `wait`.")
+        .response(202, run(), "The run didn't finish within `wait`.")
         .response_headers(&["Location"])
         .problems(&[409, 422])
 }
@@ -106,27 +106,28 @@ fn of_starts() -> Vec<Operation> {
                 .request_body(schema_of::<TryBody>())
                 .problems(&[404]),
         ),
-        operation("POST", "/v1/runs:preview", "previewTrial", "Show what the trial of a definition would do")
+        operation("POST", "/v1/runs:preview", "previewTrial", "Preview a trial run")
             .served(Permission::Submit, CHECKED, |api, request| trial::preview(api, request).boxed())
             .body_bytes_max(WITH_FILES)
             .request_body(schema_of::<TryBody>())
             .response(200, Json(schema_of::<TrialPreview>()), "The steps. Nothing is changed.")
             .problems(&[404, 409, 422]),
-        operation("POST", "/v1/workflows/{name}:backfill", "backfillWorkflow", "Start the runs of past times")
+        operation("POST", "/v1/workflows/{name}:backfill", "backfillWorkflow", "Backfill runs for past scheduled times")
             .served(Permission::Run, CHECKED, |api, request| backfill::start(api, request).boxed())
             .query(&[ONLY_CHECK])
             .request_body(schema_of::<BackfillBody>())
             .response(200, Json(schema_of::<Backfill>()), "The runs.")
             .problems(&[409, 422]),
-        operation("POST", "/v1/hooks/{name}", hooks::ROUTE, "Start a run by a signed webhook")
+        operation("POST", "/v1/hooks/{name}", hooks::ROUTE, "Start a run from a signed webhook")
             .served(Permission::None, QueueAccess::NoJobs, |api, request| hooks::call(api, request).boxed())
             .submits()
             .body_bytes_max(1 << 20)
-            .details("It takes the signatures of Standard Webhooks, or GitHub's `X-Hub-Signature-256` with `X-GitHub-Delivery`.")
+            .details("Accepts Standard Webhooks signatures, or GitHub's `X-Hub-Signature-256` with `X-GitHub-Delivery`.")
             .header(&SIGNATURE)
             .optional_request_body(schema_of::<Anything>())
-            .response(201, Json(schema_of::<HookAnswer>()), "The run is started.")
-            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id has started the run, or the request is ignored.")
+            .response(201, Json(schema_of::<HookAnswer>()), "The run was started.")
+            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id already started the run, or the \
+                request was ignored.")
             .problems(&[401, 409, 422, 503]),
     ]
 }
@@ -140,7 +141,7 @@ fn of_runs() -> Vec<Operation> {
             .query(&RUN_PAGE)
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<RunPage>()), "The runs."),
-        operation("GET", "/v1/runs:history", "listRunHistory", "List the summaries of runs, also of deleted ones")
+        operation("GET", "/v1/runs:history", "listRunHistory", "List run summaries, including those of deleted runs")
             .served(Permission::Read, CHECKED, |api, request| history::list(api, request).boxed())
             .query(&RUN_FILTER)
             .query(&HISTORY_PAGE)
@@ -153,12 +154,12 @@ fn of_runs() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:cancel", "cancelRun", "Cancel a run")
             .served(Permission::Run, CHECKED, |api, request| runs::cancel(api, request).boxed())
-            .details("Steps that need `finished` still run. A second cancel stops those, too.")
+            .details("Steps with the `finished` condition still run. Cancel the run a second time to stop those too.")
             .optional_request_body(schema_of::<CancelBody>())
-            .response(200, run(), "The run had not begun, and is cancelled.")
-            .response(202, run(), "Its steps are being stopped.")
+            .response(200, run(), "The run was cancelled before it started.")
+            .response(202, run(), "The run's steps are being stopped.")
             .problems(&[409]),
-        operation("POST", "/v1/runs/{id}:retry", "continueRun", "Continue a run at the steps that have failed")
+        operation("POST", "/v1/runs/{id}:retry", "continueRun", "Retry a run from its failed steps")
             .served(Permission::Run, CHECKED, |api, request| runs::retry::go_on(api, request).boxed())
             .optional_request_body(schema_of::<ContinueBody>())
             .response(200, run(), "The run.")
@@ -183,16 +184,17 @@ fn of_runs() -> Vec<Operation> {
 
 fn of_projects() -> Vec<Operation> {
     vec![
-        operation("POST", "/v1/apply", "apply", "Make the cluster match the documents of a project")
+        operation("POST", "/v1/apply", "apply", "Apply a project's documents to the cluster")
             .served(Permission::Submit, CHECKED, |api, request| apply::apply(api, request).boxed())
             .idempotent()
             .body_bytes_max(WITH_FILES)
-            .details("It changes all objects or none. A change of a queue, a connection or a channel needs the role `admin`.")
+            .details("Either all objects are changed or none are. Changing a queue, connection or channel requires the \
+                `admin` role.")
             .query(&[ONLY_CHECK])
             .request_body(schema_of::<ApplyBody>())
-            .response(200, Json(schema_of::<Applied>()), "What has happened to each object.")
+            .response(200, Json(schema_of::<Applied>()), "What happened to each object.")
             .problems(&[409]),
-        operation("GET", "/v1/export", "export", "Return all objects as documents")
+        operation("GET", "/v1/export", "export", "Export all objects as documents")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| export::export(api, request).boxed())
             .query(&EXPORT)
             .response(200, Json(schema_of::<Export>()), "The documents."),

@@ -17,15 +17,15 @@ use utoipa::ToSchema;
 /// Marks the name of a group in `by`.
 const GROUP: &str = "group:";
 
-/// The question of an approval, and who may answer it.
+/// An approval's question, and who can answer it.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Approval {
     text: String,
-    /// The tokens, people and `group:NAME` that may answer; empty for all.
+    /// The tokens, people and groups (`group:NAME`) that can answer. Empty means anyone.
     by: Vec<String>,
-    /// The names of those groups.
+    /// The names of the groups in `by`.
     groups: Vec<String>,
-    /// Those who may not answer, because they have started the run.
+    /// The tokens and people that can't answer, because they started the run.
     not_by: Vec<String>,
 }
 
@@ -65,7 +65,8 @@ impl Approval {
         let refused = |detail: String| Err(Problem::new(ProblemKind::Forbidden, detail));
         if self.not_by.contains(&caller.name) {
             return refused(format!(
-                "whoever has started or continued the run may not answer `{step}`; ask somebody with another token or login"
+                "you started or retried this run, so you can't approve or reject `{step}`; ask someone with a different \
+                 token or login"
             ));
         }
 
@@ -81,7 +82,7 @@ impl Approval {
         if is_named || self.by.is_empty() {
             Ok(())
         } else {
-            refused(format!("only {} may answer `{step}`; ask one of them", self.by.join(" or ")))
+            refused(format!("only {} can approve or reject `{step}`; ask one of them", self.by.join(" or ")))
         }
     }
 }
@@ -132,7 +133,8 @@ pub(super) fn check_repetitions(
         if let Some((id, approval)) = staying.map(|step| (run.id, step.name.clone())).or_else(|| given_above(api, run))
         {
             let detail = format!(
-                "`{}` has already run under the approval `{approval}`; `relais retry {id} --from {approval}` asks again",
+                "`{}` already ran once after the approval `{approval}`; to request approval again, use `relais retry {id} \
+                 --from {approval}`",
                 step.name
             );
             return Err(Problem::new(ProblemKind::Forbidden, detail));

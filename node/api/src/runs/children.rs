@@ -54,7 +54,7 @@ impl ChildRounds {
         let source = || api.backend.ledger();
         let plan = match children::next_round(&source, &api.versions, child, latest) {
             Ok((_, plan)) => plan,
-            Err(why) => return push_once(&mut self.warnings, format!("a child of `{path}` can't go on: {why}")),
+            Err(why) => return push_once(&mut self.warnings, format!("a child run of `{path}` can't be retried: {why}")),
         };
         if latest.is_none()
             && !child.is_trial()
@@ -71,7 +71,7 @@ impl ChildRounds {
         let twice = api.versions.of(&source, &child.spec);
         let twice = twice.and_then(|workflow| trials::repeated_commit(&source, &api.versions, child, &workflow, &plan));
         for warning in plan.warnings.iter().chain(&twice.map_or_else(Some, |commit| Some(commit?.message))) {
-            push_once(&mut self.warnings, format!("in a child of `{path}`: {warning}"));
+            push_once(&mut self.warnings, format!("in a child run of `{path}`: {warning}"));
         }
         for repeated in &plan.repeated {
             let step = format!("{path}.{}", repeated.step);

@@ -65,7 +65,7 @@ impl RunFilter {
         let parent = query.one("parent")?.map(str::parse).transpose();
 
         Ok(Self {
-            parent: parent.map_err(|_| wrong("`parent` must be the whole id of a run".to_owned()))?,
+            parent: parent.map_err(|_| wrong("`parent` must be a full run id".to_owned()))?,
             parent_step: query.one("parent_step")?.map(str::to_owned),
             workflow: query.one("workflow")?.map(str::to_owned),
             states: query.all("state").flat_map(|states| states.split(',')).map(state).collect::<Result<_, _>>()?,

@@ -24,14 +24,14 @@ const READS_MAX: usize = 4_000;
 /// The place of a run in the history.
 type Position = (UnixMs, JobId);
 
-/// The summaries of runs, the latest `time` first.
+/// Run summaries, sorted by `time` with the latest first.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct RunHistory {
     runs: Vec<RunSummary>,
     next_cursor: Option<String>,
 }
 
-/// A run in short.
+/// A summary of a run.
 #[derive(Serialize, ToSchema)]
 struct RunSummary {
     id: Id,
@@ -40,37 +40,37 @@ struct RunSummary {
     #[schema(value_type = schema::State)]
     state: &'static str,
     time: Time,
-    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    /// The scheduled time formatted in the run's time zone, such as `2026-12-31 02:30 Europe/Berlin`.
     local_time: String,
     #[schema(value_type = schema::Anything)]
     params: Json,
-    /// How often it was continued.
+    /// How many times the run was retried.
     round: u16,
     backfill: bool,
-    /// Whether its definition was only tried.
+    /// Whether the run was a trial.
     trial: bool,
-    /// `false` if retention has deleted all but this summary.
+    /// `false` if the run was deleted by the retention policy and only this summary remains.
     stored: bool,
     created_at: Time,
     started_at: Option<Time>,
     finished_at: Option<Time>,
-    /// The time in which at least one step was executing.
+    /// The total time during which at least one step was running.
     duration_ms: Option<u64>,
     error: Option<String>,
     steps: BTreeMap<String, StepSummary>,
 }
 
-/// A step in short.
+/// A summary of a step.
 #[derive(Serialize, ToSchema)]
 struct StepSummary {
     #[schema(value_type = schema::StepState)]
     state: &'static str,
     marked_done: bool,
-    /// Its attempts in all rounds.
+    /// The step's total number of attempts, across all retries of the run.
     attempts: u32,
-    /// The time in which it was ready but not executing.
+    /// How long the step was ready but not running.
     waited_ms: u64,
-    /// The time in which it was executing.
+    /// How long the step ran.
     duration_ms: Option<u64>,
 }
 
@@ -172,7 +172,7 @@ impl PageRequest {
 
 fn read_cursor(text: &str) -> Result<Position, Problem> {
     let position = text.split_once('_').and_then(|(time, id)| Some((UnixMs(time.parse().ok()?), id.parse().ok()?)));
-    position.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`cursor` must be a `next_cursor`"))
+    position.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`cursor` must be the `next_cursor` from a previous page"))
 }
 
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {

@@ -22,26 +22,26 @@ use utoipa::ToSchema;
 
 const LISTED_MAX: usize = 10_000;
 
-/// The kept files of a run, in the order of its steps.
+/// A run's artifacts, in step order.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct KeptFilePage {
     files: Vec<KeptFile>,
-    /// Whether there are more than the 10,000 files that are listed.
+    /// Whether the list was cut off at the limit of 10,000 artifacts.
     has_more: bool,
 }
 
-/// A file that a step has kept.
+/// An artifact that a step saved.
 #[derive(Serialize, ToSchema)]
 struct KeptFile {
     step: String,
-    /// The index of the item, in a step that has items.
+    /// The item's index, if the step has items.
     item: Option<u32>,
-    /// The job that has kept it.
+    /// The job that saved the artifact.
     job: Id,
     path: String,
     size: u64,
     sha256: String,
-    /// Whether it is from an attempt that has not succeeded. Later steps don't get such a file.
+    /// Whether the artifact is from an unsuccessful attempt. Such artifacts aren't passed to later steps.
     from_failure: bool,
 }
 
@@ -90,12 +90,12 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     let path = request.query.one("path")?;
-    let path = path.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; name the artifact"))?;
+    let path = path.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; specify the artifact's path"))?;
 
     let run = job.workflow_run_id().and_then(|id| api.backend.ledger().job(id));
     let file = job.kept_files().iter().find(|file| file.path == path && !file.is_folder());
     let Some((run, file)) = run.zip(file) else {
-        let detail = format!("job {} has kept no file `{path:.200}`; GET /v1/runs/ID/files lists them", job.id);
+        let detail = format!("job {} has no artifact `{path:.200}`; GET /v1/runs/ID/files lists a run's artifacts", job.id);
         return Err(Problem::new(ProblemKind::NotFound, detail));
     };
 

@@ -25,24 +25,24 @@ const STEPS_MAX: usize = 50;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct MarkBody {
-    /// The steps. Each has failed or was cancelled.
+    /// The steps to mark as done. Each must have failed or been cancelled.
     #[schema(min_items = 1, max_items = 50)]
     steps: Vec<String>,
-    /// What was done instead.
+    /// A note explaining what was done instead.
     #[schema(min_length = 1, max_length = 500)]
     note: String,
-    /// The results that later steps read, by the name of the marked step.
+    /// The results to pass to later steps, keyed by the name of the marked step.
     #[schema(value_type = Option<schema::Anything>)]
     results: Option<Object<Json>>,
-    /// Go on although later steps would miss results or kept files.
+    /// Resume the run even if later steps would be missing results or artifacts.
     without_outputs: Option<bool>,
 }
 
-/// What would follow if steps were marked as done.
+/// What would happen if the steps were marked as done.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct MarkPreview {
     retry: RetryPreview,
-    /// The results and kept files that later steps would miss.
+    /// The results and artifacts that later steps would be missing.
     missing_outputs: Vec<String>,
 }
 
@@ -50,10 +50,10 @@ impl MarkBody {
     /// Checks the body, and returns the positions of its steps.
     fn positions(&self, workflow: &Workflow) -> Result<Vec<usize>, Problem> {
         if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
-            return Err(Problem::invalid_field("/note", "must say what was done instead, in 1 to 500 characters"));
+            return Err(Problem::invalid_field("/note", "must explain what was done instead, in 1 to 500 characters"));
         }
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {
-            return Err(Problem::invalid_field("/steps", "must name 1 to 50 steps"));
+            return Err(Problem::invalid_field("/steps", "must list 1 to 50 steps"));
         }
 
         let positions: Result<Vec<usize>, String> = self.steps.iter().map(|name| workflow.position(name)).collect();
@@ -62,7 +62,8 @@ impl MarkBody {
         for (name, _) in self.results.iter().flat_map(|results| results.0.members()) {
             let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
             if step.is_none_or(|step| step.has_items) {
-                let why = format!("has `{name}`, but only a marked step without items takes a result");
+                let why = format!("contains `{name}`, but a result can only be given for a step that is being marked and \
+                    has no items");
                 return Err(Problem::invalid_field("/results", why));
             }
         }
@@ -102,7 +103,7 @@ pub(crate) async fn mark_done(api: &Api, request: &Request) -> HandlerResult {
     }
     if !missing_outputs.is_empty() && body.without_outputs != Some(true) {
         let missing = missing_outputs.join("; ");
-        return Err(conflict(format!("{missing}; give a result in `results`, or accept that with `without_outputs`")));
+        return Err(conflict(format!("{missing}; provide a result in `results`, or set `without_outputs` to continue anyway")));
     }
 
     let id = round.run.id;

@@ -26,43 +26,43 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(super) const DONE_TWICE: &str =
-    "another run for the same period and parameters has succeeded or goes on, so the work would be done twice";
+    "another run with the same period and parameters has succeeded or is still active, so the work would be done twice";
 
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct ContinueBody {
-    /// Also repeat this step and all steps after it.
+    /// Also rerun this step and all steps after it.
     pub(super) from: Option<String>,
-    /// Take the newest version of the workflow, and repeat the steps that it changes.
+    /// Use the latest version of the workflow, and rerun the steps that changed.
     pub(super) latest: Option<bool>,
-    /// With `latest`: a step that has succeeded stays, even if the newest version changes it.
+    /// With `latest`: don't rerun steps that succeeded, even if they changed in the latest version.
     pub(super) keep_succeeded: Option<bool>,
-    /// The `version` of a preview. The request is refused if the run would get another one.
+    /// The `version` from a preview. The request is rejected if the run would use a different version.
     pub(super) version: Option<String>,
 }
 
-/// The steps that would run if a run were continued. All others stay as they are.
+/// The steps that would run if the run were retried. All other steps are left unchanged.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct RetryPreview {
     id: Id,
-    /// The version with which it would go on.
+    /// The workflow version that the retry would use.
     version: String,
-    /// The stored version of its workflow, if that is another one.
+    /// The workflow's currently stored version, if it is different.
     newer_version: Option<String>,
-    /// The workflows of children that keep their version although a newer one is stored.
+    /// The sub-workflows whose runs keep their version even though a newer one is stored.
     outdated_children: Vec<String>,
-    /// The steps of children are named like `STEP.STEP_OF_CHILD`.
+    /// The steps that would run. Steps in child runs are named `STEP.STEP_OF_CHILD`.
     steps: Vec<RepeatedStep>,
-    /// The ways in which work could be left out or done twice.
+    /// Warnings that work could be skipped or done twice.
     warnings: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct RepeatedStep {
     name: String,
-    /// Says why it runs, and which of its items.
+    /// Why the step would run, and which of its items.
     reason: String,
-    /// Whether work that has succeeded is done again.
+    /// Whether this repeats work that already succeeded.
     repeats_success: bool,
 }
 
@@ -70,10 +70,10 @@ impl RepeatedStep {
     fn of(repeated: Repetition) -> Self {
         let mut reason = repeated.reason.to_string();
         if repeated.kept_items > 0 {
-            reason += &format!("; the items that have succeeded stay ({})", repeated.kept_items);
+            reason += &format!("; items that already succeeded are kept ({})", repeated.kept_items);
         }
         if repeated.is_conditional {
-            reason += "; it runs only if its conditions hold";
+            reason += "; it only runs if its conditions are met";
         }
         Self { name: repeated.step, reason, repeats_success: repeated.repeats_success }
     }
@@ -102,7 +102,7 @@ impl NextRound {
         }
         if let Some(parent) = self.run.parent() {
             warnings.push(format!(
-                "this run is a child, and its parent does not go on with it: that is run {}",
+                "this is a child run, and retrying it doesn't resume its parent, run {}",
                 parent.run
             ));
         }
@@ -147,7 +147,7 @@ fn workflow_of(api: &Api, run: &Job) -> Option<Schedule> {
 /// Returns the newest version of a run's workflow, with the parameters of the run that still exist.
 fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
     let not_stored =
-        || Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first");
+        || Problem::of_field(ProblemKind::Conflict, "/latest", "requires a stored workflow; apply the workflow's file first");
     let mut stored = workflow_of(api, run).ok_or_else(not_stored)?.job;
     queue_access::check_run(&request.caller, &stored)?;
 
@@ -167,10 +167,10 @@ async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> 
 fn check_trial(api: &Api, run: &Job, body: &ContinueBody) -> Result<(), Problem> {
     let again = format!("relais run FILE --continue {}", run.id);
     if run.is_trial() && body.latest == Some(true) {
-        return Err(conflict(format!("a trial never takes a stored version; to go on with your files, use `{again}`")));
+        return Err(conflict(format!("a trial can't switch to a stored version; to retry it with your local files, use `{again}`")));
     }
     if let Some(step) = run.only_step() {
-        return Err(conflict(format!("this trial has run only one step; to repeat it, use `{again} --step {step}`")));
+        return Err(conflict(format!("this trial ran only one step; to repeat it, use `{again} --step {step}`")));
     }
     trials::check_reused_runs(&api.backend.ledger(), run).map_err(conflict)
 }
@@ -184,7 +184,7 @@ pub(super) fn plan(
     wish: Wish<'_>,
 ) -> Result<NextRound, Problem> {
     if !run.state.is_terminal() {
-        return Err(conflict("the run has not ended; wait for it, or cancel it"));
+        return Err(conflict("the run hasn't finished; wait for it, or cancel it"));
     }
 
     check_trial(api, &run, body)?;
@@ -200,7 +200,7 @@ pub(super) fn plan(
     let spec = run.spec_in(&fields);
     let version = version_of(&spec).unwrap_or_default();
     if body.version.as_ref().is_some_and(|previewed| *previewed != version) {
-        return Err(conflict("the workflow has changed since the preview, so other steps may run; try again"));
+        return Err(conflict("the workflow has changed since the preview, so different steps might run; try again"));
     }
 
     let old = definition(api, &run.spec)?;
@@ -220,7 +220,7 @@ pub(super) fn plan(
             if let Some(RepeatedCommit { message: twice, is_harmful }) = twice.map_err(conflict)? {
                 if is_harmful && wish.from.is_none() && wish.marked.is_empty() {
                     return Err(conflict(format!(
-                        "{twice}; go on without it with `relais runs mark-done RUN STEP --note WHY`, or repeat it with `--from STEP`"
+                        "{twice}; skip the step with `relais runs mark-done RUN STEP --note WHY`, or rerun it with `--from STEP`"
                     )));
                 }
                 plan.warnings.push(twice);
@@ -231,11 +231,11 @@ pub(super) fn plan(
             Ok(NextRound { run, plan, outdated_children: children.outdated, version, fields })
         }
         Err(PlanError::NothingToDo) => {
-            Err(conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))
+            Err(conflict("the run already succeeded; to rerun some of its steps, specify the first one in `from`"))
         }
         Err(PlanError::CannotKeep(step)) => Err(conflict(format!(
-            "the success of `{step}` can't stay, because the newest version gives it other items, or a need that has yet to run; \
-             to repeat it, continue from that step, or else keep the old version"
+            "`{step}` succeeded but can't be kept, because in the latest version it has different items or depends on a step \
+             that hasn't run yet; retry from that step to rerun it, or keep the old version"
         ))),
     }
 }

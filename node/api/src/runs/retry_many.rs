@@ -28,15 +28,15 @@ const RUNS_MAX: usize = 1_000;
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct ContinueManyBody {
-    /// The whole ids of up to 1,000 runs, instead of a filter.
+    /// The full ids of up to 1,000 runs, as an alternative to a filter.
     ids: Option<Vec<String>>,
-    /// Also repeat this step and all steps after it.
+    /// Also rerun this step and all steps after it.
     from: Option<String>,
-    /// Take the newest version of the workflow, and repeat the steps that it changes.
+    /// Use the latest version of the workflow, and rerun the steps that changed.
     latest: Option<bool>,
-    /// With `latest`: a step that has succeeded stays, even if the newest version changes it.
+    /// With `latest`: don't rerun steps that succeeded, even if they changed in the latest version.
     keep_succeeded: Option<bool>,
-    /// Also continue the runs that have `warnings`.
+    /// Also retry runs that have `warnings`.
     despite_warnings: Option<bool>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct ContinueManyBody {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ContinuedRuns {
     runs: Vec<ContinuedRun>,
-    /// The number of runs that go on, or that would in a dry run.
+    /// The number of runs that were retried or, in a dry run, would be.
     continued: usize,
     refused: usize,
     dry_run: bool,
@@ -54,13 +54,13 @@ pub(crate) struct ContinuedRuns {
 struct ContinuedRun {
     id: Id,
     time: Option<Time>,
-    /// The number of steps that are decided again.
+    /// The number of steps that are re-evaluated.
     steps: usize,
-    /// Those of them that repeat work which has succeeded.
+    /// The steps that repeat work that already succeeded.
     repeated_successes: Vec<String>,
-    /// The ways in which work could be left out or done twice.
+    /// Warnings that work could be skipped or done twice.
     warnings: Vec<String>,
-    /// Why the run stays as it is; `null` if it goes on.
+    /// Why the run can't be retried, or `null` if it can.
     refusal: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl Planner<'_> {
         let summary = self.api.backend.ledger().stored_summary(report.id.0);
         report.time = summary.filter(|run| self.request.caller.may_use_all(&run.queues)).map(|run| Time(run.time));
 
-        let missing = || Problem::new(ProblemKind::NotFound, "this run is not stored; start a new one for its time");
+        let missing = || Problem::new(ProblemKind::NotFound, "this run is not stored; start a new run for the same scheduled time");
         let run: Job = self.api.backend.ledger().job(report.id.0).ok_or_else(missing)?;
         queue_access::check_run(&self.request.caller, &run.spec)?;
 
@@ -90,7 +90,7 @@ impl Planner<'_> {
         let work = (role.version.workflow.clone(), role.time(), role.params().unwrap_or_default().to_owned());
         report.time = role.time().map(Time);
         if run.is_trial() {
-            return Err(super::conflict("it is a trial; go on with `relais run FILE --continue RUN`"));
+            return Err(super::conflict("this run is a trial; retry it with `relais run FILE --continue RUN`"));
         }
 
         let behind_others = Wish { claimed: Some(&self.claimed), ..Wish::default() };
@@ -115,7 +115,7 @@ impl Planner<'_> {
 
 fn parse_ids(texts: &[String]) -> Result<BTreeSet<JobId>, Problem> {
     let parse = |(at, text): (usize, &String)| {
-        text.parse::<JobId>().map_err(|_| Problem::invalid_field(format!("/ids/{at}"), "must be the whole id of a run"))
+        text.parse::<JobId>().map_err(|_| Problem::invalid_field(format!("/ids/{at}"), "must be a full run id"))
     };
     texts.iter().enumerate().map(parse).collect()
 }
@@ -193,11 +193,11 @@ async fn select(api: &Api, request: &Request, ids: Option<&[String]>) -> Result<
     let selected = match ids {
         Some(ids) if !has_filter => parse_ids(ids)?,
         None if has_filter => matching(api, request, filter).await?,
-        _ => return Err(wrong("give either the ids of runs, or a filter such as `workflow` or `state`")),
+        _ => return Err(wrong("specify either run ids or a filter such as `workflow` or `state`")),
     };
 
     if selected.len() > RUNS_MAX {
-        return Err(wrong("more than 1,000 runs are selected; take fewer, for example with `since` and `until`"));
+        return Err(wrong("more than 1,000 runs are selected; narrow the selection, for example with `since` and `until`"));
     }
     Ok(selected)
 }

@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 pub(crate) struct WorkflowSource {
     workflow: String,
     version: String,
-    /// As in a `WorkflowSpec`. Files appear with their paths and hashes.
+    /// The definition, in the same format as a `WorkflowSpec`. Files are listed by path and hash.
     #[schema(value_type = schema::Anything)]
     definition: Box<RawValue>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct WorkflowSource {
 fn respond(api: &Api, version: &Version) -> HandlerResult {
     let text = Workflow::stored_text(&api.backend.ledger(), version);
     let definition = text.and_then(|text| serde_json::from_slice::<Box<RawValue>>(&text).ok());
-    let definition = definition.ok_or_else(|| conflict("the definition of this version is not stored any more"))?;
+    let definition = definition.ok_or_else(|| conflict("this version's definition is no longer stored"))?;
     Response::json(&WorkflowSource { workflow: version.workflow.clone(), version: version.name(), definition })
 }
 
@@ -45,9 +45,9 @@ pub(crate) async fn of_workflow(api: &Api, request: &Request) -> HandlerResult {
     let name = request.object.clone();
     let missing = match &wanted {
         Some(version) => {
-            format!("neither the workflow `{name}` nor one of its stored runs has the version `{version}`")
+            format!("neither the workflow `{name}` nor any of its stored runs has the version `{version}`")
         }
-        None => format!("there is no workflow `{name}`; GET /v1/workflows lists all"),
+        None => format!("there is no workflow `{name}`; GET /v1/workflows lists all workflows"),
     };
 
     let backend = api.backend.clone();

@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
-/// The runs, newest first. Their steps have no results.
+/// The runs, newest first. Step results are omitted.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct RunPage {
     #[schema(value_type = Vec<WorkflowRun>)]
@@ -33,48 +33,47 @@ pub(crate) struct RunPage {
 pub(crate) struct WorkflowRun {
     id: Id,
     workflow: String,
-    /// The version of the workflow that it has.
+    /// The workflow version that the run uses.
     version: String,
     #[schema(value_type = schema::State)]
     state: &'static str,
-    /// The time for which it runs.
+    /// The run's scheduled time.
     time: Time,
-    /// That time for people, in the time zone of the run, like `2026-12-31 02:30 Europe/Berlin`.
+    /// The scheduled time formatted in the run's time zone, such as `2026-12-31 02:30 Europe/Berlin`.
     local_time: String,
     #[schema(value_type = schema::Anything)]
     params: Json,
-    /// How often it was continued.
+    /// How many times the run was retried.
     round: u16,
-    /// The name of a token, or `schedule/NAME`, `hook/NAME`, `after/NAME` or `run/ID`.
+    /// What started the run: a token's name, `schedule/NAME`, `hook/NAME`, `after/NAME` or `run/ID`.
     submitted_by: String,
-    /// Whether its definition is only tried, and not stored.
+    /// Whether the run is a trial of a definition that isn't stored.
     trial: bool,
-    /// The run from which this trial goes on.
+    /// The run that this trial continues from.
     continues: Option<Id>,
-    /// The environment whose variables this trial has.
+    /// The environment whose variables this trial uses.
     environment: Option<String>,
-    /// The run whose child it is.
+    /// The parent run, if this is a child run.
     parent: Option<Id>,
-    /// The step of that run which has started it.
+    /// The step in the parent run that started this run.
     parent_step: Option<String>,
-    /// The successes that have started it by `on.after`.
+    /// The successful upstream runs that triggered this run through `on.after`.
     after: Vec<Id>,
-    /// The queues that a token needs for it.
+    /// The queues that a token must have access to for this run.
     queues: BTreeSet<String>,
     created_at: Time,
-    /// When its first step began to execute.
+    /// When the run's first step started.
     started_at: Option<Time>,
     finished_at: Option<Time>,
-    /// The time in which at least one step was executing.
+    /// The total time during which at least one step was running.
     duration_ms: Option<u64>,
-    /// The rest of the time from its creation to its end.
+    /// The time between the run's creation and completion during which no step was running.
     waited_ms: Option<u64>,
-    /// Whether it was told to stop.
+    /// Whether cancellation was requested.
     cancel_requested: bool,
-    /// Why it has not succeeded.
+    /// Why the run didn't succeed.
     error: Option<String>,
-    /// The ways in which work could be left out or done twice, by a retry or by a cursor. Lists leave it out, and it is missing if
-    /// there are none.
+    /// Warnings that a retry or a cursor could cause work to be skipped or done twice. Omitted in lists, and if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
@@ -90,51 +89,52 @@ fn in_order<S: Serializer>(steps: &[(String, RunStep)], to: S) -> Result<S::Ok, 
 /// A step of a run.
 #[derive(Serialize, ToSchema)]
 pub(super) struct RunStep {
-    /// Its place in an order in which each step follows those that it needs.
+    /// The step's position in dependency order, where each step comes after the steps that it depends on.
     position: usize,
-    /// The field that says what it does, such as `run`, `copy` or `workflow`.
+    /// The field that defines what the step does, such as `run`, `copy` or `workflow`.
     kind: &'static str,
-    /// The steps that it needs, with their conditions.
+    /// The steps that this step depends on, with their conditions.
     #[schema(value_type = BTreeMap<String, String>)]
     needs: BTreeMap<String, &'static str>,
     #[schema(value_type = schema::StepState)]
     state: &'static str,
-    /// Its job. For a step with items, one of them that has failed.
+    /// The step's job. For a step with items, this is one of the failed jobs.
     job: Option<Id>,
-    /// The group of its items in its last round.
+    /// The job group for the step's items in its most recent round.
     group: Option<Id>,
-    /// The child that its `job` has started.
+    /// The child run that the step's `job` started.
     child: Option<Id>,
-    /// The run from which a trial has taken this step. Its job belongs to that run.
+    /// The run from which a trial reused this step. The step's job belongs to that run.
     taken_from: Option<Id>,
     items: Option<ItemCounts>,
     /// How many rows a successful load or export copied. It is null for other steps.
     rows: Option<u64>,
     started_at: Option<Time>,
     finished_at: Option<Time>,
-    /// When the steps that it needs had ended.
+    /// When the step's dependencies finished.
     ready_at: Option<Time>,
-    /// The attempts of its last round. All items together are one.
+    /// The attempts in the step's most recent round. For a step with items, all items count as one attempt.
     executions: Vec<Execution>,
-    /// The number of its attempts in all rounds.
+    /// The step's total number of attempts, across all retries of the run.
     attempts: u32,
-    /// The time in which it was executing.
+    /// How long the step ran.
     duration_ms: Option<u64>,
-    /// The time in which it waited for a slot, a retry or an answer.
+    /// How long the step waited for a slot, a retry or an approval.
     waited_ms: u64,
-    /// Set if it counts as `succeeded` only because a person has said so.
+    /// Set if the step counts as `succeeded` only because someone marked it as done.
     marked_done: Option<MarkedDone>,
     #[schema(value_type = Value)]
     result: Option<Box<RawValue>>,
-    /// The results of its items, once it has ended, unless they have more than 16 MiB.
+    /// The results of the step's items, once the step has finished, unless they exceed 16 MiB.
     #[schema(value_type = Option<Vec<Value>>)]
     results: Option<Json>,
-    /// Why it has failed, was cancelled, was skipped or was marked as done; why and when it is retried; or what a `wait` waits for.
+    /// Why the step failed, or was cancelled, skipped or marked as done. For a retrying step, why and when it will be retried. For a
+    /// `wait` step, what it is waiting for.
     reason: Option<String>,
     approval: Option<Approval>,
 }
 
-/// A time in which a step was executing.
+/// A period during which a step was running.
 #[derive(Serialize, ToSchema)]
 struct Execution {
     started_at: Time,
@@ -160,7 +160,7 @@ impl Execution {
     }
 }
 
-/// The items of a step, in all its rounds.
+/// A step's item counts, across all retries of the run.
 #[derive(Serialize, ToSchema)]
 struct ItemCounts {
     total: u64,
@@ -253,10 +253,10 @@ impl RunStep {
         self.finished_at = None;
         self.executions.clear();
 
-        let mut reason = format!("taken from run {origin}");
+        let mut reason = format!("reused from run {origin}");
         if self.job.is_none() && self.group.is_none() {
             self.state = "skipped";
-            reason += ", which was deleted since";
+            reason += ", which has since been deleted";
         }
         self.reason = Some(reason);
     }
@@ -320,7 +320,7 @@ impl RunStep {
             marked_done: state.mark().map(MarkedDone::of),
             reason: state
                 .reason(shown_job.as_ref())
-                .or(awaited.map(|what| format!("it waits for {what}")))
+                .or(awaited.map(|what| format!("it is waiting for {what}")))
                 .or_else(|| describe_retry(job?, step))
                 .or_else(|| describe_lock(backend, workflow, run, step))
                 .or_else(|| cursors::why_not_moved(&source, workflow, run, step, job?))
@@ -371,7 +371,7 @@ fn describe_copy(job: &Job, step: &Step) -> Option<String> {
 /// Returns the last error and the next time of a step that waits for another attempt.
 fn describe_retry(job: &Job, step: &Step) -> Option<String> {
     let JobState::Retrying { at } = job.state else { return None };
-    let attempt = if step.kind == StepKind::FileWait { "look" } else { "attempt" };
+    let attempt = if step.kind == StepKind::FileWait { "check" } else { "attempt" };
     let next = format!("the next {attempt} is at {}", at.local_text("UTC"));
 
     let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());

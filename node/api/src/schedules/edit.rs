@@ -154,14 +154,14 @@ pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Wa
     let has_other_ends = identity(before)? != identity(after)?;
     let name_in = |job: &JobSpec| Json::parse(&job.payload).ok()?.get("cursor").given("name");
 
-    let anew = "so its next run begins anew and takes again what earlier runs have taken";
+    let anew = "so the next run starts from the beginning and copies everything again";
     let detail = match (name_in(before), name_in(after)) {
         (None, None) if has_other_ends => format!(
-            "the source or the target of this incremental copy has changed, {anew}; to go on, add `cursor: {{name: NAME}}` \
+            "this incremental copy's source or destination changed, {anew}; to keep its position, add `cursor: {{name: NAME}}` \
              (--cursor) before that run"
         ),
         (Some(old), new) if new.as_ref() != Some(&old) => {
-            format!("this leaves the cursor {old} behind, {anew}; keep that name")
+            format!("the copy no longer uses the cursor {old}, {anew}; keep the old name to avoid this")
         }
         _ => return None,
     };

@@ -32,11 +32,11 @@ const NEXT_PREVIEWED: usize = 10;
 pub(crate) struct PreviewView<'a> {
     cron: &'a str,
     time_zone: &'a str,
-    /// The times in plain English.
+    /// The schedule in plain English.
     description: String,
-    /// The next ten times.
+    /// The next ten scheduled times.
     next: Vec<Time>,
-    /// Parts of the expression that probably mean something else than intended.
+    /// Warnings about parts of the expression that probably don't mean what you intended.
     warnings: Vec<FieldError>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct PreviewView<'a> {
 #[schema(as = SchedulePage)]
 pub(crate) struct SchedulePage<'a> {
     pub(crate) schedules: Vec<ScheduleView<'a>>,
-    /// Continues the list; only if `limit` has cut it.
+    /// The cursor for the next page. Only included if `limit` truncated the list.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
@@ -144,17 +144,17 @@ impl<'a> SettingsView<'a> {
 #[schema(as = Schedule)]
 pub(crate) struct ScheduleView<'a> {
     name: &'a str,
-    /// Empty if the schedule has an interval.
+    /// The cron expression. Empty if the schedule uses an interval.
     cron: &'a str,
     every: Option<Duration>,
     time_zone: &'a str,
     skip_dates: &'a [String],
-    /// Whether a skipped date runs on the working day `before` or `after` it, or `never`.
+    /// Whether a run on a skipped date moves to the working day `before` or `after` it, or `never` moves.
     move_skipped: Option<&'static str>,
-    /// The times in plain English.
+    /// The schedule in plain English.
     pub(crate) description: String,
-    /// Settings that probably mean something else than intended. After a change, also the warnings that a submit of the job
-    /// would get, the values that were reset, and that an incremental copy begins anew.
+    /// Warnings about settings that probably don't do what you intended. After a change, this also includes warnings about the job
+    /// itself, values that were reset, and incremental copies that will start from the beginning.
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: Vec<FieldError>,
@@ -166,33 +166,33 @@ pub(crate) struct ScheduleView<'a> {
     start_deadline: Option<Duration>,
     random_delay: Option<Duration>,
     alert: Option<AlertRuleView>,
-    /// The channels that hear of its trouble, by its own rule or that of its job, its queue or the cluster.
+    /// The channels that receive the schedule's alerts, according to its own rule or the rule of its job, queue or cluster.
     pub(crate) channels: &'a [String],
     pub(crate) paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     pub(crate) status: &'static str,
-    /// The secrets, connections and channels that it names but can't use.
+    /// The secrets, connections and channels that the schedule refers to but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lacks: Vec<String>,
     pub(crate) last_success_at: Option<Time>,
     pub(crate) consecutive_failures: u32,
     created_at: Time,
-    /// The next times; empty while the schedule is paused.
+    /// The next scheduled times. Empty while the schedule is paused.
     pub(crate) next: Vec<Time>,
     last: Option<FiringView<'a>>,
-    /// The last 20 times, newest first.
+    /// The last 20 scheduled times, newest first.
     pub(crate) runs: Vec<RunView>,
     counts: Counts,
 }
 
-/// A scheduled time, in short.
+/// A summary of one scheduled time.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Run)]
 pub(crate) struct RunView {
     time: Time,
     #[schema(value_type = schema::RunState)]
     state: &'static str,
-    /// Its job or group.
+    /// The job or group that was submitted.
     job: Option<Id>,
     duration_ms: Option<u64>,
 }
@@ -239,24 +239,24 @@ struct FiringView<'a> {
     at: Time,
     #[schema(value_type = schema::FiringOutcome)]
     outcome: &'static str,
-    /// The time for which it runs. Only a trigger can have another one than `slot`.
+    /// The scheduled time that the job runs for. Differs from `slot` only if the schedule was triggered manually.
     time: Time,
     #[schema(value_type = schema::RunState)]
     state: &'static str,
-    /// From the first start to the end, with retries and the `on_complete` job.
+    /// The time from the first start to completion, including retries and the `on_complete` job.
     duration_ms: Option<u64>,
     /// The submitted job or group.
     job: Option<Id>,
-    /// The earlier job that was still running, or the job of the same queue that had its unique key.
+    /// The earlier job that was still running, or the job in the same queue that held the unique key.
     running: Option<Id>,
-    /// Why the time was skipped.
+    /// Why the scheduled time was skipped.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
-    /// `true` if it was skipped because another job had its unique key.
+    /// `true` if the scheduled time was skipped because another job held the unique key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     key_held: bool,
-    /// The number of missed times; this is the latest of them.
+    /// The number of scheduled times that were missed. This entry is the latest of them.
     missed: Option<u64>,
     /// `true` if a user triggered the schedule; `triggered_by` is the name of the user's token.
     triggered: bool,
@@ -360,7 +360,7 @@ pub(crate) fn warnings_of(schedule: &Schedule, now: UnixMs) -> Vec<Warning> {
 /// The runs for missed times are created at once, so they overlap each other.
 fn lost_catch_up(schedule: &Schedule) -> Option<FieldError> {
     let detail =
-        "with `missed: all`, only one of the missed runs would be kept; `overlap: queue` runs one after the other";
+        "with `missed: all`, only one of the missed runs would be kept; use `overlap: queue` to run them one after another";
     (schedule.missed == Missed::All && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace))
         .then(|| FieldError { pointer: "/overlap".to_owned(), detail: detail.to_owned() })
 }

@@ -56,12 +56,12 @@ impl CertificateFiles {
         let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let chain = chain.map_err(|error| unreadable(certificate, &error))?;
         if chain.is_empty() {
-            return Err(unreadable(certificate, &"it has no certificate"));
+            return Err(unreadable(certificate, &"it contains no certificate"));
         }
         let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, &error))?;
         let mismatch = |error: rustls::Error| {
             let (certificate, key) = (certificate.display(), key.display());
-            format!("can't use {certificate} with {key}: {error}; the key must belong to the first certificate")
+            format!("can't use {certificate} with {key}: {error}; the key must match the first certificate")
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -104,14 +104,14 @@ impl Certificate {
     fn read_into(&self, current: &mut Current, versions: Option<[FileVersion; 2]>) {
         match self.files.load() {
             Ok(config) => {
-                tracing::info!(file = %self.files.certificate.display(), "HTTPS uses this certificate from now on");
+                tracing::info!(file = %self.files.certificate.display(), "now using this certificate for HTTPS");
                 *current =
                     Current { config: Some(Arc::new(config)), versions, checked_at: current.checked_at, problem: None };
             }
             Err(problem) if current.problem.as_ref() != Some(&problem) => {
                 let meanwhile = match current.config {
-                    Some(_) => "HTTPS goes on with the last certificate",
-                    None => "the node serves only plain HTTP until then",
+                    Some(_) => "HTTPS continues to use the previous certificate",
+                    None => "the node only serves plain HTTP until this is fixed",
                 };
                 tracing::warn!("{problem}; {meanwhile}");
                 current.problem = Some(problem);

@@ -148,10 +148,10 @@ impl Ticks {
     fn expired(self, head_since: Option<u32>, is_waiting_for_client: bool) -> Option<&'static str> {
         let since = |then: u32| self.now.saturating_sub(then);
         if head_since.is_some_and(|began| since(began) >= HEAD_TICKS) {
-            return Some("timed out waiting for a request head");
+            return Some("timed out waiting for request headers");
         }
         if self.blocked_since.is_some_and(|began| since(began) >= UNREAD_TICKS) {
-            return Some("timed out because the client does not read the response");
+            return Some("timed out because the client isn't reading the response");
         }
         (is_waiting_for_client && since(self.last_transfer) >= IDLE_TICKS).then_some("closed an idle connection")
     }

@@ -39,7 +39,7 @@ pub(super) fn upgrade(
     let (true, Some(key)) = (is_upgrade, headers.get(header::SEC_WEBSOCKET_KEY)) else {
         return HttpResponse::build(StatusCode::UPGRADE_REQUIRED)
             .insert_header((header::UPGRADE, "websocket"))
-            .body("this path is for the WebSocket of `relais start --worker-only --join https://HOST`\n");
+            .body("this path is the WebSocket endpoint for `relais start --worker-only --join https://HOST`\n");
     };
 
     let (near, far) = tokio::io::duplex(BUFFER_BYTES);

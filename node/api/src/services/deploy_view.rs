@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-/// A change of a service that replaces its instances.
+/// A change to a service that replaces its instances.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Deploy)]
 pub(crate) struct DeployView {
@@ -15,16 +15,16 @@ pub(crate) struct DeployView {
     state: &'static str,
     #[schema(value_type = schema::DeployCause)]
     cause: &'static str,
-    /// Of a rollback: the deploy whose definition it restores.
+    /// For a rollback: the deploy whose definition is restored.
     restores: Option<u32>,
     started_at: Time,
-    /// Why it has failed.
+    /// Why the deploy failed.
     error: Option<String>,
-    /// The last output of the instance that has failed.
+    /// The last output from the instance that failed.
     output: Option<String>,
-    /// The job of that instance.
+    /// The job of the instance that failed.
     job: Option<Id>,
-    /// Only in the history: its `ServiceSpec`, with `(left out)` for hidden values.
+    /// The deploy's `ServiceSpec`, with `(left out)` for hidden values. Only included in the deploy history.
     #[schema(nullable = false, value_type = Option<Object>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     definition: Option<Value>,

@@ -19,14 +19,14 @@ use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DeployPage {
-    /// Newest first.
+    /// The deploys, newest first.
     deploys: Vec<DeployView>,
 }
 
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct RollbackRequest {
-    /// The number of a deploy; by default the last good one with another definition.
+    /// The deploy number to roll back to. Defaults to the last successful deploy with a different definition.
     to: Option<u32>,
 }
 
@@ -72,7 +72,8 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
         && let Some(DeployCause::AutomaticRollback(number)) = row.deploys().last().map(|newest| newest.cause)
     {
         let detail = format!(
-            "the service has gone back to deploy {number} by itself, so nothing was changed; to go further, name a deploy"
+            "the service already rolled back to deploy {number} automatically, so nothing was changed; to roll back further, \
+             specify a deploy"
         );
         crate::audit::nothing_changed();
         return result(api, name, StatusCode::OK, vec![Warning::new("", detail)]);
@@ -83,7 +84,7 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
     let Some((number, restored)) = target else {
         return Err(refused(match to {
             Some(number) => format!("the service has no deploy {number}"),
-            None => "the service has no earlier good deploy with another definition".to_owned(),
+            None => "the service has no earlier successful deploy with a different definition".to_owned(),
         }));
     };
 
@@ -91,14 +92,14 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
     edit::check_with(&api.backend.ledger(), &[(name.to_string(), restored.definition().service().cloned())].into())?;
     let lacks = uses::lacks_of(&api.backend.ledger(), &restored);
     if !lacks.is_empty() {
-        return Err(refused(format!("deploy {number} would now lack {}", lacks.join(", "))));
+        return Err(refused(format!("deploy {number} would now be missing {}", lacks.join(", "))));
     }
 
     commit_and_wait(api, Record::ServiceRolledBack(name.clone(), number)).await?;
     let undone = row.schedule.fields.project().map(|project| {
         Warning::new(
             "",
-            format!("the next `relais apply` of the project `{project}` undoes this; change its files, too"),
+            format!("the next `relais apply` of the project `{project}` will undo this; update the project's files too"),
         )
     });
     result(api, name, StatusCode::OK, undone.into_iter().collect())

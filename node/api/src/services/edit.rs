@@ -41,8 +41,8 @@ pub(crate) type Changes = BTreeMap<String, Option<Service>>;
 /// Warns if a broken cable can make two instances of one.
 pub(crate) fn split_warning(api: &Api) -> Option<Warning> {
     let is_available = api.backend.ledger().settings().takeover == TakeoverPolicy::Available;
-    let detail = "if the two nodes of this cluster lose each other, both run the service; add a witness, or set `takeover` to \
-                  `tiebreak:…`, `fence:…` or `off`";
+    let detail = "if this cluster's two nodes lose contact with each other, both will run the service; add a witness, or set \
+        `takeover` to `tiebreak:…`, `fence:…` or `off`";
     (is_available && api.backend.cluster_status().mode == "pair").then(|| Warning::new("", detail))
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn check_with(ledger: &Ledger, changes: &Changes) -> Result<(), Probl
             _ if !changes.contains_key(name) && !changes.contains_key(other) => continue,
             Some(None) => continue,
             Some(Some(third)) => {
-                format!("`{name}` runs with `{other}`, and that with `{third}`; let both run with `{third}`")
+                format!("`{name}` runs with `{other}`, which itself runs with `{third}`; set both to run with `{third}`")
             }
             None if changes.contains_key(other) => {
                 format!("the service `{name}` runs with `{other}`; change or delete it first")
@@ -73,7 +73,7 @@ pub(crate) fn check_with(ledger: &Ledger, changes: &Changes) -> Result<(), Probl
     match all.len() > SERVICES_MAX && changes.values().any(Option::is_some) {
         true => Err(Problem::new(
             ProblemKind::Conflict,
-            format!("a cluster can have {SERVICES_MAX} services; delete some first"),
+            format!("a cluster can have at most {SERVICES_MAX} services; delete some first"),
         )),
         false => Ok(()),
     }
@@ -88,7 +88,7 @@ fn replaced(api: &Api, caller: &Caller, name: &str) -> Result<Option<Schedule>, 
         return Err(queue_access::name_is_taken(name));
     }
     if before.kind() != DefinitionKind::Service {
-        let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
+        let detail = format!("a {} named `{name}` already exists; delete it, or choose another name", before.kind());
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     Ok(Some(before))

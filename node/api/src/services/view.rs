@@ -22,24 +22,25 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// A service. It also has the fields of its `ServiceSpec`, with `(left out)` for hidden values, so a client can send it back.
+/// A service. It includes the fields of its `ServiceSpec`, with `(left out)` for hidden values, so a client can edit it and send it
+/// back.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Service)]
 pub(crate) struct ServiceView {
     pub(super) name: String,
     #[schema(value_type = schema::ServiceStatus)]
     pub(super) status: &'static str,
-    /// The secrets, connections and channels that it names but can't use.
+    /// The secrets, connections and channels that the service refers to but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) lacks: Vec<String>,
     /// The number of healthy instances.
     pub(super) healthy: usize,
     pub(super) instances: Vec<InstanceView>,
-    /// Its newest deploy.
+    /// The service's latest deploy.
     pub(super) deploy: Option<DeployView>,
-    /// The deploy that has failed, if the newest one is its automatic rollback.
+    /// The deploy that failed, if the latest deploy is its automatic rollback.
     pub(super) rolled_back: Option<DeployView>,
-    /// The channels that hear of its trouble.
+    /// The channels that receive the service's alerts.
     pub(super) channels: Vec<String>,
     pub(super) project: Option<String>,
     pub(super) warnings: Vec<Warning>,
@@ -61,26 +62,26 @@ pub(crate) struct ServicePage {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Instance)]
 pub(crate) struct InstanceView {
-    /// From 1. With `count: every` it is the id of the node, or 0 while no node is suitable.
+    /// The instance number, starting at 1. With `count: every`, this is the node's id, or 0 if no node is suitable.
     number: u32,
     #[schema(value_type = schema::InstanceState)]
     state: &'static str,
-    /// Why it is not healthy.
+    /// Why the instance isn't healthy.
     reason: Option<String>,
     job: Id,
     node: Option<String>,
-    /// The host by which the other nodes reach that node, and the port of the service.
+    /// The instance's address: the host that other nodes use to reach its node, and the service's port.
     address: Option<String>,
-    /// It grows with each start.
+    /// The fencing token, which increases with every start.
     fence: Option<u64>,
     started_at: Option<Time>,
-    /// Whether it still has an earlier definition.
+    /// Whether the instance is still running an earlier definition.
     outdated: bool,
-    /// Whether it has stayed healthy for `healthy_for`.
+    /// Whether the instance has stayed healthy for `healthy_for`.
     proven: bool,
-    /// The secrets that were set after it started. It has their older values until it is restarted.
+    /// The secrets that changed after the instance started. It keeps the old values until it is restarted.
     outdated_secrets: Vec<String>,
-    /// How many jobs before this one have failed in a row, and why the last one has.
+    /// The number of consecutive jobs that failed before this one.
     failures: u32,
     error: Option<String>,
 }
@@ -148,7 +149,7 @@ impl ServiceView {
         self.healthy = 0;
         for instance in &mut self.instances {
             instance.reason =
-                Some(format!("this node reaches no dispatcher; the instance was last known as {}", instance.state));
+                Some(format!("this node can't reach a dispatcher; the instance's last known state is {}", instance.state));
             instance.state = UNKNOWN;
         }
         self

@@ -25,7 +25,7 @@ const CODE_LIFETIME_S: u32 = 600;
 pub(crate) struct LoginOffer {
     /// Whether people can sign in.
     sign_on: bool,
-    /// Whether `relais login` can use a browser on its own machine.
+    /// Whether `relais login` can use a browser on the same machine.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     browser: bool,
 }
@@ -33,20 +33,20 @@ pub(crate) struct LoginOffer {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct LoginStart {
-    /// One of the `redirect_uris` of the settings. With `local_port`, the default is the first of them.
+    /// One of the configured `redirect_uris`. With `local_port`, defaults to the first one.
     redirect_uri: Option<String>,
-    /// For a program on the browser's machine: the node sends the browser on to this port of 127.0.0.1.
+    /// For a program on the same machine as the browser: the node redirects the browser to this port on 127.0.0.1.
     #[schema(minimum = 1024, maximum = 65535)]
     local_port: Option<u16>,
 }
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct StartedLogin {
-    /// Where the browser goes next.
+    /// The URL to open in the browser.
     url: String,
-    /// The secret that the browser keeps until it is back.
+    /// A secret that the browser keeps until it returns from the provider.
     verifier: String,
-    /// Where the provider sends the browser. The last step must name it again.
+    /// Where the provider redirects the browser. Send the same value in the final request.
     redirect_uri: String,
 }
 
@@ -57,15 +57,15 @@ pub(crate) struct LoginFinish {
     verifier: String,
     code: String,
     state: String,
-    /// The parameter `iss`, if the provider has sent it.
+    /// The `iss` parameter, if the provider sent it.
     iss: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DeviceLogin {
-    /// The secret with which to poll.
+    /// The secret to poll with.
     device_code: String,
-    /// What the person enters or compares at `url`.
+    /// The code that the person enters or confirms at `url`.
     user_code: String,
     url: String,
     expires_in_seconds: u32,
@@ -80,7 +80,7 @@ pub(crate) struct DevicePoll {
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PendingLogin {
-    /// Whether the interval must be five seconds longer from now on.
+    /// Whether the client must increase its polling interval by five seconds.
     slow_down: bool,
 }
 
@@ -118,9 +118,9 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
     let verifier =
         Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == terminal::split(&body.state).0);
     let verifier =
-        verifier.ok_or_else(|| refused("the state belongs to no login of this browser tab; sign in again"))?;
+        verifier.ok_or_else(|| refused("the state doesn't match a login started in this browser tab; sign in again"))?;
     if body.iss.as_ref().is_some_and(|issuer| *issuer != stored.settings.issuer) {
-        return Err(refused("the code comes from another issuer; sign in again"));
+        return Err(refused("the code came from a different issuer; sign in again"));
     }
 
     let Some(client) = provider::client(api, stored.settings.page_client()).await? else {
@@ -184,7 +184,7 @@ fn check_redirect(settings: &Settings, uri: &str) -> Result<(), Problem> {
         return Ok(());
     }
     let instead = settings.redirect_uris.first().map(|first| format!("open {first}, or ")).unwrap_or_default();
-    let detail = format!("is not an address for sign-on; {instead}ask an admin to add this one to `redirect_uris`");
+    let detail = format!("is not an allowed sign-on address; {instead}ask an admin to add this address to `redirect_uris`");
     Err(Problem::invalid_field("/redirect_uri", detail))
 }
 

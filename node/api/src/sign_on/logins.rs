@@ -36,13 +36,13 @@ const USED_TWICE: &str = "this code was already used; sign in again";
 #[derive(Serialize, ToSchema)]
 #[schema(as = Login)]
 pub(crate) struct LoginView {
-    /// The id of its token.
+    /// The id of the login's token.
     id: String,
     name: String,
     grants: Vec<GrantSpec>,
     created_at: Time,
     expires_at: Option<Time>,
-    /// The secret. Only in the response that creates the login.
+    /// The secret token. Only included in the response that creates the login.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) struct LoginPage {
 /// The caller of a request.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Me {
-    /// The name of the person or of the API token; null if the cluster needs no token.
+    /// The name of the person or API token. Null if the cluster doesn't require a token.
     name: Option<String>,
     /// Whether the caller has signed in.
     is_person: bool,
@@ -263,7 +263,7 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
     let policy = api.policy.read(&ledger);
     let mut present = logins.iter().filter_map(|login| policy.apply(&ledger, login));
     if present.any(|login| !manages(caller, &login.grants())) {
-        let detail = format!("{name} is not only in this team; ask the admin of their team, or the cluster's admin");
+        let detail = format!("{name} has access outside this team; ask their team admin or a cluster admin");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     Ok(logins.into_iter().map(revocation).collect())
@@ -273,7 +273,7 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
 pub(crate) async fn log_out(api: &Api, request: &Request) -> HandlerResult {
     let details = &request.caller.details;
     let (Some(id), Some(_)) = (details.token, &details.person) else {
-        let detail = "this request has no login to end; an admin ends an API token with `relais token revoke`";
+        let detail = "this request doesn't use a login; to revoke an API token, ask an admin to run `relais token revoke`";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     };
     commit_and_wait(api, Record::TokenRevoked { id }).await?;

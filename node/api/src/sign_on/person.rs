@@ -32,11 +32,11 @@ pub(super) fn wanted_claims(settings: &Settings) -> Vec<&str> {
 pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, Problem> {
     let claim = settings.name_claim();
     let given = if needs_verified_email(settings) {
-        let detail = "the provider sent no verified e-mail address; verify yours there. If the provider verifies none, an \
-                      admin sets `trust_unverified_email: true` or another `name_claim`";
+        let detail = "the provider didn't send a verified email address; verify your address with the provider. If it doesn't \
+            verify addresses, ask an admin to set `trust_unverified_email: true` or a different `name_claim`";
         identity.verified_email().ok_or_else(|| refused(detail))?
     } else {
-        let detail = format!("the provider sent no claim `{claim}`; ask an admin to check `name_claim` and `scopes`");
+        let detail = format!("the provider didn't send the `{claim}` claim; ask an admin to check `name_claim` and `scopes`");
         identity.claim(claim).and_then(Value::as_str).ok_or_else(|| refused(detail))?
     };
 
@@ -49,8 +49,8 @@ pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, P
     let is_plain = |c: char| c.is_alphanumeric() || "@.-_+'#=|~&".contains(c);
     if name.starts_with('@') || name.chars().count() > NAME_CHARS_MAX || !name.chars().all(is_plain) {
         return Err(refused(format!(
-            "your `{claim}` can't be a name here, since it is empty, too long, or has characters such as `/`, `:` or \
-             spaces; change it at the provider, or ask an admin to set another `name_claim`"
+            "your `{claim}` can't be used as a name, because it is empty, is too long, or contains characters such as `/`, `:` \
+             or spaces; change it at the provider, or ask an admin to set a different `name_claim`"
         )));
     }
     Ok(name)
@@ -81,7 +81,7 @@ pub(super) fn read(identity: &Identity, stored: &Stored) -> Person {
 pub(super) fn check_access(identity: &Identity, profile: &Profile, stored: &Stored) -> Result<(), Problem> {
     let Profile { name, person } = profile;
     if stored.policy.grants(name, person).is_empty() {
-        tracing::warn!(person = name, "a person has signed in, but no rule gives them access");
+        tracing::warn!(person = name, "a person signed in, but no rule gives them access");
         let why = why_no_rule(identity, stored.settings.groups_claim(), &person.groups);
         return Err(refused(format!("no rule gives {name} access: {why}")));
     }
@@ -98,13 +98,13 @@ fn why_no_rule(identity: &Identity, claim: &str, groups: &[String]) -> String {
     }
     if let Some(refusal) = identity.refusal_of_user_info().filter(|_| groups.is_empty()) {
         return format!(
-            "the ID token has no claim `{claim}`, and {refusal}; ask an admin to add the claim to the ID token"
+            "the ID token has no `{claim}` claim, and {refusal}; ask an admin to add the claim to the ID token"
         );
     }
     if groups.is_empty() {
         return format!(
-            "the provider sent no groups in the claim `{claim}`; ask an admin to check `groups_claim` and `scopes`, or to \
-             add a rule with `person`"
+            "the provider sent no groups in the `{claim}` claim; ask an admin to check `groups_claim` and `scopes`, or to add a \
+             rule with `person`"
         );
     }
     let named = &groups[..groups.len().min(NAMED_MAX)];

@@ -69,7 +69,7 @@ pub(super) async fn find(api: &Api, settings: &Settings) -> Result<Arc<Provider>
 pub(super) async fn check(api: &Api, settings: &Settings) -> Result<(), Problem> {
     let http = http_client(api, settings).await?;
     Provider::discover(http, &settings.issuer).await.map(drop).map_err(|error| {
-        let detail = format!("can't be used: {}; check `issuer`, and `ca` for a private authority", describe(error));
+        let detail = format!("can't be used: {}; check `issuer`, and set `ca` if the provider uses a private CA", describe(error));
         Problem::invalid_field("/issuer", detail)
     })
 }
@@ -79,7 +79,7 @@ async fn http_client(api: &Api, settings: &Settings) -> Result<reqwest::Client, 
         return api.provider.http.get().await.map_err(|error| Problem::new(ProblemKind::Internal, error_text(error)));
     };
 
-    let invalid = || Problem::invalid_field("/ca", "must be the text of a certificate in PEM format, and not a path");
+    let invalid = || Problem::invalid_field("/ca", "must be the contents of a PEM certificate, not a path");
     let authorities = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
     if authorities.is_empty() {
         return Err(invalid());
@@ -94,7 +94,7 @@ pub(super) async fn client(api: &Api, settings: ClientSettings) -> Result<Option
     let Some(name) = settings.client_secret else { return Ok(Some(Client { id, secret: None })) };
 
     let unusable = || {
-        let detail = "the client secret is deleted or can't be opened; ask an admin to set it again";
+        let detail = "the client secret was deleted or can't be decrypted; ask an admin to set it again";
         Problem::new(ProblemKind::ProviderFailed, detail)
     };
     let document = DocumentKind::Secret.named(&name.secret);
@@ -121,7 +121,7 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let may_pass = matches!(error, Error::Unreachable(_) | Error::Unusable(_));
         let cause = describe(error);
-        tracing::warn!(cause, "a login has failed at the provider of sign-on");
+        tracing::warn!(cause, "a login failed at the identity provider");
 
         if may_pass {
             Self::new(ProblemKind::ProviderFailed, format!("{cause}; try again later, or use an API token"))

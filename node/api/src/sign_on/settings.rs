@@ -15,45 +15,45 @@ const DEFAULT_TTL_MS: u64 = 8 * 3_600_000;
 /// Relais learns only at the next login that the provider has removed a person.
 const TTL_MS: RangeInclusive<u64> = 1_000..=7 * 24 * 3_600_000;
 
-/// The provider, and who may do what.
+/// The identity provider and the access rules.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = SignOnSettings)]
 pub(crate) struct Settings {
-    /// The provider's issuer, exactly as its discovery document has it.
+    /// The provider's issuer, exactly as it appears in the discovery document.
     pub(super) issuer: String,
     client_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     client_secret: Option<SecretName>,
     #[serde(skip_serializing_if = "Option::is_none")]
     device_client: Option<ClientSettings>,
-    /// The addresses of the web page. The provider may send a browser back only to these.
+    /// The web UI's addresses. The provider can only redirect browsers to these.
     #[serde(default)]
     pub(super) redirect_uris: Vec<String>,
-    /// The provider's private certificate authority (PEM). No other one is trusted then.
+    /// The provider's private CA certificate (PEM). If this is set, no other CA is trusted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ca: Option<String>,
-    /// The scopes besides `openid`. Default: `email` and `profile`.
+    /// The scopes to request in addition to `openid`. Default: `email` and `profile`.
     #[serde(skip_serializing_if = "Option::is_none")]
     scopes: Option<Vec<String>>,
-    /// The claim that names a person. Default: `email`, which must be verified.
+    /// The claim to use as a person's name. Default: `email`, which must be verified.
     #[serde(skip_serializing_if = "Option::is_none")]
     name_claim: Option<String>,
-    /// Accept an e-mail address that the provider has not verified. Only safe if people can't edit their own address.
+    /// Accept email addresses that the provider hasn't verified. Only safe if people can't edit their own address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) trust_unverified_email: Option<bool>,
-    /// The claim with a person's groups. Default: `groups`.
+    /// The claim that contains a person's groups. Default: `groups`.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups_claim: Option<String>,
     /// How long a login lasts, at most 7d. Default: 8h.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::Duration>)]
     ttl: Option<String>,
-    /// A person gets the grants of all rules that match.
+    /// The access rules. A person receives the grants from every rule that matches.
     rules: Vec<RuleSpec>,
 }
 
-/// Another client for `relais login`, if the provider wants one for the device flow.
+/// A separate client for `relais login`, if the provider requires one for the device flow.
 #[derive(Clone, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = SignOnClient)]
@@ -63,7 +63,7 @@ pub(crate) struct ClientSettings {
     pub(super) client_secret: Option<SecretName>,
 }
 
-/// The secret of the cluster that has the client secret.
+/// The Relais secret that contains the client secret.
 #[derive(Clone, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object with the name of a secret in `secret`")]
 #[schema(as = SignOnSecret)]
@@ -122,7 +122,7 @@ impl Settings {
         if !TTL_MS.contains(&ttl_ms) {
             return Err(Problem::invalid_field(
                 "/ttl",
-                "must be between 1s and 7d; give programs an API token instead",
+                "must be between 1s and 7d; for programs, use an API token instead",
             ));
         }
 
@@ -184,11 +184,11 @@ impl RuleSpec {
             (Some(group), None) if !group.is_empty() && group != "*" => Who::Group(group.clone()),
             (None, Some(person)) if person.contains('@') && !person.contains('*') => Who::Person(person.clone()),
             (Some(_), None) => {
-                let detail = "must be the name of one group, as the provider sends it";
+                let detail = "must be a single group name, exactly as the provider sends it";
                 return Err(Problem::invalid_field(format!("{pointer}/group"), detail));
             }
             (None, Some(_)) => {
-                let detail = "must be the whole name of one person, such as ada@example.com";
+                let detail = "must be one person's full login name, such as ada@example.com";
                 return Err(Problem::invalid_field(format!("{pointer}/person"), detail));
             }
             _ => return Err(Problem::invalid_field(pointer, "must have either `group` or `person`")),
@@ -202,14 +202,14 @@ fn check_address(text: &str, pointer: &str) -> Result<String, Problem> {
     check_word(text, pointer)?;
     let url = relais_oidc::check_url(text).map_err(|why| Problem::invalid_field(pointer, why))?;
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(Problem::invalid_field(pointer, "must have no `?` and no `#`"));
+        return Err(Problem::invalid_field(pointer, "must not contain `?` or `#`"));
     }
     Ok(url.into())
 }
 
 fn check_word(text: &str, pointer: &str) -> Result<(), Problem> {
     if text.is_empty() || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        return Err(Problem::invalid_field(pointer, "must not be empty, and must have no spaces"));
+        return Err(Problem::invalid_field(pointer, "must not be empty or contain spaces"));
     }
     Ok(())
 }

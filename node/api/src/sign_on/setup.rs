@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 #[schema(as = SignOn)]
 pub(crate) struct SignOnView {
     settings: Settings,
-    /// What an admin should look at, each with the next step.
+    /// Issues that an admin should review, each with a suggested fix.
     warnings: Vec<String>,
 }
 
@@ -105,8 +105,8 @@ fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let api_tokens = || ledger.tokens().filter(|token| token.role != TokenRole::Join && !is_login(token));
     if api_tokens().all(|token| !token.is_cluster_admin()) {
-        let warning = "every request needs a login or an API token, and there is no admin token for a time when the \
-                       provider is down; run `relais token create --role admin` on the machine of a node";
+        let warning = "every request requires a login or an API token, and there is no admin token to fall back on if the \
+            provider is down; run `relais token create --role admin` on a node's machine";
         warnings.push(warning.to_owned());
     }
     for Token { name, .. } in api_tokens().filter(|token| token.name.contains('@')) {
@@ -116,13 +116,13 @@ fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     }
 
     if settings.redirect_uris.is_empty() {
-        warnings.push("nobody can sign in on the web page; add its address to `redirect_uris`".to_owned());
+        warnings.push("nobody can sign in to the web UI; add its address to `redirect_uris`".to_owned());
     }
     for (_, id) in settings.secrets() {
         match ledger.document(&id) {
             None => warnings.push(missing(ledger, &id, &[])),
             Some((_, secret)) if secret.queues.is_empty() => warnings.push(format!(
-                "the jobs of all queues can read the {id}; run `relais secrets limit {} --queue sign-on`",
+                "jobs in any queue can read the {id}; run `relais secrets limit {} --queue sign-on`",
                 id.name
             )),
             Some(_) => {}

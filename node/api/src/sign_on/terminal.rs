@@ -37,6 +37,6 @@ pub(crate) fn redirect(query: &str) -> Option<Response> {
     let answer = PASSED_ON.into_iter().filter_map(|name| Some((name, query.one(name).ok()??)));
     let url = Url::parse_with_params(&format!("http://127.0.0.1:{}/", port?), answer).ok()?;
 
-    let response = Response::text(StatusCode::SEE_OTHER, "The login goes on in your terminal.\n");
+    let response = Response::text(StatusCode::SEE_OTHER, "Return to your terminal to finish signing in.\n");
     Some(response.with_header(LOCATION, url.as_str()).with_header(CACHE_CONTROL, "no-store"))
 }

@@ -27,7 +27,7 @@ impl Throttle {
 
         let of_address = self.steps.iter().filter(|other| **other == address).count();
         if self.steps.len() >= STEPS_MAX || of_address >= STEPS_OF_ADDRESS_MAX {
-            let detail = format!("too many logins are under way; try again in {WINDOW_S} seconds");
+            let detail = format!("too many logins are in progress; try again in {WINDOW_S} seconds");
             return Err(Problem::new(ProblemKind::TooManyLogins, detail).retry_after(WINDOW_S));
         }
         self.steps.push(address);

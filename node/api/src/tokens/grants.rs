@@ -11,17 +11,17 @@ use utoipa::ToSchema;
 /// The most grants in a list, and the most queues or kinds in one grant.
 const ITEMS_MAX: usize = 64;
 
-/// A role on some queues.
+/// A role that applies to certain queues.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct GrantSpec {
     #[schema(value_type = schema::TokenRole)]
     pub(crate) role: String,
-    /// By default all queues.
+    /// The queues that the role applies to. Defaults to all queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queues: Option<Vec<String>>,
-    /// The kinds of jobs that it may describe; by default all.
+    /// The job kinds that the grant is limited to. Defaults to all kinds.
     #[schema(min_items = 1, max_items = 64)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) kinds: Option<Vec<String>>,
@@ -35,7 +35,7 @@ pub(super) fn items<T>(
 ) -> Result<Vec<T>, Problem> {
     let Some(list) = list else { return Ok(Vec::new()) };
     if list.is_empty() || list.len() > ITEMS_MAX {
-        let detail = format!("must have 1 to {ITEMS_MAX} items; omit it for a token that is not limited");
+        let detail = format!("must have 1 to {ITEMS_MAX} items; omit it for an unrestricted token");
         return Err(Problem::invalid_field(pointer, detail));
     }
 
@@ -46,7 +46,7 @@ pub(super) fn items<T>(
 }
 
 fn parse_kind(text: &str) -> Result<String, String> {
-    if is_valid_kind(text) { Ok(text.to_owned()) } else { Err("must be a kind of job, such as `external`".to_owned()) }
+    if is_valid_kind(text) { Ok(text.to_owned()) } else { Err("must be a job kind, such as `external`".to_owned()) }
 }
 
 impl GrantSpec {
@@ -63,7 +63,7 @@ impl GrantSpec {
         let role = TokenRole::OF_API.into_iter().find(|role| role.as_str() == self.role);
         let role = role.ok_or_else(|| Problem::invalid_field("/role", "must be admin, submit, run, read or work"))?;
         if !matches!(role, TokenRole::Submit | TokenRole::Work) && self.kinds.is_some() {
-            return Err(Problem::invalid_field("/kinds", "can only limit the role submit or work; remove it"));
+            return Err(Problem::invalid_field("/kinds", "only applies to the submit and work roles; remove it"));
         }
 
         let queues = items(self.queues.as_deref(), "/queues", QueuePattern::parse)?;

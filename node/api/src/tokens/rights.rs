@@ -25,7 +25,7 @@ pub(super) fn limit_grants(caller: &Caller, mut grants: Vec<Grant>) -> Result<Ve
             grant.queues.clone_from(&own);
         }
         if !covers(&own, &grant.queues) {
-            let detail = format!("the token is an admin only of {}, so it can't give rights in others", in_words(&own));
+            let detail = format!("the token only has admin rights for {}, so it can't grant access to other queues", in_words(&own));
             return Err(Problem::of_field(ProblemKind::Forbidden, "/queues", detail));
         }
     }
@@ -35,7 +35,7 @@ pub(super) fn limit_grants(caller: &Caller, mut grants: Vec<Grant>) -> Result<Ve
 /// Approvals, jobs and the audit trail know a token by its name, so a team must not take the name of somebody else's.
 pub(super) fn check_name(ledger: &Ledger, caller: &Caller, name: &str) -> Result<(), Problem> {
     if ledger.tokens().any(|token| token.name.eq_ignore_ascii_case(name) && !manages(caller, token)) {
-        let detail = "is the name of a token with rights in other queues; choose another name";
+        let detail = "is already used by a token with access to other queues; choose another name";
         return Err(Problem::of_field(ProblemKind::Forbidden, "/name", detail));
     }
     Ok(())
@@ -50,7 +50,7 @@ pub(super) fn limit_end(ledger: &Ledger, caller: &Caller, wanted: Option<UnixMs>
     let own = ledger.tokens().find(|token| Some(token.id) == caller.details.token).and_then(|token| token.expires_at);
     match own.zip(wanted) {
         Some((own, wanted)) if wanted > own => {
-            let detail = format!("ends after the token that creates it, which expires at {own}; choose a shorter time");
+            let detail = format!("would outlast your own token, which expires at {own}; choose a shorter duration");
             Err(Problem::of_field(ProblemKind::Forbidden, "/ttl", detail))
         }
         _ => Ok(wanted.or(own)),
@@ -63,7 +63,8 @@ pub(super) fn warning_for_pattern(caller: &Caller, token: &Token) -> Option<Stri
     let mut of_admin = grants.iter().filter(|grant| grant.is_queue_admin()).flat_map(|grant| &grant.queues);
     let pattern = of_admin.find(|pattern| pattern.queue().is_none()).filter(|_| caller.is_cluster_admin())?;
     Some(format!(
-        "with `{}`, the team can use further queues, which have none of your limits; if those must hold, name each queue in full",
+        "the pattern `{}` lets the team use new queues that your limits don't cover; to enforce the limits, list each queue by \
+         its full name",
         pattern.as_str()
     ))
 }

@@ -36,18 +36,18 @@ static PLANNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct BackfillBody {
-    /// The first date, in the time zone of the workflow. An exact time in RFC 3339 is accepted too.
+    /// The first date, in the workflow's time zone. An RFC 3339 timestamp is also accepted.
     #[schema(format = Date)]
     from: String,
-    /// The last date, or an exact time.
+    /// The last date, or a timestamp.
     #[schema(format = Date)]
     to: String,
-    /// How many of the runs go on at a time.
+    /// How many runs can be active at the same time.
     #[schema(minimum = 1, maximum = 1000, default = 1)]
     parallel: Option<usize>,
-    /// Also run the times that have succeeded.
+    /// Also rerun scheduled times that already succeeded.
     again: Option<bool>,
-    /// The values of parameters. The others are those of the schedule.
+    /// Parameter values. Omitted parameters use the schedule's values.
     #[schema(value_type = Option<schema::Anything>)]
     params: Option<Object<Json>>,
 }
@@ -56,10 +56,10 @@ pub(crate) struct BackfillBody {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Backfill {
     runs: Vec<BackfillRun>,
-    /// The number of times whose run has succeeded or has not ended.
+    /// The number of scheduled times that were skipped because they already have a successful or active run.
     left_out: usize,
     dry_run: bool,
-    /// Says which work the runs can't repeat. It is missing if there is none.
+    /// Warnings about work that the runs can't repeat. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -67,13 +67,13 @@ pub(crate) struct Backfill {
 
 #[derive(Serialize, ToSchema)]
 struct BackfillRun {
-    /// `null` in a dry run.
+    /// The run's id, or `null` in a dry run.
     id: Option<Id>,
     time: Time,
 }
 
 fn too_many() -> Problem {
-    Problem::invalid_field("/to", format!("makes more than {BACKFILL_MAX} runs; backfill fewer dates at a time"))
+    Problem::invalid_field("/to", format!("would create more than {BACKFILL_MAX} runs; backfill fewer dates at a time"))
 }
 
 /// Returns the times on the dates of a request that have passed.

@@ -24,13 +24,13 @@ pub(crate) const ROUTE: &str = "callHook";
 /// How far the time of a signature may be from now, in seconds. Later, a recorded request can't be sent again.
 const TOLERANCE_S: u64 = 300;
 
-/// The run that a webhook has started. It has no more, because its sender has no token.
+/// The run that a webhook started. It includes no further details, because the sender has no token.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct HookAnswer {
     id: Option<Id>,
-    /// Whether an earlier request with the same delivery id has started it.
+    /// Whether an earlier request with the same delivery id already started the run.
     deduplicated: bool,
-    /// Why the request starts no run. Then `id` is `null`.
+    /// Why the request didn't start a run. If this is set, `id` is `null`.
     ignored: Option<String>,
 }
 
@@ -58,7 +58,7 @@ fn refused(why: &str) -> Problem {
 fn verify(signed: &Signed, secret: &str, body: &[u8], now: UnixMs) -> Result<(), Problem> {
     let is_right = match &signed.timestamp {
         Some(time) if time.parse::<u64>().map_or(true, |seconds| seconds.abs_diff(now.0 / 1_000) > TOLERANCE_S) => {
-            return Err(refused("`webhook-timestamp` is more than 5 minutes from now; sign the request again"));
+            return Err(refused("`webhook-timestamp` differs from the current time by more than 5 minutes; sign the request again"));
         }
         Some(time) => SigningKey::of(secret).is_ok_and(|key| key.verifies(&signed.id, time, body, &signed.signature)),
         None => verifies_github(secret, body, &signed.signature),
@@ -66,7 +66,7 @@ fn verify(signed: &Signed, secret: &str, body: &[u8], now: UnixMs) -> Result<(),
     if is_right {
         Ok(())
     } else {
-        Err(refused("the signature is wrong; sign the body with the secret of the workflow's webhook"))
+        Err(refused("the signature is invalid; sign the body with the workflow's webhook secret"))
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
         find_current(api, request).await.map_err(|problem| if problem.status() == 404 { none() } else { problem })?;
     let workflow = runs::definition(api, &row.schedule.job)?;
     let hook = workflow.hook.as_ref().ok_or_else(none)?;
-    let unusable = || Problem::new(ProblemKind::Conflict, "the secret of this webhook can't be used; set it again");
+    let unusable = || Problem::new(ProblemKind::Conflict, "this webhook's secret can't be used; set it again");
     let (version, sealed, same_secret) = {
         let id = DocumentKind::Secret.named(&hook.secret);
         let ledger = api.backend.ledger();
@@ -97,20 +97,20 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
 
     let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
     if is_ping(signed, body.as_ref().ok()) {
-        return ignored("a ping starts no run");
+        return ignored("a ping doesn't start a run");
     }
     if row.paused {
         return Err(Problem::new(
             ProblemKind::Conflict,
-            "the workflow is paused; send the request again when it is resumed",
+            "the workflow is paused; send the request again after it has been resumed",
         ));
     }
 
     let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
     let headers = Json::of(&signed.headers);
-    let undecided = |why: String| Problem::invalid_field("", format!("the `if` of the webhook has failed: {why}"));
+    let undecided = |why: String| Problem::invalid_field("", format!("can't evaluate the webhook's `if` condition: {why}"));
     if !hook.takes(&body, &headers).map_err(undecided)? {
-        return ignored("the `if` of the webhook is false");
+        return ignored("the webhook's `if` condition is false");
     }
 
     let params = hook.params(&body, &headers).map_err(|why| Problem::invalid_field("", why))?;

@@ -38,7 +38,7 @@ pub(super) fn authorize(ledger: &Ledger, caller: &Caller, new: &Workflow, run: &
         };
         if !may_keep_link(ledger, caller, &new.name, run, other) {
             let detail = format!(
-                "`{}` uses a queue that the token does not have; apply this link with a token that has the queues of both",
+                "`{}` uses a queue that the token can't access; apply this with a token that can access both workflows' queues",
                 mention.other
             );
             return Err(Problem::of_field(ProblemKind::Forbidden, mention.pointer, detail));
@@ -68,7 +68,7 @@ pub(super) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Re
     if naming(ledger, name).all(|other| caller.may_use_job(&other.job)) {
         return Ok(());
     }
-    let detail = format!("a workflow of other queues names `{name}`; choose another name, or use another token");
+    let detail = format!("a workflow in other queues already refers to `{name}`; choose another name, or use another token");
     Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail))
 }
 

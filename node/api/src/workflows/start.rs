@@ -22,10 +22,10 @@ type Values = Option<Object<Json>>;
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct RunBody {
-    /// The values of parameters. The others have their defaults.
+    /// Parameter values. Omitted parameters use their defaults.
     #[schema(value_type = Option<schema::Anything>)]
     params: Values,
-    /// The time for which it runs; by default now.
+    /// The scheduled time to run for. Defaults to now.
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
 }

@@ -35,16 +35,16 @@ const CHILDREN_MAX: usize = 500;
 pub(crate) struct TryBody {
     #[schema(value_type = schema::WorkflowSpec)]
     definition: Box<RawValue>,
-    /// All workflows that it calls, directly or through others. Without this field, the stored workflows are tried.
+    /// All workflows that the trial calls, directly or indirectly. If omitted, the stored workflows are used.
     #[schema(value_type = Option<Vec<schema::WorkflowSpec>>)]
     children: Option<Vec<Box<RawValue>>>,
     #[schema(value_type = Option<schema::Anything>)]
     params: Option<Object<Json>>,
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
-    /// The environment whose variables the definitions have.
+    /// The environment whose variables the definitions use.
     environment: Option<String>,
-    /// The id of a run that has ended. The trial gets its time and parameters, and the work that has succeeded there.
+    /// The id of a finished run. The trial reuses that run's scheduled time, parameters and successful steps.
     continues: Option<String>,
     /// Run only this step.
     step: Option<String>,
@@ -55,9 +55,9 @@ pub(crate) struct TryBody {
 /// The work that a trial would do.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct TrialPreview {
-    /// The steps, in an order in which they can run.
+    /// The steps, in dependency order.
     steps: Vec<TrialStep>,
-    /// The cursors that it would move, each in words that can follow "the cursor".
+    /// The cursors that the trial would move. Each entry is a phrase that can follow "the cursor".
     cursors: Vec<String>,
     warnings: Vec<String>,
 }
@@ -65,9 +65,9 @@ pub(crate) struct TrialPreview {
 #[derive(Serialize, ToSchema)]
 struct TrialStep {
     name: String,
-    /// `run`, `keep` for a step that is taken from the other run, or `skip`.
+    /// `run`, `skip`, or `keep` for a step that is reused from the earlier run.
     action: &'static str,
-    /// For a step that runs: its payload, queue and conditions, with the values that are known and without secrets.
+    /// For a step that would run: its payload, queue and conditions, with known values filled in and secrets omitted.
     #[schema(value_type = schema::Anything)]
     values: Json,
     /// The expressions that would fail.
@@ -109,10 +109,10 @@ impl TryBody {
     fn check_options(&self) -> Result<(), Problem> {
         let children = self.children.as_ref().map_or(0, Vec::len);
         if children > CHILDREN_MAX {
-            return Err(Problem::invalid_field("/children", "has more than 500 workflows; try a part of them"));
+            return Err(Problem::invalid_field("/children", "contains more than 500 workflows; try fewer at a time"));
         }
         if self.continues.is_some() && self.time.is_some() {
-            return Err(Problem::invalid_field("/time", "is that of the run in `continues`; leave it out"));
+            return Err(Problem::invalid_field("/time", "is taken from the run in `continues`; omit it"));
         }
         if let Some(name) = self.environment() {
             check_name(name).map_err(|why| Problem::invalid_field("/environment", why.to_string()))?;
@@ -129,7 +129,7 @@ impl TryBody {
             let checked = check(api, &request.caller, &text, None, &Planned::new());
             let workflow = checked.map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
             if all.iter().any(|other| other.definition.name == workflow.definition.name) {
-                return Err(Problem::invalid_field(pointer_of(at), "has the name of another workflow of this trial"));
+                return Err(Problem::invalid_field(pointer_of(at), "has the same name as another workflow in this trial"));
             }
             all.push(workflow);
         }
@@ -141,7 +141,7 @@ impl TryBody {
             {
                 return Err(Problem::invalid_field(
                     "/children",
-                    format!("lacks `{name}`, which `{}` calls", step.name),
+                    format!("is missing `{name}`, which `{}` calls", step.name),
                 ));
             }
         }
@@ -165,7 +165,7 @@ impl TryBody {
             && trial.environment.as_deref() != self.environment()
         {
             let name = trial.environment.as_deref().unwrap_or(DEFAULT_ENVIRONMENT);
-            return Err(conflict(format!("that trial has the values of `{name}`; continue it with `--env {name}`")));
+            return Err(conflict(format!("that trial used the `{name}` environment; continue it with `--env {name}`")));
         }
 
         let workflow = runs::definition(api, &run.spec)?;
@@ -181,7 +181,7 @@ impl TryBody {
             match (values.given(name), stored.given(name)) {
                 (None, Some(before)) => values = values.with(name, before),
                 (Some(now), Some(before)) if now != before => {
-                    warnings.push(format!("the steps that are kept have run with {before:.80} as `{name}`"));
+                    warnings.push(format!("the reused steps ran with `{name}` set to {before:.80}"));
                 }
                 _ => {}
             }
@@ -214,7 +214,7 @@ impl TryBody {
         let mut plan = trials::plan(&|| api.backend.ledger(), new, origin, only).map_err(conflict)?;
         plan.warnings.splice(..0, workflows.iter().flat_map(located_warnings));
         if !new.steps.iter().any(|step| plan.runs(step)) {
-            return Err(conflict("that run has no step left to do; to try one of them again, name it with --step"));
+            return Err(conflict("that run has no steps left to run; to repeat one, specify it with --step"));
         }
         trials::check_merges(new, stored_definition(api, &new.name)?.as_deref(), &mut plan).map_err(conflict)?;
         plan.trial.leaves_cursors = self.move_cursors != Some(true);

@@ -51,7 +51,7 @@ pub(crate) struct WorkflowPage {
     pub(super) workflows: Vec<WorkflowView>,
 }
 
-/// A workflow. The fields of its definition are as in a `WorkflowSpec`. A list has no `steps` and no `defaults`.
+/// A workflow. The definition's fields are the same as in a `WorkflowSpec`. Lists omit `steps` and `defaults`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Workflow)]
 pub(crate) struct WorkflowView {
@@ -78,75 +78,75 @@ pub(crate) struct WorkflowView {
     defaults: Option<Box<RawValue>>,
     #[schema(value_type = Value)]
     steps: Option<Box<RawValue>>,
-    /// The beginning of the hash of the definition and its files.
+    /// A short hash of the definition and its files.
     version: String,
-    /// The project whose files define it.
+    /// The project that defines the workflow.
     project: Option<String>,
-    /// Its times in plain English.
+    /// The workflow's schedule in plain English.
     times: String,
-    /// The workflows that its steps start as children.
+    /// The workflows that this workflow's steps call as sub-workflows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     calls: Vec<String>,
-    /// The workflows that its steps wait for.
+    /// The workflows that this workflow's steps wait for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits_for: Vec<String>,
-    /// The workflows in its `on.after`.
+    /// The upstream workflows listed in `on.after`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     follows: Vec<String>,
-    /// The successes of those workflows that it still waits for. A list of workflows leaves this out.
+    /// The upstream runs that must still succeed before this workflow starts. Omitted in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     awaited: Vec<AwaitedSuccess>,
-    /// The last success of each of those workflows, if it does not count because of its parameters. A list leaves this out.
+    /// The last successful run of each upstream workflow, if it doesn't count because of its parameters. Omitted in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     passed_over: Vec<PassedOverRun>,
-    /// The workflows that call it.
+    /// The workflows that call this workflow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     callers: Vec<String>,
-    /// The workflows that follow it.
+    /// The downstream workflows that start after this workflow succeeds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     followers: Vec<String>,
-    /// The queues that a token needs to start it.
+    /// The queues that a token must have access to in order to start this workflow.
     queues: Vec<String>,
     paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     status: &'static str,
-    /// The secrets, connections, channels and workflows that it names but can't use.
+    /// The secrets, connections, channels and workflows that this workflow refers to but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacks: Vec<String>,
     last_success_at: Option<Time>,
     consecutive_failures: u32,
-    /// The channels that hear of its trouble.
+    /// The channels that receive the workflow's alerts.
     channels: Vec<String>,
     next: Vec<Time>,
-    /// The last 20 runs, newest first, without those of backfills.
+    /// The last 20 runs, newest first, excluding backfill runs.
     runs: Vec<RunView>,
-    /// While `runs` is empty: the last 20 runs of backfills.
+    /// The last 20 backfill runs, if `runs` is empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     backfill_runs: Vec<RunView>,
-    /// The last scan for `on.files`, if it has failed.
+    /// The last scan for `on.files`, if it failed.
     failed_scan: Option<FailedScan>,
-    /// After a change: the values that may be mistakes.
+    /// After a change: warnings about possible mistakes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
 
-/// A success without which a follower does not start.
+/// An upstream run that must succeed before a downstream workflow starts.
 #[derive(Serialize, ToSchema)]
 struct AwaitedSuccess {
     workflow: String,
     time: Time,
-    /// How that workflow stands for that time.
+    /// The status of the upstream workflow for that scheduled time.
     reason: String,
 }
 
-/// A run that does not count for a follower.
+/// An upstream run that doesn't count towards starting a downstream workflow.
 #[derive(Serialize, ToSchema)]
 struct PassedOverRun {
     workflow: String,
     run: Id,
 }
 
-/// A job that could not list the folder of a workflow.
+/// A job that failed to list the directory that a workflow watches.
 #[derive(Serialize, ToSchema)]
 struct FailedScan {
     job: Id,

@@ -15,10 +15,10 @@ pub(super) fn refusal(ledger: &Ledger, spec: &JobSpec, user: &str) -> Option<War
     let example = refusing.first()?;
     let cause = format!("{} runs jobs only as {}", example.name, example.label(USERS_LABEL)?);
     let detail = match able.first() {
-        Some(other) => format!("the job fails on some nodes: {cause}. Require a node such as {}", other.name),
+        Some(other) => format!("the job will fail on some nodes: {cause}. Restrict it to a node such as {}", other.name),
         None => format!(
-            "no node can run this job as `{user}`, so it will fail: {cause}. Leave `user` out, or run that node as \
-             root with `{user}` among its `job_users`"
+            "no node can run this job as `{user}`, so it will fail: {cause}. Omit `user`, or run that node as root with \
+             `{user}` in its `job_users`"
         ),
     };
     Some(Warning::new("/payload/user", detail))

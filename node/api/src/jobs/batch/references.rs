@@ -41,7 +41,7 @@ fn names<'a>(
     for (item, own) in references {
         let Some(name) = own.name.as_deref() else { continue };
         if names.contains_key(name) {
-            refuse(&mut items[*item], "/ref", "another job of this batch has the same `ref`");
+            refuse(&mut items[*item], "/ref", "another job in this batch has the same `ref`");
         } else {
             names.insert(name, *item);
         }
@@ -60,7 +60,7 @@ fn parents(
             match names.get(name.as_str()) {
                 Some(parent) => parents.entry(*item).or_default().push((*parent, *on, *index)),
                 None => {
-                    refuse(&mut items[*item], &ref_pointer(*index), "no job of this batch has this `ref`");
+                    refuse(&mut items[*item], &ref_pointer(*index), "no job in this batch has this `ref`");
                     break;
                 }
             }
@@ -93,7 +93,7 @@ fn order(parents: &Parents, items: &mut [Result<usize, Problem>]) -> Vec<usize> 
         }
     }
     for item in open_parents.into_keys() {
-        refuse(&mut items[item], "/depends_on", "forms a cycle: jobs of this batch depend on each other");
+        refuse(&mut items[item], "/depends_on", "forms a cycle: jobs in this batch depend on each other");
     }
     order
 }
@@ -103,7 +103,7 @@ fn refuse_children_of_refused(order: &[usize], parents: &Parents, items: &mut [R
         let of_item = parents.get(item).into_iter().flatten();
         let refused_parent = of_item.into_iter().find(|(parent, ..)| items[*parent].is_err()).map(|(.., index)| *index);
         if let Some(index) = refused_parent.filter(|_| items[*item].is_ok()) {
-            refuse(&mut items[*item], &ref_pointer(index), "refers to a job of this batch that was refused");
+            refuse(&mut items[*item], &ref_pointer(index), "refers to a job in this batch that was rejected");
         }
     }
 }

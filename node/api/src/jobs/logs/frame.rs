@@ -56,13 +56,13 @@ pub(crate) struct OutputEvent<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
-    /// With `timestamps`: when the output arrived, if that is known.
+    /// With `timestamps`: when the output was received, if known.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
 }
 
-/// A gap in long output: `bytes` bytes from `offset` on are no longer stored.
+/// A gap in long output: `bytes` bytes starting at `offset` are no longer stored.
 #[derive(Serialize, ToSchema)]
 #[schema(as = LogGap)]
 pub(crate) struct GapEvent {

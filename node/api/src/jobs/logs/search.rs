@@ -34,7 +34,7 @@ const NOT_SEARCHED_MAX: usize = 1_000;
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct LogSearch {
     matches: Vec<LogMatch>,
-    /// The number of started jobs that this page has dealt with, including those in `not_searched`.
+    /// The number of started jobs that this page covers, including those in `not_searched`.
     searched_jobs: u64,
     not_searched: Vec<NotSearched>,
     next_cursor: Option<String>,
@@ -45,15 +45,15 @@ pub(crate) struct LogMatch {
     job: String,
     name: String,
     attempt: u16,
-    /// `stdout` or `stderr`; `merged` if only the end that is stored with the job was left.
+    /// `stdout` or `stderr`, or `merged` if only the output tail stored with the job was available.
     stream: &'static str,
-    /// The number of the line among the stored lines of its stream.
+    /// The line number, counting only the stored lines of this stream.
     line: u64,
     /// The line, or 1,000 bytes around the match.
     text: String,
 }
 
-/// An attempt whose output was not searched, or only in part.
+/// An attempt whose output was not searched, or was only partly searched.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct NotSearched {
     job: String,
@@ -76,7 +76,7 @@ pub(crate) async fn search(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
     let invalid = |detail: String| Problem::new(ProblemKind::InvalidRequest, detail);
     let text =
-        query.one("pattern")?.ok_or_else(|| invalid("`pattern` is missing; give a regular expression".to_owned()))?;
+        query.one("pattern")?.ok_or_else(|| invalid("`pattern` is missing; specify a regular expression".to_owned()))?;
     let pattern = Pattern {
         text: text.to_owned(),
         is_fixed: query.boolean("fixed")?,
@@ -113,7 +113,7 @@ fn scope(api: &Api, request: &Request, freshness: Freshness) -> Result<Scope, Pr
     let job = text.parse().ok().and_then(|id| ledger.job(id));
     let run = job.filter(|job| job.role().workflow_run().is_some() && job.spec.is_open_to(&filter.queues));
     let Some(run) = run else {
-        let detail = format!("there is no stored run `{text}`; GET /v1/runs lists the runs with their whole ids");
+        let detail = format!("there is no stored run `{text}`; GET /v1/runs lists runs with their full ids");
         return Err(freshness.not_found(Problem::new(ProblemKind::NotFound, detail)));
     };
     Ok(Scope { filter, run: Some(run.id), workflow })
@@ -163,7 +163,7 @@ impl Searching<'_> {
             if target.follows_forgotten {
                 self.note(
                     target,
-                    format!("the attempts before it are no longer known; a job keeps its last {ATTEMPTS_STORED}"),
+                    format!("earlier attempts are no longer stored; a job keeps only its last {ATTEMPTS_STORED}"),
                 );
             }
             self.page.searched_jobs += u64::from(target.is_last_of_job);
@@ -207,11 +207,11 @@ impl Searching<'_> {
                 "its output was deleted to free disk space (--max-output, --min-free)".to_owned()
             }
             Ok(searched) if searched.written_bytes == 0 && target.is_unreported => {
-                "it did not report its end, and no output of it is stored".to_owned()
+                "it never reported its outcome, and none of its output is stored".to_owned()
             }
             // The end in the job's row is newer than that copy.
             Ok(searched) if searched.is_early_copy && !target.tail.is_empty() => {
-                "its node can't be reached or has deleted the output, and there is no whole copy".to_owned()
+                "its node is unreachable or deleted the output, and there is no complete copy".to_owned()
             }
             Ok(searched) => return Ok(self.add_output(target, &searched)),
         };
@@ -231,20 +231,20 @@ impl Searching<'_> {
         if searched.is_early_copy {
             self.note(
                 target,
-                "its node can't be reached or has deleted the output; the copy has only 4 KiB from while it ran",
+                "its node is unreachable or deleted the output; the copy contains only 4 KiB saved while it was running",
             );
         } else if searched.missing_bytes > 0 {
-            self.note(target, "a part of its output was cut, because it was too long or the disk was full");
+            self.note(target, "its output was truncated, because it was too long or the disk was full");
         } else if searched.has_missing_note {
-            self.note(target, "a part of its external worker's output is missing");
+            self.note(target, "some of the output from its external worker is missing");
         } else if !target.tail.is_empty() && !target.tail.ends_with(&searched.end) {
-            self.note(target, "the end of its output is missing, after an error of the disk or a power cut");
+            self.note(target, "the end of its output was lost in a disk error or power cut");
         }
         if searched.long_lines > 0 {
             self.note(
                 target,
                 format!(
-                    "it has lines of more than {} KiB, which are searched only for fixed text",
+                    "it has lines longer than {} KiB, which can only be searched for fixed text",
                     LINE_BYTES_MAX >> 10
                 ),
             );

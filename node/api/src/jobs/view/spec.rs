@@ -96,7 +96,7 @@ fn redacted(payload: &str) -> Cow<'_, RawValue> {
     }
 }
 
-/// A file of a job, without its content.
+/// A file attached to a job, without its contents.
 #[derive(Serialize, ToSchema)]
 #[schema(as = File)]
 pub(super) struct FileView {
@@ -122,7 +122,7 @@ pub(super) struct UniqueView<'a> {
     window: Option<Duration>,
     #[schema(value_type = schema::OnConflict)]
     on_conflict: &'static str,
-    /// Left out for `cluster`.
+    /// Omitted if the scope is `cluster`.
     #[schema(value_type = Option<schema::UniqueScope>, nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     scope: Option<&'static str>,

@@ -19,7 +19,7 @@ pub(crate) fn has_shards(spec: &JobSpec) -> bool {
         && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1)
 }
 
-/// The job that a schedule submits, or that follows another job.
+/// The template for a job that a schedule submits, or that runs after another job.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobTemplate)]
 pub(crate) struct JobTemplateView<'a> {
@@ -30,7 +30,7 @@ pub(crate) struct JobTemplateView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<AlertRuleView>,
-    /// The array that each run of a schedule is.
+    /// The array that the schedule submits for each run.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     array: Option<ArrayTemplateView<'a>>,

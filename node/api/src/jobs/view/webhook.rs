@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use utoipa::ToSchema;
 
-/// The webhook of a job, with the state of its delivery.
+/// A job's webhook and its delivery status.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Notify)]
 pub(crate) struct NotifyView<'a> {
@@ -21,17 +21,17 @@ struct WebhookView<'a> {
     #[schema(value_type = schema::TextOrSecret)]
     url: WebhookUrl<'a>,
     signed: bool,
-    /// `pending`, `delivered` or `given_up`, once the job has ended.
+    /// `pending`, `delivered` or `given_up`, once the job has finished.
     #[schema(value_type = Option<schema::DeliveryState>)]
     state: Option<&'static str>,
     since: Option<Time>,
-    /// The HTTP status with which the receiver accepted the message.
+    /// The HTTP status that the receiver returned when it accepted the message.
     status: Option<u16>,
-    /// The error of the last try, if it failed.
+    /// The error from the last delivery attempt, if it failed.
     error: Option<Cow<'a, str>>,
-    /// How many tries have failed, while the delivery is pending. A new dispatcher starts at 0.
+    /// The number of failed delivery attempts, while delivery is pending. Resets to 0 when the dispatcher changes.
     tries: Option<u32>,
-    /// When the next try follows, if none is under way.
+    /// When the next delivery attempt is due, unless one is in progress.
     next_try_at: Option<Time>,
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct NotifyTemplateView<'a> {
 struct WebhookTemplateView<'a> {
     #[schema(value_type = schema::TextOrSecret)]
     url: WebhookUrl<'a>,
-    /// Only for a signed webhook: its named secret, or `(left out)`.
+    /// For a signed webhook: a reference to its secret, or `(left out)`.
     #[schema(nullable = false, value_type = Option<schema::TextOrSecret>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<Value>,

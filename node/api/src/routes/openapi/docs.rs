@@ -178,7 +178,7 @@ fn schema_html(name: &str, schema: &Value) -> String {
     html += "<table>\n<tr><th>Field</th><th>Value</th><th></th></tr>\n";
     for (field, schema) in fields(Some(properties)) {
         let always = required.is_some_and(|names| names.iter().any(|name| name == field));
-        let may = if always { "" } else { " <span class=\"dim\">may be left out</span>" };
+        let may = if always { "" } else { " <span class=\"dim\">optional</span>" };
         let (value, description) = (schema_summary(schema), prose(text_of(schema, "description")));
         let _ = writeln!(html, "<tr><td><code>{field}</code>{may}</td><td>{value}</td><td>{description}</td></tr>");
     }

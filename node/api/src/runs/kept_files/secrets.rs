@@ -35,7 +35,7 @@ pub(super) async fn check_download(
     if !file.is_outside()
         && let Some(name) = find_current_secret(api, &workflow, run, file).await?
     {
-        return Err(withheld(&format!("the file has the secret `{name}`")));
+        return Err(withheld(&format!("the file contains the secret `{name}`")));
     }
     if file.has_secret() {
         return Err(withheld("the file contained a secret when it was stored"));
@@ -49,7 +49,7 @@ pub(super) async fn check_download(
 }
 
 fn withheld(why: &str) -> Problem {
-    Problem::new(ProblemKind::Forbidden, format!("{why}; ask somebody with the role `submit`"))
+    Problem::new(ProblemKind::Forbidden, format!("{why}; ask someone with the `submit` role"))
 }
 
 /// Returns a secret that changed after the run began, and whose old value the file wasn't searched for. That happens if an
@@ -106,7 +106,7 @@ async fn find_current_secret(
 
         let opened = api.backend.open_sealed(SealedFor::Secret(name.clone(), version), sealed).await;
         let no_keys =
-            || Problem::new(ProblemKind::NotReady, "only a voter can search a file for secrets; ask another node");
+            || Problem::new(ProblemKind::NotReady, "only a voter can scan a file for secrets; send the request to another node");
         secrets.push((name, opened.ok_or_else(no_keys)?.map_err(conflict)?));
     }
 
@@ -116,6 +116,6 @@ async fn find_current_secret(
         io::Result::Ok(secrets.into_iter().find(|(_, value)| !traces::of(value, &content).is_empty()))
     };
     let found =
-        read::in_turn(api, search).await?.map_err(|error| conflict(format!("the file can't be read: {error}")))?;
+        read::in_turn(api, search).await?.map_err(|error| conflict(format!("can't read the file: {error}")))?;
     Ok(found.map(|(name, _)| name))
 }
