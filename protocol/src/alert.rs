@@ -143,7 +143,7 @@ pub struct Alert {
     pub cause: Cause,
 }
 
-/// Prints the headline.
+/// Prints the summary for programs.
 impl fmt::Display for Alert {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use AlertEvent::{Failed, Late, Recovered};

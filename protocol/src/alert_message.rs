@@ -57,16 +57,15 @@ impl AlertMessage {
         Record::DocumentChanged(Box::new(DocumentChange { content: None, ..put }))
     }
 
-    /// Returns the headline.
+    /// Returns the summary for programs.
     #[must_use]
     pub fn summary(&self) -> String {
-        self.summary_with(self.contents.named.first().map(AlertState::summary))
+        self.with_others(self.contents.named.first().map_or_else(|| self.alert.to_string(), AlertState::summary))
     }
 
-    /// Returns the headline, given that of its first alert.
+    /// Adds the number of further alerts to the text about the first one.
     #[must_use]
-    pub fn summary_with(&self, first: Option<String>) -> String {
-        let Some(first) = first else { return self.alert.to_string() };
+    pub fn with_others(&self, first: String) -> String {
         match self.contents.named.len().saturating_sub(1) as u64 + self.contents.more {
             0 => first,
             others => format!("{first}, and {others} more"),

@@ -253,17 +253,11 @@ impl AlertState {
         Alert { event, cause: Cause { text: closure.note.clone(), output: String::new(), job }, ..self.alert.clone() }
     }
 
-    /// Returns the headline as the ledger stores it and programs get it. The time of a run is in RFC 3339.
+    /// Returns the summary that the ledger stores and programs get. People see the [headline](Self::headline) instead.
     #[must_use]
     pub fn summary(&self) -> String {
-        self.summary_with(self.facts.time.map(|time| time.to_string()).as_deref())
-    }
-
-    /// Returns the headline, with this text for the time of its run.
-    #[must_use]
-    pub fn summary_with(&self, time: Option<&str>) -> String {
         let current = self.current();
-        let what = self.what(time);
+        let what = self.what();
 
         match (self.work.kind, current.event) {
             (_, AlertEvent::Closed) => match self.dismissed_by() {
@@ -296,15 +290,15 @@ impl AlertState {
     }
 
     /// Names the subject, such as `schedule nightly`.
-    fn owner(&self) -> String {
+    pub(crate) fn owner(&self) -> String {
         let subject = &self.alert.subject;
         subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()))
     }
 
     /// Names the work.
-    fn what(&self, time: Option<&str>) -> String {
+    pub(crate) fn what(&self) -> String {
         let (subject, owner) = (&self.alert.subject, self.owner());
-        let Facts { name, queue, params, node, .. } = &self.facts;
+        let Facts { name, queue, params, node, time, .. } = &self.facts;
 
         let whole = match self.work.kind {
             WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness => owner,

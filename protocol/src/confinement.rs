@@ -29,7 +29,7 @@ pub enum UserRule {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForbiddenUser {
     /// Its queue is tied to this other user.
-    #[error("the jobs of this queue run only as `{0}`; leave `user` out")]
+    #[error("jobs in this queue can only run as `{0}`; omit `user`")]
     QueueHas(String),
     /// Another queue is tied to this user.
     #[error("the user `{0}` is tied to another queue; use that queue, or another user")]

@@ -118,7 +118,9 @@ impl DocumentKind {
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.len() <= 64 && name.chars().all(fits);
-    is_valid.then_some(()).ok_or("a name has 1 to 64 characters of A-Z a-z 0-9 . _ - and starts with a letter or digit")
+    is_valid
+        .then_some(())
+        .ok_or("a name must be 1 to 64 characters from A-Z a-z 0-9 . _ - and start with a letter or digit")
 }
 
 /// Identifies a document.

@@ -26,7 +26,7 @@ pub enum ListError {
     #[error("line {0} must be `SHA256 MODE SIZE PATH` and a line feed, with a relative path and at most 16 MiB")]
     Line(usize),
     /// This path does not come after the one before it.
-    #[error("`{0}` is there twice, or the paths are not sorted")]
+    #[error("`{0}` appears twice, or the paths are not sorted")]
     Order(String),
     /// Another file needs a folder at this path.
     #[error("`{0}` is both a file and a folder")]

@@ -5,6 +5,7 @@
 
 pub mod alert;
 pub mod alert_advice;
+mod alert_headline;
 pub mod alert_jobs;
 pub mod alert_message;
 pub mod alert_rule;

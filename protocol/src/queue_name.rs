@@ -23,7 +23,8 @@ impl QueueName {
         if first_fits && rest_fits && text.len() <= 64 {
             Ok(Self(text.to_owned()))
         } else {
-            Err("a queue name has 1 to 64 characters of a-z 0-9 . _ - and starts with a letter or digit".to_owned())
+            Err("a queue name must be 1 to 64 characters from a-z 0-9 . _ - and start with a letter or digit"
+                .to_owned())
         }
     }
 
@@ -78,8 +79,7 @@ impl QueuePattern {
         if text == "*" || QueueName::parse(start).is_ok() {
             return Ok(Self(text.to_owned()));
         }
-        Err("is not the name of a queue, such as `etl`, or the beginning of names and a star, such as `etl-*`"
-            .to_owned())
+        Err("must be a queue name such as `etl`, or a prefix followed by a star, such as `etl-*`".to_owned())
     }
 
     /// Returns the text.

@@ -70,7 +70,7 @@ impl ScheduleName {
         if starts_well && goes_on_well && text.len() <= 64 {
             Ok(Self(text.to_owned()))
         } else {
-            Err(format!("a {kind} name has 1 to 64 characters of a-z 0-9 . _ - and starts with a letter or digit"))
+            Err(format!("a {kind} name must be 1 to 64 characters from a-z 0-9 . _ - and start with a letter or digit"))
         }
     }
 

@@ -125,7 +125,7 @@ pub struct SettingRow {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     /// There is no setting of this name.
-    #[error("there is no setting `{0}`; there are {known}", known = Settings::KEYS.join(", "))]
+    #[error("there is no setting `{0}`; the settings are {known}", known = Settings::KEYS.join(", "))]
     Unknown(String),
     /// The value is not valid.
     #[error("{key}: `{value}` {reason}")]
@@ -342,7 +342,7 @@ impl Settings {
             value: duration_text(self.pair_lease_ms),
             reason: format!(
                 "is too short for a takeover_after of {}: it must be above {}, so that jobs outlive a takeover; set \
-                 pair_lease higher, in the same request if need be",
+                 pair_lease higher, in the same request if necessary",
                 duration_text(self.takeover_after_ms),
                 duration_text(above)
             ),
@@ -360,10 +360,9 @@ impl Settings {
         Err(SettingError::Value {
             key: "backup_passphrase_file",
             value: NONE.to_owned(),
-            reason:
-                "does not go with a backup_folder, because backups are encrypted; in the same request, set it to a \
-                     file with a passphrase that each voter has"
-                    .to_owned(),
+            reason: "is required with backup_folder, because backups are encrypted; in the same request, \
+                 set it to a passphrase file that exists on every voter"
+                .to_owned(),
         })
     }
 
@@ -511,7 +510,7 @@ fn url(text: &str) -> Result<Option<String>, String> {
     match text {
         NONE => Ok(None),
         _ if is_plain && !host.is_empty() && !host.contains('@') => Ok(Some(text.to_owned())),
-        _ => Err(format!("is not a URL without a password; write it like https://example.org/path, or `{NONE}`")),
+        _ => Err(format!("must be a URL without a password; write it like https://example.org/path, or `{NONE}`")),
     }
 }
 

@@ -29,7 +29,7 @@ impl fmt::Display for InvalidText {
                 "line {line} has the byte 0x{byte:02X}, which is not UTF-8 text; save the file as UTF-8 (it may be in an \
                  old code page, such as Windows-1252)"
             ),
-            Self::BrokenUtf16 => f.write_str("it begins like UTF-16 text, but is damaged; save the file as UTF-8"),
+            Self::BrokenUtf16 => f.write_str("it looks like UTF-16 text, but is damaged; save the file as UTF-8"),
         }
     }
 }

@@ -95,7 +95,7 @@ fn not_a_time(text: &str, example: &str) -> String {
     let numbers: Vec<&str> = text.split([' ', 'T', ',']).next().unwrap_or_default().split(['/', '.', '-']).collect();
     let is_date = numbers.len() == 3 && numbers.iter().all(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
     if is_date && numbers[0].len() < 4 {
-        return format!("`{text}` does not say which number is the day; write the year first, such as {example}");
+        return format!("`{text}` is ambiguous about the day and the month; write the year first, such as {example}");
     }
     if let Some(time) = unix_time(text) {
         return format!("`{text}` looks like Unix time; write {time}");
@@ -155,7 +155,7 @@ pub fn parse_local(text: &str, zone: &TimeZone, now: UnixMs, day: Day) -> Result
             Err(format!("`{text}` does not exist: the clocks are set forward at that time; use a later time"))
         }
         AmbiguousOffset::Fold { before, after } => Err(format!(
-            "`{text}` comes twice, because the clocks are set back; write {local}{before} or {local}{after}"
+            "`{text}` occurs twice, because the clocks are set back; write {local}{before} or {local}{after}"
         )),
     }
 }

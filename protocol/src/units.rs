@@ -21,7 +21,7 @@ pub type Amounts = BTreeMap<String, u32>;
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     let is_valid = name.starts_with(|c: char| c.is_ascii_lowercase()) && name.len() <= 32 && name.chars().all(is_plain);
-    let rule = "the name of a resource has 1 to 32 characters of a-z 0-9 _ and starts with a letter";
+    let rule = "a resource name must be 1 to 32 characters from a-z 0-9 _ and start with a letter";
     is_valid.then_some(()).ok_or_else(|| rule.to_owned())
 }
 
@@ -36,7 +36,7 @@ pub fn parse(text: &str) -> Result<Units, String> {
         let (name, units) = resource.split_once('=').ok_or("is not a resource; write it like gpu=0,1 or licence=4")?;
         check_name(name).map_err(|why| format!("is not a resource: {why}"))?;
         if all.insert(name.to_owned(), parse_units(name, units)?).is_some() {
-            return Err(format!("has `{name}` twice; name all its units at once, like {name}=0,1"));
+            return Err(format!("contains `{name}` twice; list all its units together, like {name}=0,1"));
         }
     }
     if all.len() > RESOURCES_MAX { Err(format!("has more than {RESOURCES_MAX} resources")) } else { Ok(all) }
@@ -45,7 +45,7 @@ pub fn parse(text: &str) -> Result<Units, String> {
 fn parse_units(name: &str, text: &str) -> Result<Vec<String>, String> {
     let units: Vec<String> = match text.parse::<u64>() {
         Ok(0) => {
-            return Err(format!("has a count of 0; for the one unit with the name 0, write {name}=0, with a comma"));
+            return Err(format!("has a count of 0; for a single unit named 0, write {name}=0, with a comma"));
         }
         Ok(count) => (0..count.min(u64::from(UNITS_MAX) + 1)).map(|number| number.to_string()).collect(),
         Err(_) => text.strip_suffix(',').unwrap_or(text).split(',').map(str::to_owned).collect(),
@@ -58,7 +58,7 @@ fn parse_units(name: &str, text: &str) -> Result<Vec<String>, String> {
         );
     }
     if units.len() > UNITS_MAX as usize || units.iter().collect::<BTreeSet<_>>().len() < units.len() {
-        return Err(format!("must have up to {UNITS_MAX} units of `{name}`, each of them once"));
+        return Err(format!("can have at most {UNITS_MAX} units of `{name}`, without duplicates"));
     }
     Ok(units)
 }

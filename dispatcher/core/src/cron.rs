@@ -62,7 +62,7 @@ impl Cron {
     /// # Errors
     /// Returns an error that says which of the two is invalid, why, and what to write instead.
     pub fn parse(written: &str, zone: &str) -> Result<Self, CronError> {
-        let too_long = || CronError::Text(format!("must have at most {CRON_CHARS_MAX} characters"));
+        let too_long = || CronError::Text(format!("must be at most {CRON_CHARS_MAX} characters long"));
         if written.len() > CRON_CHARS_MAX {
             return Err(too_long());
         }

@@ -62,14 +62,14 @@ pub enum Refusal {
     AlreadyRemoved(String),
     /// See [`VoteNeeded::OnlyVoter`].
     #[error(
-        "node `{0}` is the only voter, and without it the cluster would end. Another node must vote first (see `relais \
-         cluster status` and the setting `voters`). To end a cluster of one node, stop it and delete its data directory"
+        "node `{0}` is the only voter, so the cluster can't run without it. Make another node a voter first (see `relais \
+         cluster status` and the setting `voters`). To shut down a single-node cluster, stop it and delete its data directory"
     )]
     OnlyVoter(String),
     /// See [`VoteNeeded::NoMajority`].
     #[error(
         "without node `{name}`, the remaining voters would have no majority, because {} can't be reached. Start it, or \
-         remove it first if it is gone for good",
+         remove it first if it is permanently gone",
         .down.join(" and ")
     )]
     NoMajority {
@@ -83,8 +83,8 @@ pub enum Refusal {
     OnlyWitnesses(String),
     /// The node is neither gone nor drained.
     #[error(
-        "node `{name}` is online, and {}; drain it first (`relais node drain {name} --wait`), or remove it at once, \
-         with --force: jobs that still run there then count as lost",
+        "node `{name}` is online, and {}; drain it first (`relais node drain {name} --wait`), \
+         or remove it immediately with --force. Jobs that are still running there will count as lost",
         jobs_there(.running)
     )]
     Online {
@@ -95,7 +95,7 @@ pub enum Refusal {
     },
     /// The node is silent, but still has a lease.
     #[error(
-        "node `{name}` does not answer, and its jobs may run until its lease of {lease_s} s has expired; try again \
+        "node `{name}` isn't responding, and its jobs may keep running until its {lease_s} s lease expires; try again \
          after that"
     )]
     Silent {
@@ -105,15 +105,15 @@ pub enum Refusal {
         lease_s: u64,
     },
     /// The change of the journal's members was not committed.
-    #[error("node `{0}` could not be taken out of the journal in time; try again")]
+    #[error("node `{0}` could not be removed from the journal's members in time; try again")]
     StillMember(String),
 }
 
 fn jobs_there(running: &usize) -> String {
     match running {
-        0 => "no job runs there now".to_owned(),
-        1 => "1 job runs there".to_owned(),
-        _ => format!("{running} jobs run there"),
+        0 => "no jobs are running on it".to_owned(),
+        1 => "1 job is running on it".to_owned(),
+        _ => format!("{running} jobs are running on it"),
     }
 }
 

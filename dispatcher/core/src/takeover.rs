@@ -146,7 +146,7 @@ struct WaitMessage<'a> {
 impl fmt::Display for WaitMessage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let peer = self.peer;
-        let forced = format!("start `{peer}`, or if it is lost for good, run: relais cluster recover --lost {peer}");
+        let forced = format!("start `{peer}`, or if it is permanently lost, run: relais cluster recover --lost {peer}");
         match self.wait {
             WaitReason::Silence { after_ms, .. } => {
                 write!(f, "`{peer}` is unreachable; this node takes over after {after_ms} ms of silence")
@@ -154,11 +154,11 @@ impl fmt::Display for WaitMessage<'_> {
             WaitReason::Stopping(_) => write!(f, "`{peer}` is shutting down and is being removed from the voters"),
             WaitReason::NeverSeen(_) => write!(
                 f,
-                "this node has not heard its peer `{peer}` since its own start, and `{peer}` may have accepted jobs \
-                 alone; {forced}"
+                "this node hasn't heard from its peer `{peer}` since it started, and `{peer}` \
+                 may have accepted jobs on its own; {forced}"
             ),
             WaitReason::LeftBehind(_) => {
-                write!(f, "`{peer}` is unreachable, and it had continued without this node before; {forced}")
+                write!(f, "`{peer}` is unreachable, and it previously ran without this node; {forced}")
             }
             WaitReason::Off(_) => {
                 write!(f, "`{peer}` is unreachable, and the setting `takeover` is `off`; {forced}")

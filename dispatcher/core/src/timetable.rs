@@ -93,8 +93,8 @@ impl Timetable {
             Rule::Never => "on request".to_owned(),
         };
         let instead = match self.move_skipped {
-            Some(DateMove::Before) => " (then on the working day before)",
-            Some(DateMove::After) => " (then on the working day after)",
+            Some(DateMove::Before) => " (moved to the previous working day)",
+            Some(DateMove::After) => " (moved to the next working day)",
             Some(DateMove::Never) | None => "",
         };
         match self.skip_dates.as_slice() {

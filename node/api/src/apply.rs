@@ -47,7 +47,8 @@ use utoipa::ToSchema;
 const DOCUMENTS_MAX: usize = 10_000;
 const CHANGES_MAX: usize = 1_000;
 const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
-const HIDDEN_OBJECTS: &str = "the project also has objects in queues that the token can't access, and they aren't pruned";
+const HIDDEN_OBJECTS: &str =
+    "the project also has objects in queues that the token can't access, and they aren't pruned";
 const ENVIRONMENT_NOT_NOTED: &str = "is not saved, because the project also has objects in queues that the token can't access; \
     apply it once with a token that can access all of them";
 
@@ -239,7 +240,8 @@ async fn commit_objects(
     objects.retain(|object| object.record.is_some());
     let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).chain(further).collect();
     if records.len() > CHANGES_MAX || codec::encoded_len(&records) > CHANGES_BYTES_MAX {
-        let detail = "this would change more than 1000 objects or 512 KiB in one request; apply some of the files first";
+        let detail =
+            "this would change more than 1000 objects or 512 KiB in one request; apply some of the files first";
         return Err(Problem::new(ProblemKind::TooLarge, detail));
     }
     if dry_run || records.is_empty() {

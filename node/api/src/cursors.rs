@@ -53,7 +53,8 @@ async fn advice(api: &Api, request: &Request) -> Result<String, Problem> {
         let mut names = Vec::new();
         each_visible(&*backend, &caller, |_, cursor| names.push(cursor.name))?;
         let near = nearest(&name, names.iter().map(String::as_str));
-        Ok(near.map_or_else(|| "GET /v1/cursors lists all cursors".to_owned(), |near| format!("did you mean `{near}`?")))
+        Ok(near
+            .map_or_else(|| "GET /v1/cursors lists all cursors".to_owned(), |near| format!("did you mean `{near}`?")))
     };
     read::in_turn(api, search).await?
 }

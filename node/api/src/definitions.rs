@@ -270,8 +270,10 @@ pub(crate) fn plan(
 
 /// A file must not open a definition to everybody just by leaving a field out.
 pub(crate) fn must_name_limit(id: &DocumentId, field: &str, none: &str) -> Problem {
-    let detail = format!("the existing {id} is restricted by `{field}`; specify that field, or write `{field}: {none}` to \
-        remove the restriction");
+    let detail = format!(
+        "the existing {id} is restricted by `{field}`; specify that field, or write `{field}: {none}` to \
+        remove the restriction"
+    );
     Problem::invalid_field("", detail)
 }
 
@@ -360,8 +362,10 @@ impl<'a> Change<'a> {
         let nodes = nodes.or_else(|| Some(self.before.as_ref()?.nodes.clone())).unwrap_or_default();
         let content = Document { text, queues, nodes };
         if self.before.is_none() && api.backend.ledger().documents(self.id.kind).count() >= DOCUMENTS_MAX {
-            let detail =
-                format!("the cluster has reached the limit of {DOCUMENTS_MAX} {}s; delete some first", self.id.kind.as_str());
+            let detail = format!(
+                "the cluster has reached the limit of {DOCUMENTS_MAX} {}s; delete some first",
+                self.id.kind.as_str()
+            );
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         self.commit(api, Some(content.clone())).await?;

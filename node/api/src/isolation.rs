@@ -27,8 +27,12 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
     let open_node = working_nodes(ledger).find(|row| !row.is_isolated()).map(|row| &row.name);
     if !ledger.settings().requires_isolation {
         return Some(match open_node {
-            Some(node) => format!("{IS_ADMIN}: its jobs can read the keys on node {node}. {ISOLATE}, then run {REQUIRE}"),
-            None => format!("nothing stops this token's jobs from running on a node whose keys they can read. Run {REQUIRE}"),
+            Some(node) => {
+                format!("{IS_ADMIN}: its jobs can read the keys on node {node}. {ISOLATE}, then run {REQUIRE}")
+            }
+            None => format!(
+                "nothing stops this token's jobs from running on a node whose keys they can read. Run {REQUIRE}"
+            ),
         });
     }
 
@@ -39,7 +43,9 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
         ));
     }
     if !working_nodes(ledger).any(NodeRow::is_isolated) {
-        return Some(format!("this token's jobs can't start, because no node is isolated. {ISOLATE}, and check their logs"));
+        return Some(format!(
+            "this token's jobs can't start, because no node is isolated. {ISOLATE}, and check their logs"
+        ));
     }
 
     // A token for all queues has no other team to be kept from.
@@ -61,7 +67,9 @@ pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&
         let before = ledger.user_of_queue(queue)?;
         return Some(Warning::new(
             "/user",
-            format!("the queue `{queue}` is no longer tied to the user `{before}`; to keep that user, set `user` again"),
+            format!(
+                "the queue `{queue}` is no longer tied to the user `{before}`; to keep that user, set `user` again"
+            ),
         ));
     };
 
@@ -76,7 +84,10 @@ pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&
     }
 
     let node = &able.iter().find(|row| !row.is_isolated())?.name;
-    Some(Warning::new("/user", format!("on node {node}, other jobs can bypass this restriction. {ISOLATE}, then run {REQUIRE}")))
+    Some(Warning::new(
+        "/user",
+        format!("on node {node}, other jobs can bypass this restriction. {ISOLATE}, then run {REQUIRE}"),
+    ))
 }
 
 /// Checks the user that a queue is to be tied to.

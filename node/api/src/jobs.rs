@@ -210,8 +210,9 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
     }
     if let Some(name) = query.one("node")? {
         let node = names.id(name);
-        filter.node =
-            Some(node.ok_or_else(|| wrong(format!("`node`: there is no node `{name}`; known nodes: {}", names.list())))?);
+        filter.node = Some(
+            node.ok_or_else(|| wrong(format!("`node`: there is no node `{name}`; known nodes: {}", names.list())))?,
+        );
     }
     Ok(filter)
 }

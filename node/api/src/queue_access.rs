@@ -108,8 +108,10 @@ pub(crate) fn check_workflow(ledger: &Ledger, caller: &Caller, name: &str) -> Re
         return Ok(());
     }
 
-    let detail = format!("`workflow`: there is no workflow `{name}`, and no runs with that workflow name; GET /v1/workflows \
-        lists all workflows");
+    let detail = format!(
+        "`workflow`: there is no workflow `{name}`, and no runs with that workflow name; GET /v1/workflows \
+        lists all workflows"
+    );
     Err(Problem::new(ProblemKind::InvalidRequest, detail))
 }
 
@@ -119,7 +121,8 @@ pub(crate) fn refused(caller: &Caller) -> Problem {
 
 /// The names of schedules, workflows, services, secrets, connections and channels are the same for all queues.
 pub(crate) fn name_is_taken(name: &str) -> Problem {
-    let detail = format!("the name `{name}` is already used in a queue that the token can't change; choose another name");
+    let detail =
+        format!("the name `{name}` is already used in a queue that the token can't change; choose another name");
     Problem::new(ProblemKind::Forbidden, detail)
 }
 
@@ -177,8 +180,7 @@ pub(crate) fn check_kind(
     if caller.details.grants.iter().all(|grant| grant.kinds.is_empty()) || caller.may_describe(kind, queue) {
         return Ok(());
     }
-    let detail =
-        format!("the token isn't allowed to submit `{kind}` jobs to the queue `{queue}`; use another token");
+    let detail = format!("the token isn't allowed to submit `{kind}` jobs to the queue `{queue}`; use another token");
     Err(Problem::of_field(ProblemKind::Forbidden, pointer(), detail))
 }
 

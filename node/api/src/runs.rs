@@ -260,10 +260,15 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
         }
         (Progress::Open, Some(job)) => job,
         (Progress::Pending, _) => {
-            return Err(conflict(format!("`{name}` isn't waiting for approval yet, because earlier steps haven't finished")));
+            return Err(conflict(format!(
+                "`{name}` isn't waiting for approval yet, because earlier steps haven't finished"
+            )));
         }
         (progress, _) => {
-            return Err(conflict(format!("`{name}` can no longer be approved or rejected (state: {})", progress.as_str())));
+            return Err(conflict(format!(
+                "`{name}` can no longer be approved or rejected (state: {})",
+                progress.as_str()
+            )));
         }
     };
     let caller = &request.caller;

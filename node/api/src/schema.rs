@@ -196,13 +196,20 @@ fn setting(key: &str) -> (Value, &'static str) {
             "In a two-node cluster, whether and how the surviving node takes over automatically: `available`, `off`, \
              `tiebreak:HOST:PORT` or `fence:COMMAND`.",
         ),
-        "takeover_after" => {
-            (duration(), "In a two-node cluster, how long one node must be unreachable before the other takes over (1s to 1h).")
-        }
-        "lease" => (duration(), "How long a node keeps running jobs after losing contact with the dispatcher, before it pauses \
-            them (2s to 5m)."),
-        "pair_lease" => (duration(), "Used instead of `lease` in a two-node cluster. Must exceed `takeover_after` by \
-            more than 2s."),
+        "takeover_after" => (
+            duration(),
+            "In a two-node cluster, how long one node must be unreachable before the other takes over (1s to 1h).",
+        ),
+        "lease" => (
+            duration(),
+            "How long a node keeps running jobs after losing contact with the dispatcher, before it pauses \
+            them (2s to 5m).",
+        ),
+        "pair_lease" => (
+            duration(),
+            "Used instead of `lease` in a two-node cluster. Must exceed `takeover_after` by \
+            more than 2s.",
+        ),
         "reassign_after" => (
             duration(),
             "How long a node can be unreachable before its jobs move to other nodes (0s to 10m). With 0s, they move as soon as \
@@ -213,18 +220,22 @@ fn setting(key: &str) -> (Value, &'static str) {
             "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). Before reassigning a \
              long-running job, Relais waits for 5% of the time it has been running, up to this limit.",
         ),
-        "retry_elsewhere" => {
-            (duration(), "How long a retry waits for a node where the job hasn't already failed (0s to 1d). Use 0s to \
-                turn this off.")
-        }
-        "voters" => {
-            (json!({"type": "integer", "enum": [1, 3, 5, 7]}), "How many nodes store the cluster's data and vote for the \
-                dispatcher, if there are enough nodes.")
-        }
+        "retry_elsewhere" => (
+            duration(),
+            "How long a retry waits for a node where the job hasn't already failed (0s to 1d). Use 0s to \
+                turn this off.",
+        ),
+        "voters" => (
+            json!({"type": "integer", "enum": [1, 3, 5, 7]}),
+            "How many nodes store the cluster's data and vote for the \
+                dispatcher, if there are enough nodes.",
+        ),
         "replace_after" => {
             (duration(), "How long a voter must be unreachable before another node replaces it (1s to 30d).")
         }
-        "ephemeral_timeout" => (duration(), "How long an ephemeral node must be unreachable before it is removed (1s to 1d)."),
+        "ephemeral_timeout" => {
+            (duration(), "How long an ephemeral node must be unreachable before it is removed (1s to 1d).")
+        }
         "drill" => (json!({"type": "boolean"}), "Allows `relais drill` to inject faults into this cluster."),
         "retention" => (duration(), "How long finished jobs are kept (1s to 3650d)."),
         "retention_count" => (
@@ -236,8 +247,11 @@ fn setting(key: &str) -> (Value, &'static str) {
             "How many recent runs of each schedule and workflow, and recent crashes of each service, are kept regardless of \
              `retention` and `retention_count`.",
         ),
-        "summary_retention" => (duration(), "How long run summaries are kept (1s to 3650d). Also applies to the runs that \
-            `retention_runs` keeps."),
+        "summary_retention" => (
+            duration(),
+            "How long run summaries are kept (1s to 3650d). Also applies to the runs that \
+            `retention_runs` keeps.",
+        ),
         "summary_retention_count" => (
             json!({"type": "integer", "minimum": 0, "maximum": 1_000_000}),
             "The maximum number of run summaries to keep.",
@@ -246,7 +260,9 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string", "enum": ["allow", "refuse"]}),
             "Whether nodes `allow` or `refuse` unencrypted HTTP requests from other machines.",
         ),
-        "idempotency_retention" => (duration(), "How long a new idempotency key prevents duplicate submissions (10m to 1d)."),
+        "idempotency_retention" => {
+            (duration(), "How long a new idempotency key prevents duplicate submissions (10m to 1d).")
+        }
         "audit_retention" => (duration(), "How long audit trail entries are kept (1d to 3650d)."),
         "audit_retention_count" => (
             json!({"type": "integer", "minimum": 1_000, "maximum": 1_000_000}),
@@ -280,8 +296,11 @@ fn setting(key: &str) -> (Value, &'static str) {
             "The default deadline for jobs and runs (1s to 366d, or `none`). Relais sends an alert if a job or run hasn't \
              succeeded this long after it was due. A `late` value in an alert rule overrides this.",
         ),
-        "heartbeat_url" => (url(), "A URL that the dispatcher calls every minute, so that an external monitor can tell that the \
-            cluster is up, or `none`."),
+        "heartbeat_url" => (
+            url(),
+            "A URL that the dispatcher calls every minute, so that an external monitor can tell that the \
+            cluster is up, or `none`.",
+        ),
         "page_url" => {
             (url(), "The web UI address to use for links in alerts. With `none`, links point to the dispatcher.")
         }
@@ -304,10 +323,16 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string"}),
             "Where to store artifacts larger than 16 MiB: `CONNECTION`, `CONNECTION:PATH` or `none`.",
         ),
-        "paused" => (json!({"type": "boolean"}), "Pauses the whole cluster: jobs don't start, schedules don't fire, and no \
-            messages are sent."),
-        _ => (duration(), "Keeps low-priority jobs from waiting forever. For each priority point below 100, newer jobs can \
-            overtake a job for this much longer (1ms to 1d)."),
+        "paused" => (
+            json!({"type": "boolean"}),
+            "Pauses the whole cluster: jobs don't start, schedules don't fire, and no \
+            messages are sent.",
+        ),
+        _ => (
+            duration(),
+            "Keeps low-priority jobs from waiting forever. For each priority point below 100, newer jobs can \
+            overtake a job for this much longer (1ms to 1d).",
+        ),
     }
 }
 

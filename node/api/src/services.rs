@@ -27,8 +27,10 @@ async fn find(api: &Api, request: &Request) -> Result<(ScheduleRow, read::Freshn
     let Some((row, _)) = ledger.service(name) else {
         let own = ledger.services().filter(|(row, _)| request.caller.may_use_job(&row.schedule.job));
         let near = nearest(name, own.map(|(row, _)| row.schedule.name.as_str()));
-        let advice =
-            near.map_or_else(|| "`relais services` lists all services".to_owned(), |near| format!("did you mean `{near}`?"));
+        let advice = near.map_or_else(
+            || "`relais services` lists all services".to_owned(),
+            |near| format!("did you mean `{near}`?"),
+        );
         return Err(
             freshness.not_found(Problem::new(ProblemKind::NotFound, format!("there is no service `{name}`; {advice}")))
         );

@@ -42,8 +42,10 @@ pub(crate) fn find(api: &Api, caller: &Caller, name: &str) -> Result<ScheduleRow
     let Some(row) = found.filter(is_workflow) else {
         let all = ledger.schedules().map(|(row, _)| row).filter(is_workflow);
         let names = all.filter(|row| caller.may_use_job(&row.schedule.job)).map(|row| row.schedule.name.as_str());
-        let advice = nearest(name, names)
-            .map_or_else(|| "GET /v1/workflows lists all workflows".to_owned(), |near| format!("did you mean `{near}`?"));
+        let advice = nearest(name, names).map_or_else(
+            || "GET /v1/workflows lists all workflows".to_owned(),
+            |near| format!("did you mean `{near}`?"),
+        );
         return Err(Problem::new(ProblemKind::NotFound, format!("there is no workflow `{name}`; {advice}")));
     };
     queue_access::check_run(caller, &row.schedule.job).map(|()| row.clone())

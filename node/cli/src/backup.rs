@@ -94,7 +94,8 @@ impl Backup {
 /// Reads the passphrase from its file.
 pub(crate) fn passphrase(file: &Path) -> Result<Vec<u8>, Failure> {
     read_passphrase(file).map_err(|error| {
-        let next = "point --passphrase-file at a file that contains one; you can generate it with `openssl rand -base64 24`";
+        let next =
+            "point --passphrase-file at a file that contains one; you can generate it with `openssl rand -base64 24`";
         Failure::Usage(format!("can't read a passphrase from {}: {error}; {next}", file.display()))
     })
 }

@@ -185,8 +185,9 @@ async fn status(printer: Printer, client: &Client) -> Result<(), Failure> {
 
 async fn authority(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/cluster/ca")).await?;
-    let authority = Authority::parse(&String::from_utf8_lossy(&response.body))
-        .map_err(|error| Failure::Local(format!("the node didn't send a valid CA certificate: {error}; check its log")))?;
+    let authority = Authority::parse(&String::from_utf8_lossy(&response.body)).map_err(|error| {
+        Failure::Local(format!("the node didn't send a valid CA certificate: {error}; check its log"))
+    })?;
     let fingerprints = authority.fingerprints();
     match printer.format {
         Format::Json | Format::Jsonl => {

@@ -26,7 +26,7 @@ Examples:
   relais man --dir /usr/local/share/man/man1")]
 pub(crate) struct Man {
     /// Write relais.1, relais-submit.1 and so on to this directory
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 

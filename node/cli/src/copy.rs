@@ -119,7 +119,9 @@ fn end(text: &str) -> Result<Value, String> {
         Some((name, path)) if !path.starts_with("//") && definitions::name(name).is_ok() => {
             Ok(json!({ "connection": name, "path": path }))
         }
-        Some(_) => Err("create a connection to the server with `relais connections set`, then use NAME:PATH".to_owned()),
+        Some(_) => {
+            Err("create a connection to the server with `relais connections set`, then use NAME:PATH".to_owned())
+        }
         None => {
             let path = std::path::absolute(text).map_err(|error| error.to_string())?;
             Ok(json!({ "path": path.to_str().ok_or("the current directory's path is not valid UTF-8")? }))
@@ -159,7 +161,9 @@ impl CopyData {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
-            tell!("relais: a plain path refers to whichever node runs the job; use --require or a connection to choose the node");
+            tell!(
+                "relais: a plain path refers to whichever node runs the job; use --require or a connection to choose the node"
+            );
         }
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {
             return self.set_schedule(printer, &client, cron, name).await.map(|()| 0);

@@ -105,7 +105,9 @@ impl Cursors {
         let workflow = self.filter.workflow;
         match self.command.unwrap_or(Command::List(Filter { workflow: None })) {
             Command::List(filter) => list(printer, &client, filter.workflow.or(workflow)).await.map(|()| 0),
-            _ if workflow.is_some() => Err(Failure::Usage("--workflow only applies when listing cursors; remove it".to_owned())),
+            _ if workflow.is_some() => {
+                Err(Failure::Usage("--workflow only applies when listing cursors; remove it".to_owned()))
+            }
             Command::Show(selector) => show(printer, &client, &selector).await.map(|()| 0),
             Command::Set { target, value } => Change::Set(value).make(printer, &client, target).await,
             Command::Reset(target) => Change::Reset.make(printer, &client, target).await,

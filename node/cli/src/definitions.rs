@@ -52,7 +52,8 @@ pub(crate) fn secret_for(text: &str) -> Result<(String, String), String> {
 
 /// Parses `FIELD=VALUE`.
 pub(crate) fn setting(text: &str) -> Result<(String, Value), String> {
-    let (field, value) = text.split_once('=').ok_or("not a valid setting; use FIELD=VALUE, such as path=/srv/export")?;
+    let (field, value) =
+        text.split_once('=').ok_or("not a valid setting; use FIELD=VALUE, such as path=/srv/export")?;
     let value = match value.starts_with('[') {
         true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
         false if ["in_place", "sql"].contains(&field) => {
@@ -166,8 +167,10 @@ pub(crate) async fn delete(
     for name in names {
         client.send(&Request::delete(format!("/v1/{plural}/{name}"))).await?;
         if let Some(users) = stored.iter().find(|one| one.name == *name).and_then(|one| users_of(one, usize::MAX)) {
-            tell!("relais: warning: {name} is still used by {users}; remove those references, or recreate it with `relais \
-                {plural} set {name}`");
+            tell!(
+                "relais: warning: {name} is still used by {users}; remove those references, or recreate it with `relais \
+                {plural} set {name}`"
+            );
         }
         match printer.format {
             Format::Json | Format::Jsonl => {}

@@ -57,7 +57,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7800")]
     listen: SocketAddr,
     /// The directory where the nodes store their data
-    #[arg(long, value_name = "FOLDER", default_value = "./relais-data")]
+    #[arg(long, value_name = "DIR", default_value = "./relais-data")]
     data_dir: PathBuf,
     /// How many jobs each node can run at once [default: one per core]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(0..=100_000))]

@@ -41,7 +41,7 @@ Examples:
   relais doctor -o json")]
 pub(crate) struct Doctor {
     /// The data directory of the node on this machine, if there is one
-    #[arg(long, value_name = "FOLDER", default_value = "./relais-data", env = "RELAIS_DATA_DIR")]
+    #[arg(long, value_name = "DIR", default_value = "./relais-data", env = "RELAIS_DATA_DIR")]
     data_dir: PathBuf,
     /// Also write a support bundle to this new file, with the findings, the cluster's status and the local node's log. It
     /// contains no jobs, secrets or tokens
@@ -110,9 +110,11 @@ impl Finding {
     /// The finding for a check whose request has failed.
     fn unanswered(subject: impl Into<String>, failure: impl Into<Failure>) -> Self {
         match failure.into() {
-            failure @ Failure::Refused(_) => {
-                Self::skipped(subject, failure, "use an admin token, and connect to a node that runs the same version as this CLI")
-            }
+            failure @ Failure::Refused(_) => Self::skipped(
+                subject,
+                failure,
+                "use an admin token, and connect to a node that runs the same version as this CLI",
+            ),
             failure => Self::skipped(subject, failure, "try again once the cluster is running"),
         }
     }

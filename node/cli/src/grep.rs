@@ -217,10 +217,7 @@ impl Findings {
             tell!("relais: not fully searched: job {}{more}: {}", first.join(", "), one_line(reason));
         }
         if let Some(cursor) = &self.pages.next_cursor {
-            tell!(
-                "relais: stopped searching at the limit; continue with `--cursor {}`",
-                one_line(cursor)
-            );
+            tell!("relais: stopped searching at the limit; continue with `--cursor {}`", one_line(cursor));
         }
 
         if !self.skipped.is_empty() {

@@ -350,9 +350,9 @@ impl BulkSelection {
             (true, false) => {
                 Err(Failure::Usage("no jobs specified; pass job ids, or a filter such as --state failed".to_owned()))
             }
-            (false, true) if self.dry_run => {
-                Err(Failure::Usage("--dry-run counts the jobs that match a filter, so it doesn't accept ids".to_owned()))
-            }
+            (false, true) if self.dry_run => Err(Failure::Usage(
+                "--dry-run counts the jobs that match a filter, so it doesn't accept ids".to_owned(),
+            )),
             (false, true) => Err(Failure::Usage("ids and filters can't be combined; use one or the other".to_owned())),
         }
     }

@@ -254,8 +254,10 @@ fn confirm(printer: Printer, address: &Address, authority: &Authority) -> Result
     }
     tell!("This machine doesn't trust the certificate authority of {address} yet. Its SHA-256 fingerprint is");
     fingerprints.iter().for_each(|fingerprint| tell!("  {fingerprint}"));
-    tell!("Check that `relais cluster ca` on a node prints the same fingerprint. If not, someone may be intercepting this \
-        connection.");
+    tell!(
+        "Check that `relais cluster ca` on a node prints the same fingerprint. If not, someone may be intercepting this \
+        connection."
+    );
     if printer.confirm("Trust it?")? { Ok(()) } else { Err(Failure::Usage("nothing was stored".to_owned())) }
 }
 

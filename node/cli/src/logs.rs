@@ -75,7 +75,9 @@ impl Logs {
 
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.follow && self.lines.is_some() && matches!(self.options.output, Format::Json | Format::Jsonl) {
-            return Err(Failure::Usage("--lines can't be combined with --follow and JSON output; use --tail instead".to_owned()));
+            return Err(Failure::Usage(
+                "--lines can't be combined with --follow and JSON output; use --tail instead".to_owned(),
+            ));
         }
         let client = self.options.client()?;
         let found = match self.follow {

@@ -269,7 +269,7 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
     for suspension in response.json::<types::Node>()?.suspended {
         table.field("suspended", &describe_suspension(&suspension));
-        table.field("probes from", &utc_time(&suspension.next_probe_at));
+        table.field("next probe", &utc_time(&suspension.next_probe_at));
     }
     if node["ephemeral"] == true {
         table.field("ephemeral", "removed from the cluster when it stops or is lost");

@@ -105,7 +105,8 @@ impl Restore {
                 printer.line(&shown.to_string())
             }
             Format::Table => {
-                printer.line(&one_line(&format!("restored the cluster `{}` to its state as of {at}", manifest.cluster)))?;
+                printer
+                    .line(&one_line(&format!("restored the cluster `{}` to its state as of {at}", manifest.cluster)))?;
                 let user = Owner::of(&self.data_dir).map(|owner| format!(", as the user {owner}, who owns the data"));
                 let user = user.unwrap_or_default();
                 printer.line(&format!("start its first node, `{name}`{user}:\n  relais start --data-dir {dir}"))?;

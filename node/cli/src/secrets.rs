@@ -148,7 +148,9 @@ impl Set {
 fn read_value(from: impl Read) -> io::Result<String> {
     let (mut bytes, limit) = (Vec::new(), 4 * VALUE_BYTES_MAX + 8);
     if from.take(limit as u64).read_to_end(&mut bytes)? == limit {
-        return Err(io::Error::other("it is larger than 64 KiB; keep the data elsewhere, and store only the key to it"));
+        return Err(io::Error::other(
+            "it is larger than 64 KiB; keep the data elsewhere, and store only the key to it",
+        ));
     }
     // The error of the decoder may quote the text.
     let not_text = |_| io::Error::other("it is not Unicode text; save it as UTF-8, or encode binary data as base64");

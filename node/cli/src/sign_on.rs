@@ -117,7 +117,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     let mut table = Table::key_values(printer);
     table.field("issuer", &settings.issuer);
     table.field("client id", &settings.client_id);
-    table.field("web page", &settings.redirect_uris.join(", "));
+    table.field("web UI", &settings.redirect_uris.join(", "));
     for rule in &settings.rules {
         let who = match &rule.group {
             Some(group) => format!("group {group}"),

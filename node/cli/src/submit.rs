@@ -292,8 +292,11 @@ fn job_id(response: &Response) -> Result<String, Failure> {
     let body: Value = response.json()?;
     let id = body.get("id").and_then(Value::as_str);
     id.map(str::to_owned).ok_or_else(|| {
-        Failure::Local("the response contains no job id; check that the address points to a Relais node \
-            of the same version".to_owned())
+        Failure::Local(
+            "the response contains no job id; check that the address points to a Relais node \
+            of the same version"
+                .to_owned(),
+        )
     })
 }
 

@@ -181,7 +181,9 @@ async fn prepare_first(
         tell!("admin token for RELAIS_TOKEN (save it now, because it won't be shown again):\n{}", one_line(&secret));
         let token = BearerToken::new(&secret);
         tell!("token with the role {}:", role.unwrap_or_default());
-        client.set_token(token.ok_or_else(|| Failure::Local("the node didn't return a valid token; check its log".to_owned()))?);
+        client.set_token(
+            token.ok_or_else(|| Failure::Local("the node didn't return a valid token; check its log".to_owned()))?,
+        );
     }
     Ok(())
 }

@@ -7,7 +7,9 @@ use serde_json::Value;
 pub(crate) fn unset(kind: &str, changes: &mut Value, before: &Value, field: &str) -> Result<(), Failure> {
     let refused = |why: &str| Failure::Usage(format!("--unset {field}: {why}"));
     let known = field.split('.').try_fold(before, |value, name| value.get(name));
-    known.ok_or_else(|| refused(&format!("the {kind} has no such field; `relais {kind}s show -o json` shows all fields")))?;
+    known.ok_or_else(|| {
+        refused(&format!("the {kind} has no such field; `relais {kind}s show -o json` shows all fields"))
+    })?;
     let place = field
         .split('.')
         .try_fold(changes, |value, name| (value.is_null() || value.is_object()).then(|| &mut value[name]));

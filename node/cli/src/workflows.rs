@@ -176,7 +176,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
     }
     for other in &workflow.passed_over {
         let advice = format!("to trigger on such runs too, write {{workflow: {}, params: any}}", other.workflow);
-        table.field("passed over", &format!("run {} has different parameters; {advice}", other.run));
+        table.field("ignored run", &format!("run {} has different parameters; {advice}", other.run));
     }
     table.field("calls", &workflow.calls.join(", "));
     table.field("called by", &workflow.callers.join(", "));

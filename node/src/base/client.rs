@@ -99,7 +99,9 @@ fn why_non_voter_hears_none(silent_voters: &[String]) -> String {
         [] => "this node can't reach a dispatcher".to_owned(),
         names => format!("this node can't reach a dispatcher, and has no connection to {}", names.join(" and ")),
     };
-    format!("{cause}; check its network, and run `relais cluster status` on a voter to see whether the cluster is healthy")
+    format!(
+        "{cause}; check its network, and run `relais cluster status` on a voter to see whether the cluster is healthy"
+    )
 }
 
 impl DispatcherClient {

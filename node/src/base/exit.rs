@@ -43,8 +43,13 @@ impl Ending {
             Self::Stopped | Self::Left { purge: false } => return ExitCode::SUCCESS,
             Self::Left { purge: true } => match data_dir::purge(data_dir) {
                 Ok(()) => return ExitCode::SUCCESS,
-                Err(error) => (ExitCode::FAILURE, format!("{error}; the node has left the cluster, so delete the remaining \
-                    files manually")),
+                Err(error) => (
+                    ExitCode::FAILURE,
+                    format!(
+                        "{error}; the node has left the cluster, so delete the remaining \
+                    files manually"
+                    ),
+                ),
             },
             Self::Removed(reason) | Self::Forgotten(reason) => (ExitCode::from(EXIT_REMOVED), reason),
             Self::Failed(reason) => (ExitCode::FAILURE, reason),

@@ -51,7 +51,9 @@ const ADMIT_LIMIT: Duration = Duration::from_secs(4);
 /// Explains why a join was not committed, and what to do.
 fn join_not_committed(error: &ProposeFailed) -> OperationFailed {
     let next = match error {
-        ProposeFailed::NoDispatcher(_) => return Unavailable(format!("{error}; try again once a dispatcher is elected")),
+        ProposeFailed::NoDispatcher(_) => {
+            return Unavailable(format!("{error}; try again once a dispatcher is elected"));
+        }
         ProposeFailed::TimedOut(_) => return Unavailable(format!("{error}; try again")),
         ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
         ProposeFailed::Refused(_) => "then try again",
@@ -254,8 +256,9 @@ impl Admission {
             self.node.clock.unix(),
             CERTIFICATE_DAYS,
         );
-        let certificate = signed
-            .map_err(|error| Refused(format!("the node's key could not be signed ({error}); join through another node")))?;
+        let certificate = signed.map_err(|error| {
+            Refused(format!("the node's key could not be signed ({error}); join through another node"))
+        })?;
         Ok(JoinReply::Admitted {
             cluster: identity.cluster,
             node,
@@ -288,7 +291,9 @@ impl Admission {
             self.node.journal().is_some_and(|j| j.status().borrow().voters.iter().any(|raft| raft.node() == from));
         match self.node.identity.read().ca_keys_pem() {
             keys if votes && !keys.is_empty() => ControlAnswer::CaKey(keys),
-            _ => ControlAnswer::Refused("only voters can request the CA key, and only from a node that has it".to_owned()),
+            _ => ControlAnswer::Refused(
+                "only voters can request the CA key, and only from a node that has it".to_owned(),
+            ),
         }
     }
 

@@ -176,8 +176,8 @@ impl Certificates {
             false => self.request(&identity).await?,
         };
         let new = Validity::of(&certificate.0).filter(|new| new.includes(now) && *new != validity);
-        let new =
-            new.ok_or("the new certificate is not currently valid; check the clocks on this machine and on the voters")?;
+        let new = new
+            .ok_or("the new certificate is not currently valid; check the clocks on this machine and on the voters")?;
         self.change_identity(|identity| identity.with_certificate(certificate)).await?;
         tracing::info!(until = %new.until, "this node has a new certificate");
         Ok(())

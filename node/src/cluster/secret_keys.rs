@@ -113,7 +113,8 @@ impl SecretKeys {
             Ok(())
         };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| format!("node `{}` can't store the encryption keys for secrets: {error}", self.node.name))
+        written
+            .map_err(|error| format!("node `{}` can't store the encryption keys for secrets: {error}", self.node.name))
     }
 
     /// Stores the keys of another node. A voter gets those of this node.
@@ -215,7 +216,9 @@ impl SecretKeys {
                     let new = self.seal(&place, &[value]).await?.concat();
                     records.push(Record::SecretResealed(Box::new(Reseal { id, old, new })));
                 }
-                Err(InputError::Refused(why)) => tracing::warn!(why, "a secret could not be re-encrypted with the new key"),
+                Err(InputError::Refused(why)) => {
+                    tracing::warn!(why, "a secret could not be re-encrypted with the new key")
+                }
                 Err(InputError::Unavailable(why)) => return Err(why),
             }
         }
@@ -239,7 +242,9 @@ impl SecretKeys {
                 InputError::Unavailable(format!("no reachable voter has the key for {what}"))
             }
             OpenError::NoKey => InputError::Refused(format!("no voter has the key for {what}; {next}")),
-            OpenError::Damaged => InputError::Refused(format!("can't decrypt {what}: the stored data is damaged; {next}")),
+            OpenError::Damaged => {
+                InputError::Refused(format!("can't decrypt {what}: the stored data is damaged; {next}"))
+            }
         })
     }
 }

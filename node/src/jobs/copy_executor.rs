@@ -150,8 +150,10 @@ impl CopyExecutor {
 
     /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
     async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> Infallible {
-        let warn = |error| tracing::warn!(%error, "can't create a temporary file; this copy won't share its bandwidth limit \
-            with other copies");
+        let warn = |error| {
+            tracing::warn!(%error, "can't create a temporary file; this copy won't share its bandwidth limit \
+            with other copies")
+        };
         let Ok(file) = file.map_err(warn) else { return pending().await };
         let mut written = Vec::new();
         loop {

@@ -163,7 +163,9 @@ impl JobInputs {
 
     async fn secrets_of(&self, id: JobId, fence: Fence) -> Result<Result<Box<AttemptInput>, String>, String> {
         let running = self.node.ledger.read().running_job(id, fence).map(|(job, node)| (job.clone(), node));
-        let Some((job, NodeId::EXTERNAL_WORKER)) = running else { return Ok(Err("the lease is no longer valid".to_owned())) };
+        let Some((job, NodeId::EXTERNAL_WORKER)) = running else {
+            return Ok(Err("the lease is no longer valid".to_owned()));
+        };
         Ok(Ok(Box::new(AttemptInput { secrets: self.secrets.values_of(&job).await?, ..AttemptInput::default() })))
     }
 

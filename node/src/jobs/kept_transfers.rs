@@ -111,7 +111,9 @@ async fn fetch_from(
 fn verify(folder: &Path, file: &JobFile) -> io::Result<()> {
     let fetched = File::open(folder.join(&file.path))?;
     if hash_of(&fetched)? != file.sha256 {
-        return Err(io::Error::other("it was modified in the artifact store; retry the run from the step that produced it"));
+        return Err(io::Error::other(
+            "it was modified in the artifact store; retry the run from the step that produced it",
+        ));
     }
     fetched.set_permissions(Permissions::from_mode(file.permissions()))
 }
@@ -128,7 +130,9 @@ pub(crate) async fn clean_up(node: Arc<Node>, inputs: Arc<JobInputs>, client: Ar
 
         asked_at = node.clock.mono();
         if let Err(why) = delete_all(&node, &inputs, &client).await {
-            tracing::warn!("could not remove a deleted run's large artifacts from their store, and will try again later: {why}");
+            tracing::warn!(
+                "could not remove a deleted run's large artifacts from their store, and will try again later: {why}"
+            );
         }
     }
 }

@@ -210,7 +210,9 @@ impl Access<'_> {
             let json = serde_json::Value::from(placed.reference.prefix + &value.0).to_string();
             bytes += json.len();
             if bytes > OPENED_BYTES_MAX {
-                return Err(InputError::Refused("the job's secrets exceed 4 MiB in total; use fewer secrets".to_owned()));
+                return Err(InputError::Refused(
+                    "the job's secrets exceed 4 MiB in total; use fewer secrets".to_owned(),
+                ));
             }
             values.push((placed.json, json));
             input.secrets.push(value);

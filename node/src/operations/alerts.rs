@@ -179,10 +179,11 @@ async fn remove(node: &Node, name: &str) {
 pub(crate) fn warnings(ledger: &Ledger) -> Vec<String> {
     let refused = ledger.refused_messages().map(|AlertMessage { channel, error, .. }| {
         let error = error.unwrap_or_default();
-        format!("alerts aren't reaching the channel `{channel}`: {error}; test it with `relais channels test {channel}`")
+        format!(
+            "alerts aren't reaching the channel `{channel}`: {error}; test it with `relais channels test {channel}`"
+        )
     });
-    let paused =
-        "the cluster is paused, so jobs won't start and schedules won't fire; resume it with `relais cluster set paused=false`";
+    let paused = "the cluster is paused, so jobs won't start and schedules won't fire; resume it with `relais cluster set paused=false`";
     ledger
         .settings()
         .paused

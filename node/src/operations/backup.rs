@@ -106,10 +106,9 @@ impl Backups {
         let snapshot = journal.ledger_snapshot().ok_or_else(|| local("the journal", "it has no checkpoint"))?;
         let mut authority =
             authority_files(&self.node.folders.identity()).map_err(|error| local("the CA files", error))?;
-        let keys = self
-            .keys
-            .for_backup()
-            .ok_or_else(|| local("the encryption keys for secrets", "some are missing on this node; use another voter"))?;
+        let keys = self.keys.for_backup().ok_or_else(|| {
+            local("the encryption keys for secrets", "some are missing on this node; use another voter")
+        })?;
         authority.insert(KEYS_FILE.to_owned(), keys);
         let rules = {
             let ledger = self.node.ledger.read();

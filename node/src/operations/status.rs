@@ -216,9 +216,10 @@ impl Status {
         let mut warnings: Vec<String> = shown.map(|problem| problem.describe(links, name, address)).collect();
         if problems.len() > warnings.len() {
             let more = problems.len() - warnings.len();
-            warnings
-                .push(format!("more network problems were found ({more} not shown); run `relais node show` to see a \
-                    node's links"));
+            warnings.push(format!(
+                "more network problems were found ({more} not shown); run `relais node show` to see a \
+                    node's links"
+            ));
         }
         warnings
     }
@@ -308,7 +309,11 @@ impl Status {
         let limited = nodes.iter().filter(|n| up.contains(&n.id)).find_map(|n| Some((n.id, n.limited.as_ref()?)));
         if let Some((node, reason)) = limited {
             let node = self.node.name_of(node);
-            let full = if self.shortages.space() > Space::Enough { "job submissions are rejected with HTTP 507; " } else { "" };
+            let full = if self.shortages.space() > Space::Enough {
+                "job submissions are rejected with HTTP 507; "
+            } else {
+                ""
+            };
             return ("running (limited)".to_owned(), format!("{full}node {node}: {reason}"));
         }
         if voters == 1 && self.replica.is_pair() {

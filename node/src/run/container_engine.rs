@@ -31,7 +31,10 @@ async fn follow(node: Arc<Node>, containers: Arc<Containers>, images: Vec<String
     containers.check().await.ok();
     loop {
         let reason = containers.until_broken().await;
-        tracing::warn!(reason, "the container engine isn't working; this node won't accept container jobs until it recovers");
+        tracing::warn!(
+            reason,
+            "the container engine isn't working; this node won't accept container jobs until it recovers"
+        );
         node.facts.write().fields.remove::<field::Images>();
         node.report_facts();
 

@@ -10,7 +10,10 @@ pub(super) fn confine(mut resources: Units) -> Units {
 
     let offered = within(&wanted, &visible);
     if offered.len() < wanted.len() {
-        tracing::warn!(?offered, "--resource lists GPUs that aren't in {VISIBLE_GPUS}={visible}; correct one or the other");
+        tracing::warn!(
+            ?offered,
+            "--resource lists GPUs that aren't in {VISIBLE_GPUS}={visible}; correct one or the other"
+        );
     }
     if !offered.is_empty() {
         resources.insert(GPU.to_owned(), offered);

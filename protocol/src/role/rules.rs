@@ -165,18 +165,18 @@ impl<'a> JobRole<'a> {
             },
             BulkAction::Retry => match self {
                 Self::Plain(_) => None,
-                Self::Run(_) => Some("to continue the run of a workflow, use `relais retry RUN`"),
-                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
-                    Some("a step is repeated when its run is continued")
-                }
-                Self::Instance(_) => Some("a service restarts its instances itself"),
-                Self::Scan(_) => Some("a workflow scans its folder again by itself"),
+                Self::Run(_) => Some("to retry a workflow run, use `relais retry RUN`"),
+                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => Some("to rerun a step, retry its run"),
+                Self::Instance(_) => Some("a service restarts its instances automatically"),
+                Self::Scan(_) => Some("a workflow rescans its folder automatically"),
             },
             BulkAction::Delete => match self {
                 Self::Plain(_) | Self::Instance(_) | Self::Scan(_) => None,
                 // Without the run, a backfill would repeat its day.
                 Self::Run(_) => Some("to delete a run with its history, use `relais runs delete RUN`"),
-                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => Some("a step stays as long as its run"),
+                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
+                    Some("a step is only deleted together with its run")
+                }
             },
         }
     }

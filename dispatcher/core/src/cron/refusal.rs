@@ -50,7 +50,7 @@ fn time_zone(text: &str) -> Option<String> {
     let (name, rest) = text.split_once('=')?;
     let is_zone = ["CRON_TZ", "TZ"].iter().any(|known| name.eq_ignore_ascii_case(known));
     let (zone, expression) = rest.split_once(char::is_whitespace).filter(|_| is_zone)?;
-    let why = format!("the time zone is a field of its own; set `time_zone` to `{zone}`");
+    let why = format!("the time zone goes in a separate field; set `time_zone` to `{zone}`");
     Some(if is_valid(expression) { format!("{why} and write `{}`", expression.trim()) } else { why })
 }
 
@@ -67,7 +67,9 @@ fn nickname(text: &str) -> Option<String> {
         return advice.or_else(|| Some("cron only has intervals that divide a minute, an hour or a day".to_owned()));
     }
     if name == "reboot" {
-        return Some("a schedule belongs to the cluster, not to the start of a machine; use a time".to_owned());
+        return Some(
+            "schedules run on the cluster, so they can't be tied to a machine's startup; use a time instead".to_owned(),
+        );
     }
     Some("the known names are @yearly, @monthly, @weekly, @daily, @midnight and @hourly".to_owned())
 }
@@ -89,8 +91,8 @@ fn even_interval(ms: u64) -> Option<String> {
 fn wrapper(text: &str) -> Option<String> {
     let quoted = ['"', '\'', '`'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
     let (why, inner) = match quoted {
-        Some(inner) => ("the quotes do not belong to it", inner),
-        None => ("it must have only the fields", text.strip_prefix("cron(")?.strip_suffix(')')?),
+        Some(inner) => ("the quotes aren't part of the expression", inner),
+        None => ("it must contain only the time fields", text.strip_prefix("cron(")?.strip_suffix(')')?),
     };
     advise(why, inner).or_else(|| surplus_fields(inner))
 }
@@ -99,7 +101,7 @@ fn wrapper(text: &str) -> Option<String> {
 fn clock_time(text: &str) -> Option<String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let at = words.iter().position(|word| word.contains(':'))?;
-    let why = "a time such as `22:00` has no colon in cron";
+    let why = "cron doesn't accept times such as `22:00`";
     let numbers: Option<Vec<u16>> = words[at].split(':').map(|part| part.parse().ok()).collect();
     let time = match numbers.as_deref() {
         // The end of a day is the beginning of the next one.
@@ -135,7 +137,7 @@ fn surplus_fields(text: &str) -> Option<String> {
     let is_year =
         |word: &str| ["*", "?"].contains(&word) || word.len() >= 4 && word.starts_with(|c: char| c.is_ascii_digit());
     let without_year = |year: &str, fields: &[&str]| match year {
-        "*" | "?" => advise("a schedule has no year", &fields.join(" ")),
+        "*" | "?" => advise("there is no year field", &fields.join(" ")),
         year => advise(
             &format!(
                 "a schedule runs every year, not only in {year}; for a single time, submit a job with `run_at`; for every \
@@ -153,7 +155,7 @@ fn surplus_fields(text: &str) -> Option<String> {
         [_, _, _, _, _, command, ..]
             if command.starts_with(|c: char| c.is_ascii_alphabetic() || "/.~$".contains(c)) =>
         {
-            let why = format!("`{command}` is too much; a command belongs in the job, a time zone in `time_zone`");
+            let why = format!("unexpected `{command}`; put a command in the job, and a time zone in `time_zone`");
             advise(&why, &words[..5].join(" "))
         }
         _ => None,
@@ -209,12 +211,12 @@ fn repair_item(unit: &Unit, item: &str) -> Option<(String, Option<&'static str>)
     let (repaired, why) = match (range.split_once('-'), step) {
         _ if is_chosen => {
             let all = step.map_or_else(|| unit.first.to_string(), |step| format!("*/{step}"));
-            (all, "Relais does not choose a time for you")
+            (all, "Relais doesn't pick a time for you")
         }
         (Some(("L", _)), _) => return Some((short.clone(), Some("only `L`, the last day, is supported"))),
         (_, Some("0")) => return Some((short.clone(), Some("a step must be at least 1"))),
         (Some((from, to)), None) if unit.number(from) > unit.number(to) => {
-            (split_range(unit, from, to), "a range can't pass the end")
+            (split_range(unit, from, to), "a range can't wrap around")
         }
         (None, Some(step)) if range.is_empty() || unit.is_time() && unit.number(range) == Some(unit.first) => {
             (format!("*/{step}"), "steps need a range or `*`")

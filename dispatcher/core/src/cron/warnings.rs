@@ -15,7 +15,7 @@ pub(super) fn find(written: &str, text: &str, values: &Fields) -> Vec<String> {
         return found;
     }
     if written != text {
-        found.push(format!("spaces beside a comma are ignored; write `{text}`"));
+        found.push(format!("spaces around a comma are ignored; write `{text}`"));
     }
     let matching = [&values.seconds, &values.minutes, &values.hours, &values.days, &values.months, &values.weekdays];
     for ((unit, field), matching) in UNITS.iter().zip(&fields).zip(matching) {
@@ -28,7 +28,7 @@ pub(super) fn find(written: &str, text: &str, values: &Fields) -> Vec<String> {
                 format!("`{name}` does not belong in the {} field, which is read as {numbers}", unit.name)
             }));
         if field.split(',').any(str::is_empty) {
-            found.push(format!("{} `{field}` has a comma without a value, which is ignored", unit.name));
+            found.push(format!("{} `{field}` has an extra comma, which is ignored", unit.name));
         }
     }
     found.extend(forgotten_zero(&fields));
@@ -49,7 +49,7 @@ fn forgotten_zero(fields: &[&str]) -> Option<String> {
     let meant: Vec<&str> = zeros.skip(usize::from(coarse > 1 || first == 1)).collect();
     let (fine, unit) = (UNITS[first].name, UNITS[coarse].name);
     Some(format!(
-        "it runs each {fine} of the {unit}s `{}`; to run once in each, write `{}`",
+        "this runs every {fine} during {unit} `{}`; to run only once, write `{}`",
         fields[coarse],
         meant.join(" ")
     ))
@@ -59,9 +59,7 @@ fn forgotten_zero(fields: &[&str]) -> Option<String> {
 fn day_step(day: &str, weekday: &str) -> Option<String> {
     let step: u16 = day.strip_prefix("*/")?.parse().ok().filter(|step| (2..=31).contains(step))?;
     matches!(weekday, "*" | "?").then(|| {
-        format!(
-            "day `{day}` starts again on the 1st of each month; for an even interval, use `every: {step}d` (--every)"
-        )
+        format!("day `{day}` restarts on the 1st of each month; for an even interval, use `every: {step}d` (--every)")
     })
 }
 
@@ -74,7 +72,7 @@ fn uneven_step(unit: &Unit, field: &str) -> Option<(String, String)> {
     let hours = step / 60;
     let is_hours = unit.name == "minute" && step % 60 == 0 && 24 % hours == 0;
     let advice = if is_hours { format!("; for every {hours} hours write `0 */{hours} * * *`") } else { String::new() };
-    Some((format!("starts again each {}", unit.period), advice))
+    Some((format!("restarts every {}", unit.period), advice))
 }
 
 /// Returns a name that counts as a number in the wrong field, such as `MON` as month 1, or as a digit, such as `1JAN` as

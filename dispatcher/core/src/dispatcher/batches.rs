@@ -102,7 +102,7 @@ impl Batches {
 
     pub(super) fn add_own(&mut self, records: Vec<Record>) {
         if !self.wait(None, records) {
-            tracing::error!("records of the dispatcher were dropped because they don't fit into one journal entry");
+            tracing::error!("dispatcher records were dropped because they don't fit into one journal entry");
         }
     }
 
@@ -184,7 +184,7 @@ impl Batches {
             }
             match proposal.ticket {
                 Some(ticket) => effects.push(Effect::Reply(ticket, Err(Rejection::TooNew))),
-                None => tracing::error!("records of the dispatcher were dropped because some nodes can't read them"),
+                None => tracing::error!("dispatcher records were dropped because some nodes can't read them"),
             }
             self.waiting_records -= count_changes(&proposal.records);
             false

@@ -94,7 +94,7 @@ impl Problem {
         let both_ends = |one, other| links.link(one, other).into_iter().chain(links.link(other, one));
         match self {
             Self::VotersCut(one, other) => format!(
-                "the voters `{}` ({}) and `{}` ({}) don't reach each other; allow UDP between these addresses, or set \
+                "the voters `{}` ({}) and `{}` ({}) can't reach each other; allow UDP between these addresses, or set \
                  --advertise to ones that work",
                 name(one),
                 address(one),
@@ -107,7 +107,7 @@ impl Problem {
                 name(other)
             ),
             Self::WorkerCut(worker, voter) => format!(
-                "node `{}` does not reach the voter `{}`, so it gets no jobs while that is the dispatcher; allow UDP to {}",
+                "node `{}` can't reach the voter `{}`, so it gets no jobs while that voter is the dispatcher; allow UDP to {}",
                 name(worker),
                 name(voter),
                 address(voter)
@@ -129,7 +129,7 @@ impl Problem {
             ),
             Self::NotDialled(node, voter) => format!(
                 "the voter `{}` can't dial node `{}` at {}, so that node runs jobs but can't become a voter; allow UDP to \
-                 that address, or set --advertise. Behind NAT, let it join again with --worker-only",
+                 that address, or set --advertise. If it is behind NAT, rejoin it with --worker-only",
                 name(voter),
                 name(node),
                 address(node)

@@ -130,11 +130,11 @@ impl Timetable {
             let substitute = self.substitute(skipped)?;
             if self.moved_to(substitute, first)? <= set_at {
                 return Some(format!(
-                    "the run of {skipped} moves to a time on {substitute} that has passed; if it has not run, start it by hand"
+                    "the run for {skipped} moves to a time on {substitute} that has already passed; if it hasn't run, start it manually"
                 ));
             }
             return (is_monthly && substitute.month() != skipped.month()).then(|| {
-                format!("the only run of {month} moves to {substitute}, so its date is in another month; check that its work expects that")
+                format!("the only run in {month} moves to {substitute}, which is in a different month; check that the job can handle that")
             });
         }
 
@@ -148,7 +148,7 @@ impl Timetable {
         };
         Some(format!(
             "{period} loses its only run, because {skipped} is skipped; set `move_skipped` to `before` or `after` to run on \
-             a working day, or to `never` if you mean that"
+             a working day, or to `never` if this is intended"
         ))
     }
 

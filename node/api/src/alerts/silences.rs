@@ -87,8 +87,10 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     target::check_exists(&api.backend.ledger(), caller, &target)?;
     if in_force(api, caller).iter().filter(|other| other.target != target).count() >= SILENCES_MAX {
-        let detail = format!("the limit of {SILENCES_MAX} silences has been reached; remove some, and silence the whole \
-            queue instead");
+        let detail = format!(
+            "the limit of {SILENCES_MAX} silences has been reached; remove some, and silence the whole \
+            queue instead"
+        );
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 

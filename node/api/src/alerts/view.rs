@@ -86,7 +86,7 @@ impl AlertView {
             name: alert.subject.name().map(str::to_owned),
             event: state.current().event.as_str(),
             summary: state.summary(),
-            local_summary: state.summary_with(local_time.as_deref()),
+            local_summary: state.headline(local_time.as_deref()),
             since: Time(alert.since),
             count: alert.count,
             error: alert.cause.text.clone(),

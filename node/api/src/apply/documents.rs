@@ -45,7 +45,8 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
         && !fields.contains_key("workflow")
         && let Some(key) = ["name", "id", "dag_id", "schedule"].into_iter().find(|key| fields.contains_key(*key))
     {
-        let advice = "a document with steps must start with `workflow: NAME`, and its schedule goes in `on: {schedule: …}`";
+        let advice =
+            "a document with steps must start with `workflow: NAME`, and its schedule goes in `on: {schedule: …}`";
         return Err(Problem::invalid_field(format!("/{key}"), advice));
     }
 
@@ -63,16 +64,15 @@ fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
         });
     };
     let name = fields.remove(kind.as_str()).and_then(|name| serde_json::from_str(name).ok());
-    let name =
-        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be a string containing the name"))?;
+    let name = name
+        .ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be a string containing the name"))?;
     Ok((kind, name, fields))
 }
 
 /// Returns the fields of a document as the body of a `PUT`.
 pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<String, Problem> {
     if fields.contains_key("paused") {
-        let detail =
-            "is runtime state and can't be set in a file; use `relais schedules pause`, `workflows pause` or `queues pause`";
+        let detail = "is runtime state and can't be set in a file; use `relais schedules pause`, `workflows pause` or `queues pause`";
         return Err(Problem::invalid_field("/paused", detail));
     }
 

@@ -24,11 +24,16 @@ impl<'a> Environments<'a> {
     /// Judges a request that changes objects. A dry run only warns, so that it can show those changes.
     pub(super) fn check(&self, dry_run: bool) -> Result<Option<Warning>, Problem> {
         let Some(stored) = &self.stored else { return Ok(None) };
-        let fact = format!("project `{}` was last applied to this cluster with the `{stored}` environment", self.project);
+        let fact =
+            format!("project `{}` was last applied to this cluster with the `{stored}` environment", self.project);
         let detail = match self.wanted {
             Some(wanted) if wanted == stored => return Ok(None),
-            Some(wanted) => format!("{fact}, and this switches it to `{wanted}`; check that you are using the right cluster"),
-            None => format!("{fact}; add `--env {stored}`, or `--env {DEFAULT_ENVIRONMENT}` to use the top-level `vars`"),
+            Some(wanted) => {
+                format!("{fact}, and this switches it to `{wanted}`; check that you are using the right cluster")
+            }
+            None => {
+                format!("{fact}; add `--env {stored}`, or `--env {DEFAULT_ENVIRONMENT}` to use the top-level `vars`")
+            }
         };
 
         if self.wanted.is_none() && !dry_run {

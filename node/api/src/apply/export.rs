@@ -64,7 +64,10 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
         for schedule in schedules {
             // The ledger is not locked any more, so a new version may have replaced the files of this one.
             let unreadable = || {
-                let detail = format!("`{}` can't be read, or changed during the export; run the export again", schedule.name.as_str());
+                let detail = format!(
+                    "`{}` can't be read, or changed during the export; run the export again",
+                    schedule.name.as_str()
+                );
                 Problem::new(ProblemKind::NotReady, detail)
             };
             let exported = match schedule.definition() {

@@ -140,8 +140,9 @@ impl<'a> Planner<'a> {
     {
         match (before.and_then(Fields::project), &self.project) {
             (Some(owner), Some(own)) if owner != own => {
-                let detail =
-                    format!("belongs to the project `{owner}`; remove it from that project first, or choose another name");
+                let detail = format!(
+                    "belongs to the project `{owner}`; remove it from that project first, or choose another name"
+                );
                 Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", kind.as_str()), detail))
             }
             (owner, own) => Ok(own.as_ref().or(owner).cloned().map(field::Project)),

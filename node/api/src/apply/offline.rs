@@ -123,7 +123,8 @@ impl Checker {
             if id.kind == DocumentKind::Secret {
                 self.planned.insert(id.clone(), Some(Default::default()));
             } else if let Some(near) = near {
-                self.warnings.push(Warning::new(pointer, format!("the files don't define the {id}; did you mean `{near}`?")));
+                self.warnings
+                    .push(Warning::new(pointer, format!("the files don't define the {id}; did you mean `{near}`?")));
             }
             self.assumed.insert(id);
         }

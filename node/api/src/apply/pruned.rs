@@ -37,8 +37,10 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
         left.retain(|user| visible.contains(user));
         let left = uses::in_words(&left);
         if id.kind == DocumentKind::Channel {
-            let detail = format!("the {id} can't be pruned because it receives alerts for {left}; send those alerts \
-                elsewhere first");
+            let detail = format!(
+                "the {id} can't be pruned because it receives alerts for {left}; send those alerts \
+                elsewhere first"
+            );
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         let detail = format!("pruning the {id} breaks {left}; restore its document, or remove the references to it");

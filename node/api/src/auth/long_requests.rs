@@ -34,7 +34,9 @@ pub(crate) fn check(api: &Api, caller: &Caller) -> Result<(), Problem> {
         _ if caller.details.person.is_some() => "the login ended or lost a grant",
         _ => "the token was revoked or expired",
     };
-    let detail = format!("{why} while this request was in progress. Any job that it already submitted is kept; use a valid token");
+    let detail = format!(
+        "{why} while this request was in progress. Any job that it already submitted is kept; use a valid token"
+    );
     Err(Problem::new(ProblemKind::Unauthorized, detail))
 }
 

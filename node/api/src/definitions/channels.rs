@@ -47,7 +47,10 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
     Channel::parse(&raw.settings)?;
     if name == "none" {
-        return Err(Problem::new(ProblemKind::InvalidRequest, "`none` is reserved to mean no channel; choose another name"));
+        return Err(Problem::new(
+            ProblemKind::InvalidRequest,
+            "`none` is reserved to mean no channel; choose another name",
+        ));
     }
     Ok(raw)
 }
@@ -66,7 +69,10 @@ pub(super) async fn check_unused(api: &Api, caller: &Caller, id: &DocumentId) ->
         return Ok(());
     }
     let named = uses::in_words(&users.visible_to(&api.backend.ledger(), caller, id));
-    Err(Problem::new(ProblemKind::Conflict, format!("the {id} receives alerts for {named}; send those alerts elsewhere first")))
+    Err(Problem::new(
+        ProblemKind::Conflict,
+        format!("the {id} receives alerts for {named}; send those alerts elsewhere first"),
+    ))
 }
 
 /// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't

@@ -68,8 +68,10 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 fn check_value(value: Json) -> Result<Plaintext, &'static str> {
     match value.as_str() {
         Some(text) if text.is_empty() => Err("is empty; check the variable or file that it comes from"),
-        Some(text) if text.len() > VALUE_BYTES_MAX => Err("is larger than 64 KiB; keep the data elsewhere and store only the \
-            key needed to access it"),
+        Some(text) if text.len() > VALUE_BYTES_MAX => {
+            Err("is larger than 64 KiB; keep the data elsewhere and store only the \
+            key needed to access it")
+        }
         Some(text) if text.contains('\0') => Err("contains a NUL character; encode binary data as base64"),
         Some(text) => Ok(Plaintext(text.into_owned())),
         _ => Err("must be a string; put it in quotes"),
@@ -118,8 +120,11 @@ async fn shut_out(api: &Api, caller: &Caller, id: &DocumentId) -> Result<Vec<War
         return Ok(Vec::new());
     }
 
-    let detail = format!("this revokes access for {}; add the queues that need this secret, or use a different \
-        secret there", uses::in_words(&users));
+    let detail = format!(
+        "this revokes access for {}; add the queues that need this secret, or use a different \
+        secret there",
+        uses::in_words(&users)
+    );
     Ok(vec![Warning::new("/queues", detail)])
 }
 

@@ -93,7 +93,8 @@ pub(crate) fn is_ndjson(headers: &HeaderMap, route: &Route) -> Result<bool, Prob
 }
 
 fn unsupported(what: &str) -> Problem {
-    let next = "send JSON with `Content-Type: application/json` (as `curl --json` does), or send NDJSON to /v1/jobs:batch";
+    let next =
+        "send JSON with `Content-Type: application/json` (as `curl --json` does), or send NDJSON to /v1/jobs:batch";
     Problem::new(ProblemKind::UnsupportedMediaType, format!("{what}; {next}"))
 }
 
@@ -218,10 +219,7 @@ fn time_limit(bytes: usize) -> Duration {
 }
 
 fn too_large(bytes_max: usize) -> Problem {
-    Problem::new(
-        ProblemKind::TooLarge,
-        format!("the request body exceeds this route's limit of {bytes_max} bytes"),
-    )
+    Problem::new(ProblemKind::TooLarge, format!("the request body exceeds this route's limit of {bytes_max} bytes"))
 }
 
 fn too_slow() -> Problem {

@@ -47,8 +47,7 @@ impl ResponseMemory {
                 }
                 Err(_) if self.granted.load(Ordering::Relaxed) != granted => {}
                 _ => {
-                    let detail =
-                        "this node is sending too many large responses; try again in a moment";
+                    let detail = "this node is sending too many large responses; try again in a moment";
                     return Err(Problem::new(ProblemKind::NotReady, detail).retry_after(1));
                 }
             }

@@ -74,7 +74,8 @@ impl<'a> Reviewer<'a> {
 
     /// Warns of a rule that says when work is late, if no channel would hear of that. `own` is the rule of a schedule.
     pub(crate) fn unheard_alert(&mut self, own: Option<&AlertRule>, spec: &JobSpec) -> Option<Warning> {
-        let detail = "specifies no channel, and neither the queue nor the cluster has a default, so nobody will be notified";
+        let detail =
+            "specifies no channel, and neither the queue nor the cluster has a default, so nobody will be notified";
         self.ledger()?.channels_for(own, spec).is_empty().then(|| Warning::new("/alert", detail))
     }
 
@@ -127,7 +128,8 @@ impl<'a> Reviewer<'a> {
             return warning.clone();
         }
         let why = self.ledger()?.why_no_node_fits(requires);
-        let warning = why.map(|why| Warning::new("/requires", format!("{why}; the job will wait until a node can run it")));
+        let warning =
+            why.map(|why| Warning::new("/requires", format!("{why}; the job will wait until a node can run it")));
         self.requires = Some((requires.clone(), warning.clone()));
         warning
     }

@@ -91,7 +91,9 @@ fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
     match job.role() {
         JobRole::Plain(_) | JobRole::Scan(_) => None,
         JobRole::Run(_) => match state {
-            StateName::Running => Some(format!("it is waiting for its steps to finish; `relais runs show {}` lists them", job.id)),
+            StateName::Running => {
+                Some(format!("it is waiting for its steps to finish; `relais runs show {}` lists them", job.id))
+            }
             StateName::Succeeded => Some("all its steps finished as expected".to_owned()),
             StateName::Failed => Some(format!("{error}; to retry the run, use `relais retry {}`", job.id)),
             StateName::Cancelled => Some(error.to_owned()),
@@ -168,7 +170,9 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     if job.state.name() == StateName::Running
         && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
     {
-        return format!("it is waiting for run {earlier} in the same backfill, which was reopened when the split cluster merged");
+        return format!(
+            "it is waiting for run {earlier} in the same backfill, which was reopened when the split cluster merged"
+        );
     }
     if let Some(explanation) = explanation_of_unknown_outcome(api, job, names) {
         return explanation;

@@ -51,10 +51,7 @@ impl FailureId {
         let Some(text) = query.one("failure")? else { return Ok(None) };
         match u64::from_str_radix(text, 16) {
             Ok(id) if text.len() == 16 => Ok(Some(Self(id))),
-            _ => Err(Problem::new(
-                ProblemKind::InvalidRequest,
-                "`failure` must be a failure group id (16 hex digits)",
-            )),
+            _ => Err(Problem::new(ProblemKind::InvalidRequest, "`failure` must be a failure group id (16 hex digits)")),
         }
     }
 }

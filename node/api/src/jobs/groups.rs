@@ -117,7 +117,10 @@ pub(crate) async fn submit(
     }));
     let (outcome, index) = only_outcome(commit_with_files(api, vec![record], &valid.files).await?)?;
     let Outcome::Grouped { id: known, count, deduplicated } = outcome else {
-        return Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a group submission: {outcome:?}")));
+        return Err(Problem::new(
+            ProblemKind::Internal,
+            format!("unexpected outcome of a group submission: {outcome:?}"),
+        ));
     };
     wait_until_applied(api, index).await;
     submitted(api, known, count, deduplicated, warnings)

@@ -181,7 +181,9 @@ impl From<OutputFailed> for Problem {
         };
         Self::new(
             kind,
-            format!("{failed}. If the attempt reported its outcome, the last 4 KiB of output are in `attempts[].output_tail`"),
+            format!(
+                "{failed}. If the attempt reported its outcome, the last 4 KiB of output are in `attempts[].output_tail`"
+            ),
         )
     }
 }

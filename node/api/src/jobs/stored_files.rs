@@ -98,7 +98,10 @@ pub(crate) async fn store(api: &Api, request: &Request) -> HandlerResult {
         contents.push(content.into());
     }
     if contents.iter().any(|content| content.len() as u64 > FILES_BYTES_MAX) {
-        return Err(Problem::new(ProblemKind::TooLarge, "a file is limited to 16 MiB; have the job download larger data itself"));
+        return Err(Problem::new(
+            ProblemKind::TooLarge,
+            "a file is limited to 16 MiB; have the job download larger data itself",
+        ));
     }
 
     let by_hash: BTreeMap<FileHash, Bytes> = contents.into_iter().map(|content| (hash(&content), content)).collect();

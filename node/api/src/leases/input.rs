@@ -68,7 +68,10 @@ pub(super) fn check_checkpoint(json: &str) -> Result<String, Problem> {
     let text: String =
         if json.starts_with('"') { serde_json::from_str(json).map_err(not_unicode)? } else { json.to_owned() };
     if text.len() > CHECKPOINT_BYTES_MAX {
-        return Err(Problem::invalid_field("/checkpoint", "is larger than 4 KiB; send only what the job needs to resume"));
+        return Err(Problem::invalid_field(
+            "/checkpoint",
+            "is larger than 4 KiB; send only what the job needs to resume",
+        ));
     }
     Ok(text)
 }

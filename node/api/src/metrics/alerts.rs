@@ -16,5 +16,9 @@ pub(super) fn add(api: &Api, page: &mut Page) {
             add(&[("event", event.as_str())], open.iter().filter(|one| **one == event).count() as f64);
         }
     });
-    page.gauge("relais_alerts_undelivered", "Messages that haven't been delivered to their channels yet.", waiting as f64);
+    page.gauge(
+        "relais_alerts_undelivered",
+        "Messages that haven't been delivered to their channels yet.",
+        waiting as f64,
+    );
 }

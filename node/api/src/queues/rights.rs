@@ -45,9 +45,7 @@ fn check_fixed_settings(before: &QueueConfig, after: &QueueConfig) -> Result<(),
         ("/service_slots", before.fields.service_slots() != after.fields.service_slots()),
     ];
     match changes.into_iter().find(|(_, is_changed)| *is_changed) {
-        Some((pointer, _)) => {
-            Err(forbidden(pointer, "only a cluster admin can change this; omit it".to_owned()))
-        }
+        Some((pointer, _)) => Err(forbidden(pointer, "only a cluster admin can change this; omit it".to_owned())),
         None => Ok(()),
     }
 }

@@ -100,8 +100,10 @@ fn for_alerts() -> Vec<Operation> {
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 channels::set(api, request, &request.object).boxed()
             })
-            .details("Only work in the channel's `queues` can use it. If `queues` is omitted, an existing channel keeps its \
-                current value. Use `[]` to allow all queues.")
+            .details(
+                "Only work in the channel's `queues` can use it. If `queues` is omitted, an existing channel keeps its \
+                current value. Use `[]` to allow all queues.",
+            )
             .request_body(schema_of::<ChannelSpec>())
             .response(201, Json(schema_of::<Channel>()), "The channel was created.")
             .response(200, Json(schema_of::<Channel>()), "The channel was replaced.")

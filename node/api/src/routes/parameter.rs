@@ -105,7 +105,8 @@ pub(crate) const NEEDS_ATTENTION: Parameter =
     parameter("needs_attention", "Omit schedules whose status is `ok`, `new` or `paused`.", switch);
 pub(crate) const SCHEDULE_CURSOR: Parameter = parameter("cursor", "The `next_cursor` of the previous page.", any_text);
 pub(crate) const KEPT_BY: Parameter = parameter("step", "Only this step's artifacts.", any_text);
-pub(crate) const KEPT_PATH: Parameter = parameter("path", "The artifact's path, as shown in the list of artifacts.", any_text);
+pub(crate) const KEPT_PATH: Parameter =
+    parameter("path", "The artifact's path, as shown in the list of artifacts.", any_text);
 pub(crate) const CURSORS_OF: Parameter =
     parameter("workflow", "Only the cursors of the workflow or schedule with this name.", || named("QueueName"));
 pub(crate) const CURSOR_QUEUE: Parameter = parameter(
@@ -139,7 +140,8 @@ pub(crate) const GROUP_BY: Parameter = parameter(
     || json!({"type": "string", "enum": ["state", "queue"], "default": "state"}),
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
-pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Validate the request without submitting anything.", switch);
+pub(crate) const ONLY_CHECK: Parameter =
+    parameter("dry_run", "Validate the request without submitting anything.", switch);
 pub(crate) const RUN_FILTER: [Parameter; 7] = [
     parameter("workflow", "Only the runs of this workflow.", any_text),
     parameter("state", "Only runs in these states, separated by commas.", any_text),
@@ -165,8 +167,7 @@ pub(crate) const HISTORY_PAGE: [Parameter; 4] = [
     parameter("without_steps", "Omit the steps.", switch),
     parameter("with_trials", "Include trials.", switch),
 ];
-pub(crate) const WITHOUT_RESULTS: Parameter =
-    parameter("without_results", "Omit the steps' results.", switch);
+pub(crate) const WITHOUT_RESULTS: Parameter = parameter("without_results", "Omit the steps' results.", switch);
 pub(crate) const VERSION: Parameter =
     parameter("version", "The version, as shown in a run. Defaults to the latest version.", any_text);
 pub(crate) const FAILURE: Parameter = parameter(
@@ -183,7 +184,11 @@ pub(crate) const EXPORT: [Parameter; 2] = [
 pub(crate) const SIGNATURE: [Parameter; 3] = [
     parameter("webhook-id", "The delivery id. Repeating an id within 24 hours doesn't start another run.", any_text),
     parameter("webhook-timestamp", "When the request was signed, in Unix seconds.", any_text),
-    parameter("webhook-signature", "`v1,` followed by the base64-encoded HMAC-SHA256 of `ID.TIMESTAMP.BODY`.", any_text),
+    parameter(
+        "webhook-signature",
+        "`v1,` followed by the base64-encoded HMAC-SHA256 of `ID.TIMESTAMP.BODY`.",
+        any_text,
+    ),
 ];
 pub(crate) const ALL: Parameter =
     parameter("all", "Confirms that a request without a filter should change all jobs.", switch);
@@ -212,8 +217,11 @@ pub(crate) const TAIL: Parameter = parameter(
     "The number of bytes to return from the end. Can't be combined with `offset`.",
     || json!({"type": "integer", "minimum": 0}),
 );
-pub(crate) const TIMESTAMPS: Parameter =
-    parameter("timestamps", "Prefix each line of text with the time it was received. Events get a `time` field instead.", switch);
+pub(crate) const TIMESTAMPS: Parameter = parameter(
+    "timestamps",
+    "Prefix each line of text with the time it was received. Events get a `time` field instead.",
+    switch,
+);
 const PATTERN: Parameter =
     parameter("pattern", "The regular expression to search for, at most 1,000 bytes long.", any_text);
 pub(crate) const LOG_SEARCH: [Parameter; 7] = [
@@ -246,9 +254,11 @@ pub(crate) const TYPES: Parameter = parameter(
 pub(crate) const JOB: Parameter = parameter("job", "Only events for this job.", || named("Id"));
 
 pub(crate) const ALERT_FILTER: [Parameter; 3] = [
-    parameter("target", "Only alerts for this workflow, schedule, service, queue or node, such as `queue/etl`.", || {
-        named("AlertTarget")
-    }),
+    parameter(
+        "target",
+        "Only alerts for this workflow, schedule, service, queue or node, such as `queue/etl`.",
+        || named("AlertTarget"),
+    ),
     parameter("dismissed", "List dismissed alerts instead of open ones.", switch),
     parameter("limit", "The maximum length of each list.", || number(1, crate::alerts::LISTED_MAX as u64)),
 ];
@@ -392,10 +402,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         ),
         (
             "Relais-Output-Truncated",
-            header(
-                "`true` if part of the output was dropped because it was too long.",
-                one_of(&["true", "false"]),
-            ),
+            header("`true` if part of the output was dropped because it was too long.", one_of(&["true", "false"])),
         ),
         (
             "Relais-Output-Copy",
@@ -407,10 +414,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         ),
         ("X-Request-Id", header("The request id, either supplied by the client or generated.", any_text())),
         ("ETag", header("The version of the response, for `If-None-Match`.", any_text())),
-        (
-            "Location",
-            header("The URL of the created object.", json!({"type": "string", "format": "uri-reference"})),
-        ),
+        ("Location", header("The URL of the created object.", json!({"type": "string", "format": "uri-reference"}))),
         ("Retry-After", header("The number of seconds to wait before trying again.", count())),
         ("WWW-Authenticate", header("How to authenticate.", any_text())),
     ];

@@ -48,7 +48,11 @@ pub(crate) fn operations() -> Vec<Operation> {
             .query(&RUN_FILTER)
             .query(&[ONLY_CHECK])
             .optional_request_body(schema_of::<ContinueManyBody>())
-            .response(200, Json(schema_of::<ContinuedRuns>()), "All selected runs, including those that couldn't be retried.")
+            .response(
+                200,
+                Json(schema_of::<ContinuedRuns>()),
+                "All selected runs, including those that couldn't be retried.",
+            )
             .problems(&[409]),
         // A mark passes over a step and can invent its result. That is a change of the workflow, which the role `run` may not make.
         operation("POST", "/v1/runs/{id}:mark-done", "markStepsDone", "Mark steps as done and resume the run")

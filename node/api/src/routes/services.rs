@@ -40,8 +40,10 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("GET", "/v1/services/{name}/here", "serviceIsHere", "Check that this node has a healthy instance")
             .served(Permission::None, QueueAccess::NoJobs, |api, request| ready(services::here(api, request)).boxed())
             .local()
-            .details("For load balancers. Returns status 503 if this node has no healthy instance, or if the service \
-                doesn't exist.")
+            .details(
+                "For load balancers. Returns status 503 if this node has no healthy instance, or if the service \
+                doesn't exist.",
+            )
             .response(200, Text, "A healthy instance is running on this node.")
             .problems(&[503]),
         operation("PUT", "/v1/services/{name}", "setService", "Create or replace a service")
@@ -50,7 +52,11 @@ pub(crate) fn operations() -> Vec<Operation> {
             .request_body(schema_of::<RawService<'_>>())
             .response(201, service(), "The service was created.")
             .response_headers(&["Location"])
-            .response(200, service(), "The service was updated. If necessary, its instances are replaced one at a time.")
+            .response(
+                200,
+                service(),
+                "The service was updated. If necessary, its instances are replaced one at a time.",
+            )
             .response_headers(&["Location"])
             .problems(&[409]),
         operation("PATCH", "/v1/services/{name}", "changeService", "Update a service")
@@ -61,7 +67,11 @@ pub(crate) fn operations() -> Vec<Operation> {
                  removes the others.",
             )
             .request_body(schema_of::<ServiceChanges>())
-            .response(200, service(), "The service was updated. If necessary, its instances are replaced one at a time.")
+            .response(
+                200,
+                service(),
+                "The service was updated. If necessary, its instances are replaced one at a time.",
+            )
             .response_headers(&["Location"])
             .problems(&[409]),
         operation("GET", "/v1/services/{name}/deploys", "listDeploys", "List a service's recent deploys")
@@ -77,9 +87,12 @@ pub(crate) fn operations() -> Vec<Operation> {
             .served(Permission::Submit, CHECKED, |api, request| services::remove(api, request).boxed())
             .no_content("The service was deleted, and its instances are being stopped.")
             .problems(&[409]),
-        action("/v1/services/{name}:restart", "restartService", "Restart the instances one at a time", |api, request| {
-            services::change(api, request, Record::ServiceRestarted).boxed()
-        })
+        action(
+            "/v1/services/{name}:restart",
+            "restartService",
+            "Restart the instances one at a time",
+            |api, request| services::change(api, request, Record::ServiceRestarted).boxed(),
+        )
         .problems(&[409]),
         action("/v1/services/{name}:stop", "stopService", "Stop all instances", |api, request| {
             services::change(api, request, |name| Record::SchedulePaused { name, on: true }).boxed()

@@ -57,16 +57,11 @@ fn of_workflows() -> Vec<Operation> {
         operation("DELETE", "/v1/workflows/{name}", "removeWorkflow", "Delete a workflow")
             .served(Permission::Submit, CHECKED, |api, request| workflows::remove(api, request).boxed())
             .no_content("The workflow was deleted. Its runs are kept, and any that have already started continue."),
-        operation(
-            "POST",
-            "/v1/workflows/{name}:pause",
-            "pauseWorkflow",
-            "Pause a workflow's schedule and webhook",
-        )
-        .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
-        .idempotent()
-        .optional_request_body(schema_of::<EmptyBody>())
-        .response(200, workflow(), "The workflow."),
+        operation("POST", "/v1/workflows/{name}:pause", "pauseWorkflow", "Pause a workflow's schedule and webhook")
+            .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
+            .idempotent()
+            .optional_request_body(schema_of::<EmptyBody>())
+            .response(200, workflow(), "The workflow."),
         operation("POST", "/v1/workflows/{name}:resume", "resumeWorkflow", "Resume a paused workflow")
             .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, false).boxed())
             .idempotent()
@@ -112,22 +107,33 @@ fn of_starts() -> Vec<Operation> {
             .request_body(schema_of::<TryBody>())
             .response(200, Json(schema_of::<TrialPreview>()), "The steps. Nothing is changed.")
             .problems(&[404, 409, 422]),
-        operation("POST", "/v1/workflows/{name}:backfill", "backfillWorkflow", "Backfill runs for past scheduled times")
-            .served(Permission::Run, CHECKED, |api, request| backfill::start(api, request).boxed())
-            .query(&[ONLY_CHECK])
-            .request_body(schema_of::<BackfillBody>())
-            .response(200, Json(schema_of::<Backfill>()), "The runs.")
-            .problems(&[409, 422]),
+        operation(
+            "POST",
+            "/v1/workflows/{name}:backfill",
+            "backfillWorkflow",
+            "Backfill runs for past scheduled times",
+        )
+        .served(Permission::Run, CHECKED, |api, request| backfill::start(api, request).boxed())
+        .query(&[ONLY_CHECK])
+        .request_body(schema_of::<BackfillBody>())
+        .response(200, Json(schema_of::<Backfill>()), "The runs.")
+        .problems(&[409, 422]),
         operation("POST", "/v1/hooks/{name}", hooks::ROUTE, "Start a run from a signed webhook")
             .served(Permission::None, QueueAccess::NoJobs, |api, request| hooks::call(api, request).boxed())
             .submits()
             .body_bytes_max(1 << 20)
-            .details("Accepts Standard Webhooks signatures, or GitHub's `X-Hub-Signature-256` with `X-GitHub-Delivery`.")
+            .details(
+                "Accepts Standard Webhooks signatures, or GitHub's `X-Hub-Signature-256` with `X-GitHub-Delivery`.",
+            )
             .header(&SIGNATURE)
             .optional_request_body(schema_of::<Anything>())
             .response(201, Json(schema_of::<HookAnswer>()), "The run was started.")
-            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id already started the run, or the \
-                request was ignored.")
+            .response(
+                200,
+                Json(schema_of::<HookAnswer>()),
+                "An earlier request with this id already started the run, or the \
+                request was ignored.",
+            )
             .problems(&[401, 409, 422, 503]),
     ]
 }
@@ -188,8 +194,10 @@ fn of_projects() -> Vec<Operation> {
             .served(Permission::Submit, CHECKED, |api, request| apply::apply(api, request).boxed())
             .idempotent()
             .body_bytes_max(WITH_FILES)
-            .details("Either all objects are changed or none are. Changing a queue, connection or channel requires the \
-                `admin` role.")
+            .details(
+                "Either all objects are changed or none are. Changing a queue, connection or channel requires the \
+                `admin` role.",
+            )
             .query(&[ONLY_CHECK])
             .request_body(schema_of::<ApplyBody>())
             .response(200, Json(schema_of::<Applied>()), "What happened to each object.")

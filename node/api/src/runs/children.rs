@@ -54,7 +54,9 @@ impl ChildRounds {
         let source = || api.backend.ledger();
         let plan = match children::next_round(&source, &api.versions, child, latest) {
             Ok((_, plan)) => plan,
-            Err(why) => return push_once(&mut self.warnings, format!("a child run of `{path}` can't be retried: {why}")),
+            Err(why) => {
+                return push_once(&mut self.warnings, format!("a child run of `{path}` can't be retried: {why}"));
+            }
         };
         if latest.is_none()
             && !child.is_trial()

@@ -172,7 +172,9 @@ impl PageRequest {
 
 fn read_cursor(text: &str) -> Result<Position, Problem> {
     let position = text.split_once('_').and_then(|(time, id)| Some((UnixMs(time.parse().ok()?), id.parse().ok()?)));
-    position.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`cursor` must be the `next_cursor` from a previous page"))
+    position.ok_or_else(|| {
+        Problem::new(ProblemKind::InvalidRequest, "`cursor` must be the `next_cursor` from a previous page")
+    })
 }
 
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {

@@ -90,12 +90,14 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     let path = request.query.one("path")?;
-    let path = path.ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; specify the artifact's path"))?;
+    let path = path
+        .ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`path` is missing; specify the artifact's path"))?;
 
     let run = job.workflow_run_id().and_then(|id| api.backend.ledger().job(id));
     let file = job.kept_files().iter().find(|file| file.path == path && !file.is_folder());
     let Some((run, file)) = run.zip(file) else {
-        let detail = format!("job {} has no artifact `{path:.200}`; GET /v1/runs/ID/files lists a run's artifacts", job.id);
+        let detail =
+            format!("job {} has no artifact `{path:.200}`; GET /v1/runs/ID/files lists a run's artifacts", job.id);
         return Err(Problem::new(ProblemKind::NotFound, detail));
     };
 

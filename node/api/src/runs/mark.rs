@@ -62,8 +62,10 @@ impl MarkBody {
         for (name, _) in self.results.iter().flat_map(|results| results.0.members()) {
             let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
             if step.is_none_or(|step| step.has_items) {
-                let why = format!("contains `{name}`, but a result can only be given for a step that is being marked and \
-                    has no items");
+                let why = format!(
+                    "contains `{name}`, but a result can only be given for a step that is being marked and \
+                    has no items"
+                );
                 return Err(Problem::invalid_field("/results", why));
             }
         }
@@ -103,7 +105,9 @@ pub(crate) async fn mark_done(api: &Api, request: &Request) -> HandlerResult {
     }
     if !missing_outputs.is_empty() && body.without_outputs != Some(true) {
         let missing = missing_outputs.join("; ");
-        return Err(conflict(format!("{missing}; provide a result in `results`, or set `without_outputs` to continue anyway")));
+        return Err(conflict(format!(
+            "{missing}; provide a result in `results`, or set `without_outputs` to continue anyway"
+        )));
     }
 
     let id = round.run.id;

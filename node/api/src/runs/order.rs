@@ -26,7 +26,9 @@ impl Position {
             let (created_at, origin) = text.split_once('_')?;
             Some(Self { created_at: UnixMs(created_at.parse().ok()?), origin: origin.parse().ok()? })
         };
-        parsed().ok_or_else(|| Problem::new(ProblemKind::InvalidRequest, "`cursor` must be the `next_cursor` from a previous page"))
+        parsed().ok_or_else(|| {
+            Problem::new(ProblemKind::InvalidRequest, "`cursor` must be the `next_cursor` from a previous page")
+        })
     }
 }
 

@@ -101,10 +101,8 @@ impl NextRound {
             warnings.push(DONE_TWICE.to_owned());
         }
         if let Some(parent) = self.run.parent() {
-            warnings.push(format!(
-                "this is a child run, and retrying it doesn't resume its parent, run {}",
-                parent.run
-            ));
+            warnings
+                .push(format!("this is a child run, and retrying it doesn't resume its parent, run {}", parent.run));
         }
         warnings
     }
@@ -146,8 +144,13 @@ fn workflow_of(api: &Api, run: &Job) -> Option<Schedule> {
 
 /// Returns the newest version of a run's workflow, with the parameters of the run that still exist.
 fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
-    let not_stored =
-        || Problem::of_field(ProblemKind::Conflict, "/latest", "requires a stored workflow; apply the workflow's file first");
+    let not_stored = || {
+        Problem::of_field(
+            ProblemKind::Conflict,
+            "/latest",
+            "requires a stored workflow; apply the workflow's file first",
+        )
+    };
     let mut stored = workflow_of(api, run).ok_or_else(not_stored)?.job;
     queue_access::check_run(&request.caller, &stored)?;
 
@@ -167,7 +170,9 @@ async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> 
 fn check_trial(api: &Api, run: &Job, body: &ContinueBody) -> Result<(), Problem> {
     let again = format!("relais run FILE --continue {}", run.id);
     if run.is_trial() && body.latest == Some(true) {
-        return Err(conflict(format!("a trial can't switch to a stored version; to retry it with your local files, use `{again}`")));
+        return Err(conflict(format!(
+            "a trial can't switch to a stored version; to retry it with your local files, use `{again}`"
+        )));
     }
     if let Some(step) = run.only_step() {
         return Err(conflict(format!("this trial ran only one step; to repeat it, use `{again} --step {step}`")));

@@ -82,7 +82,9 @@ impl Planner<'_> {
         let summary = self.api.backend.ledger().stored_summary(report.id.0);
         report.time = summary.filter(|run| self.request.caller.may_use_all(&run.queues)).map(|run| Time(run.time));
 
-        let missing = || Problem::new(ProblemKind::NotFound, "this run is not stored; start a new run for the same scheduled time");
+        let missing = || {
+            Problem::new(ProblemKind::NotFound, "this run is not stored; start a new run for the same scheduled time")
+        };
         let run: Job = self.api.backend.ledger().job(report.id.0).ok_or_else(missing)?;
         queue_access::check_run(&self.request.caller, &run.spec)?;
 
@@ -197,7 +199,9 @@ async fn select(api: &Api, request: &Request, ids: Option<&[String]>) -> Result<
     };
 
     if selected.len() > RUNS_MAX {
-        return Err(wrong("more than 1,000 runs are selected; narrow the selection, for example with `since` and `until`"));
+        return Err(wrong(
+            "more than 1,000 runs are selected; narrow the selection, for example with `since` and `until`",
+        ));
     }
     Ok(selected)
 }

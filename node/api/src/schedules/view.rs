@@ -359,8 +359,7 @@ pub(crate) fn warnings_of(schedule: &Schedule, now: UnixMs) -> Vec<Warning> {
 
 /// The runs for missed times are created at once, so they overlap each other.
 fn lost_catch_up(schedule: &Schedule) -> Option<FieldError> {
-    let detail =
-        "with `missed: all`, only one of the missed runs would be kept; use `overlap: queue` to run them one after another";
+    let detail = "with `missed: all`, only one of the missed runs would be kept; use `overlap: queue` to run them one after another";
     (schedule.missed == Missed::All && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace))
         .then(|| FieldError { pointer: "/overlap".to_owned(), detail: detail.to_owned() })
 }

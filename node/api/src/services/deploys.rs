@@ -99,7 +99,9 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
     let undone = row.schedule.fields.project().map(|project| {
         Warning::new(
             "",
-            format!("the next `relais apply` of the project `{project}` will undo this; update the project's files too"),
+            format!(
+                "the next `relais apply` of the project `{project}` will undo this; update the project's files too"
+            ),
         )
     });
     result(api, name, StatusCode::OK, undone.into_iter().collect())

@@ -61,7 +61,9 @@ pub(crate) fn check_with(ledger: &Ledger, changes: &Changes) -> Result<(), Probl
             _ if !changes.contains_key(name) && !changes.contains_key(other) => continue,
             Some(None) => continue,
             Some(Some(third)) => {
-                format!("`{name}` runs with `{other}`, which itself runs with `{third}`; set both to run with `{third}`")
+                format!(
+                    "`{name}` runs with `{other}`, which itself runs with `{third}`; set both to run with `{third}`"
+                )
             }
             None if changes.contains_key(other) => {
                 format!("the service `{name}` runs with `{other}`; change or delete it first")

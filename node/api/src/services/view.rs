@@ -148,8 +148,10 @@ impl ServiceView {
         self.status = UNKNOWN;
         self.healthy = 0;
         for instance in &mut self.instances {
-            instance.reason =
-                Some(format!("this node can't reach a dispatcher; the instance's last known state is {}", instance.state));
+            instance.reason = Some(format!(
+                "this node can't reach a dispatcher; the instance's last known state is {}",
+                instance.state
+            ));
             instance.state = UNKNOWN;
         }
         self

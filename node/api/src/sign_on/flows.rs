@@ -117,8 +117,8 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
 
     let verifier =
         Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == terminal::split(&body.state).0);
-    let verifier =
-        verifier.ok_or_else(|| refused("the state doesn't match a login started in this browser tab; sign in again"))?;
+    let verifier = verifier
+        .ok_or_else(|| refused("the state doesn't match a login started in this browser tab; sign in again"))?;
     if body.iss.as_ref().is_some_and(|issuer| *issuer != stored.settings.issuer) {
         return Err(refused("the code came from a different issuer; sign in again"));
     }
@@ -184,7 +184,8 @@ fn check_redirect(settings: &Settings, uri: &str) -> Result<(), Problem> {
         return Ok(());
     }
     let instead = settings.redirect_uris.first().map(|first| format!("open {first}, or ")).unwrap_or_default();
-    let detail = format!("is not an allowed sign-on address; {instead}ask an admin to add this address to `redirect_uris`");
+    let detail =
+        format!("is not an allowed sign-on address; {instead}ask an admin to add this address to `redirect_uris`");
     Err(Problem::invalid_field("/redirect_uri", detail))
 }
 

@@ -273,7 +273,8 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
 pub(crate) async fn log_out(api: &Api, request: &Request) -> HandlerResult {
     let details = &request.caller.details;
     let (Some(id), Some(_)) = (details.token, &details.person) else {
-        let detail = "this request doesn't use a login; to revoke an API token, ask an admin to run `relais token revoke`";
+        let detail =
+            "this request doesn't use a login; to revoke an API token, ask an admin to run `relais token revoke`";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     };
     commit_and_wait(api, Record::TokenRevoked { id }).await?;

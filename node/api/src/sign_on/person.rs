@@ -36,7 +36,8 @@ pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, P
             verify addresses, ask an admin to set `trust_unverified_email: true` or a different `name_claim`";
         identity.verified_email().ok_or_else(|| refused(detail))?
     } else {
-        let detail = format!("the provider didn't send the `{claim}` claim; ask an admin to check `name_claim` and `scopes`");
+        let detail =
+            format!("the provider didn't send the `{claim}` claim; ask an admin to check `name_claim` and `scopes`");
         identity.claim(claim).and_then(Value::as_str).ok_or_else(|| refused(detail))?
     };
 

@@ -69,7 +69,10 @@ pub(super) async fn find(api: &Api, settings: &Settings) -> Result<Arc<Provider>
 pub(super) async fn check(api: &Api, settings: &Settings) -> Result<(), Problem> {
     let http = http_client(api, settings).await?;
     Provider::discover(http, &settings.issuer).await.map(drop).map_err(|error| {
-        let detail = format!("can't be used: {}; check `issuer`, and set `ca` if the provider uses a private CA", describe(error));
+        let detail = format!(
+            "can't be used: {}; check `issuer`, and set `ca` if the provider uses a private CA",
+            describe(error)
+        );
         Problem::invalid_field("/issuer", detail)
     })
 }

@@ -25,7 +25,10 @@ pub(super) fn limit_grants(caller: &Caller, mut grants: Vec<Grant>) -> Result<Ve
             grant.queues.clone_from(&own);
         }
         if !covers(&own, &grant.queues) {
-            let detail = format!("the token only has admin rights for {}, so it can't grant access to other queues", in_words(&own));
+            let detail = format!(
+                "the token only has admin rights for {}, so it can't grant access to other queues",
+                in_words(&own)
+            );
             return Err(Problem::of_field(ProblemKind::Forbidden, "/queues", detail));
         }
     }

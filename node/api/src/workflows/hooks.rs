@@ -58,7 +58,9 @@ fn refused(why: &str) -> Problem {
 fn verify(signed: &Signed, secret: &str, body: &[u8], now: UnixMs) -> Result<(), Problem> {
     let is_right = match &signed.timestamp {
         Some(time) if time.parse::<u64>().map_or(true, |seconds| seconds.abs_diff(now.0 / 1_000) > TOLERANCE_S) => {
-            return Err(refused("`webhook-timestamp` differs from the current time by more than 5 minutes; sign the request again"));
+            return Err(refused(
+                "`webhook-timestamp` differs from the current time by more than 5 minutes; sign the request again",
+            ));
         }
         Some(time) => SigningKey::of(secret).is_ok_and(|key| key.verifies(&signed.id, time, body, &signed.signature)),
         None => verifies_github(secret, body, &signed.signature),
@@ -108,7 +110,8 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
 
     let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
     let headers = Json::of(&signed.headers);
-    let undecided = |why: String| Problem::invalid_field("", format!("can't evaluate the webhook's `if` condition: {why}"));
+    let undecided =
+        |why: String| Problem::invalid_field("", format!("can't evaluate the webhook's `if` condition: {why}"));
     if !hook.takes(&body, &headers).map_err(undecided)? {
         return ignored("the webhook's `if` condition is false");
     }

@@ -129,7 +129,10 @@ impl TryBody {
             let checked = check(api, &request.caller, &text, None, &Planned::new());
             let workflow = checked.map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
             if all.iter().any(|other| other.definition.name == workflow.definition.name) {
-                return Err(Problem::invalid_field(pointer_of(at), "has the same name as another workflow in this trial"));
+                return Err(Problem::invalid_field(
+                    pointer_of(at),
+                    "has the same name as another workflow in this trial",
+                ));
             }
             all.push(workflow);
         }

@@ -52,7 +52,8 @@ fn print_plan(printer: Printer, plan: &RecoveryPlan) -> Result<(), Failure> {
     }
     table.print()?;
     printer.line(&format!("entries that may not have been committed: {} (they are kept)", plan.uncommitted_entries))?;
-    printer.line(&format!("jobs that were running on the lost nodes (result unknown): {}", plan.jobs_in_doubt_total))?;
+    printer
+        .line(&format!("jobs that were running on the lost nodes (result unknown): {}", plan.jobs_in_doubt_total))?;
     for job in &plan.jobs_in_doubt {
         printer.line(&format!("  {} attempt {} on {}", job.id, job.attempt, one_line(&job.node)))?;
     }
@@ -66,7 +67,8 @@ fn print_plan(printer: Printer, plan: &RecoveryPlan) -> Result<(), Failure> {
 pub(super) fn confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage(
-            "can't ask for confirmation without a terminal; review the plan, then run the command again with --yes".to_owned(),
+            "can't ask for confirmation without a terminal; review the plan, then run the command again with --yes"
+                .to_owned(),
         ));
     }
     crate::terminal::write_error(&format!("{question} [y/N] "));

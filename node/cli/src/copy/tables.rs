@@ -60,7 +60,8 @@ pub(super) struct TableOptions {
 }
 
 fn renaming(text: &str) -> Result<(String, String), &'static str> {
-    let (old, new) = text.rsplit_once('=').ok_or("use OLD=NEW, where OLD is the source column and NEW is the target column")?;
+    let (old, new) =
+        text.rsplit_once('=').ok_or("use OLD=NEW, where OLD is the source column and NEW is the target column")?;
     Ok((old.to_owned(), new.to_owned()))
 }
 

@@ -81,10 +81,7 @@ impl Demo {
         }
 
         let said = one_line(String::from_utf8_lossy(&output.stderr).trim());
-        Err(Failure::Local(format!(
-            "demo setup is incomplete because `relais {}` failed: {said}",
-            words.join(" ")
-        )))
+        Err(Failure::Local(format!("demo setup is incomplete because `relais {}` failed: {said}", words.join(" "))))
     }
 }
 

@@ -70,7 +70,11 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
             cluster.warnings
         }
         Err(failure) => {
-            findings.push(Finding::bad("cluster", failure.to_string(), "fix this first, because the other checks depend on it"));
+            findings.push(Finding::bad(
+                "cluster",
+                failure.to_string(),
+                "fix this first, because the other checks depend on it",
+            ));
             findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "can't read the cluster's status", ""));
             return Ok(findings);
         }
@@ -176,7 +180,11 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
     let availability = if cluster.high_availability && !cluster.on_one_machine {
         Finding::good("high availability", survives)
     } else {
-        Finding::warning("high availability", survives, "run three nodes on three separate machines that can connect to each other")
+        Finding::warning(
+            "high availability",
+            survives,
+            "run three nodes on three separate machines that can connect to each other",
+        )
     };
     let dispatcher = match &cluster.dispatcher {
         Some(name) => Finding::good("dispatcher", format!("{name}, epoch {}", cluster.epoch)),
@@ -209,7 +217,9 @@ fn check_queues(queues: &[types::Queue], _: Option<UnixMs>) -> Vec<Finding> {
         if let Some(stuck) = &queue.unschedulable {
             let detail = format!("{} waiting with no node to run on: {}", jobs_are(stuck.jobs), stuck.reason);
             let list = format!("relais jobs --queue {} --state queued", queue.name);
-            let next = format!("start a node that meets their requirements, or cancel them; list the waiting jobs with `{list}`");
+            let next = format!(
+                "start a node that meets their requirements, or cancel them; list the waiting jobs with `{list}`"
+            );
             findings.push(Finding::warning(&subject, detail, next));
         }
         if queue.paused {

@@ -43,9 +43,11 @@ fn check_settings() -> Finding {
     let host = hostname::get().unwrap_or_default();
     match StartConfig::effective_settings(None, environment(), &host.to_string_lossy()) {
         Ok(_) => Finding::good("settings", "the RELAIS_* environment variables are valid"),
-        Err(error) => {
-            Finding::bad("settings", error.to_string(), "fix the setting; `relais config show --origin` shows all settings")
-        }
+        Err(error) => Finding::bad(
+            "settings",
+            error.to_string(),
+            "fix the setting; `relais config show --origin` shows all settings",
+        ),
     }
 }
 

@@ -58,7 +58,9 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
     let name = &node.name;
     let finding = |suspension: &types::NodeSuspension| {
         let detail = format!("suspended {}", describe_suspension(suspension));
-        let next = format!("fix the node; it resumes automatically, or you can resume it now with `relais node undrain {name}`");
+        let next = format!(
+            "fix the node; it resumes automatically, or you can resume it now with `relais node undrain {name}`"
+        );
         Finding::warning(format!("node {name}"), detail, next)
     };
     node.suspended.iter().map(finding).collect()
@@ -89,9 +91,11 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
         "online" if !reason.is_empty() => Some(Finding::warning(subject, reason, "")),
         "online" | "joining" | "left" => None,
         "suspect" | "offline" if node.ephemeral => None,
-        "draining" => {
-            Some(Finding::warning(subject, detail, format!("to stop draining it, run `relais node undrain {}`", node.name)))
-        }
+        "draining" => Some(Finding::warning(
+            subject,
+            detail,
+            format!("to stop draining it, run `relais node undrain {}`", node.name),
+        )),
         "limited" | "suspect" => Some(Finding::warning(subject, detail, "check the node's log, disk and network")),
         _ => {
             let next = format!("restart it; if it is permanently gone, run `relais node delete {}`", node.name);

@@ -102,7 +102,9 @@ pub(crate) async fn upload(
         }
         send(client, printer, missing.iter().filter_map(|hash| contents.get(hash).copied()).collect()).await?;
     }
-    Err(Failure::Local("the cluster is still missing some of the uploaded files; nothing was changed; try again".to_owned()))
+    Err(Failure::Local(
+        "the cluster is still missing some of the uploaded files; nothing was changed; try again".to_owned(),
+    ))
 }
 
 async fn send(client: &Client, printer: Printer, files: Vec<&LocalFile>) -> Result<(), Failure> {

@@ -111,8 +111,11 @@ pub(crate) async fn review(
     let must_ask = has_risk && consent == Consent::AskFirst && printer.can_ask();
     if must_ask && !printer.confirm("retry the run?")? {
         let could_keep = body["latest"] == true && body["keep_succeeded"] != true;
-        let advice =
-            if could_keep { "; add --keep-succeeded to avoid rerunning changed steps that already succeeded" } else { "" };
+        let advice = if could_keep {
+            "; add --keep-succeeded to avoid rerunning changed steps that already succeeded"
+        } else {
+            ""
+        };
         tell!("relais: nothing was changed{advice}");
         return Ok(Review::Stop(1));
     }

@@ -112,7 +112,8 @@ impl JobRef {
                 Some(job) => return Ok(Found { job, group, child }),
                 None if waits && state == "pending" => tokio::time::sleep(START_POLL).await,
                 None => {
-                    let why = format!("step `{name}` has no job (state: {state}); run `relais runs show {run}` to see why");
+                    let why =
+                        format!("step `{name}` has no job (state: {state}); run `relais runs show {run}` to see why");
                     return Err(Failure::Local(why));
                 }
             }
@@ -131,7 +132,9 @@ impl Found {
 async fn child_of(client: &Client, run: &str, name: &str) -> Result<String, Failure> {
     let advice = match read_step(client, run, name).await? {
         types::RunStep { child: Some(child), .. } => return Ok(child),
-        types::RunStep { kind, .. } if kind == "workflow" => format!("list its child runs with `relais runs --parent {run}`"),
+        types::RunStep { kind, .. } if kind == "workflow" => {
+            format!("list its child runs with `relais runs --parent {run}`")
+        }
         types::RunStep { group: Some(group), .. } => format!("list its items with `relais jobs --group {group}`"),
         _ => "it doesn't call a workflow".to_owned(),
     };
@@ -153,7 +156,9 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
     if let Some(what_happened) = remembered.as_ref().and_then(|last| last.several.as_ref()) {
         // Changing only one of them would look as if all were changed. Reading the newest one does no harm.
         if owner == Owner::User {
-            return Err(Failure::Local(format!("`last` is ambiguous, because your last command {what_happened}; specify an id")));
+            return Err(Failure::Local(format!(
+                "`last` is ambiguous, because your last command {what_happened}; specify an id"
+            )));
         }
     } else if let Some(last) = remembered {
         match client.send(&Request::get(format!("/v1/jobs/{}", last.job))).await {

@@ -38,7 +38,10 @@ impl JobResult {
 
         let job: types::Job = client.send(&Request::get(format!("/v1/jobs/{id}"))).await?.json()?;
         if !job.is_terminal() {
-            return Err(Failure::Local(format!("job {id} is {}; wait for it to finish with `relais wait {id}`", job.state)));
+            return Err(Failure::Local(format!(
+                "job {id} is {}; wait for it to finish with `relais wait {id}`",
+                job.state
+            )));
         }
         print_error(&job);
         let code = exit_code(&job);

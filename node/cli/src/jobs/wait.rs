@@ -176,7 +176,9 @@ fn process_exit_code(job: &types::Job) -> Option<u8> {
 
 /// Tells the user, who pressed Ctrl-C, that the job still runs. Returns the exit code.
 pub(crate) fn interrupted(id: &str) -> u8 {
-    tell!("\nrelais: job {id} continues in the background; wait for it with `relais wait {id}`, or stop it with `relais \
-        cancel {id}`");
+    tell!(
+        "\nrelais: job {id} continues in the background; wait for it with `relais wait {id}`, or stop it with `relais \
+        cancel {id}`"
+    );
     EXIT_INTERRUPTED
 }

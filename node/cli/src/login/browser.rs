@@ -45,8 +45,7 @@ pub(super) async fn sign_in(client: &Client) -> Result<types::Login, Failure> {
     tell!("To sign in, open {}", one_line(&started.url));
     open(&started.url);
     let answer = tokio::time::timeout(TIME_LIMIT, wait_for_answer(listener, &state)).await;
-    let answer =
-        answer.map_err(|_| Failure::Local("sign-in timed out; run `relais login` again".to_owned()))??;
+    let answer = answer.map_err(|_| Failure::Local("sign-in timed out; run `relais login` again".to_owned()))??;
     if let Some(error) = answer.get("error_description").or(answer.get("error")) {
         return Err(Failure::Local(format!("the identity provider rejected the sign-in: {}", one_line(error))));
     }
@@ -73,7 +72,9 @@ fn open(url: &str) {
 async fn wait_for_answer(listener: TcpListener, state: &str) -> io::Result<Query> {
     let (answers, mut received) = mpsc::unbounded_channel();
     if io::stdin().is_terminal() {
-        tell!("If your browser is on another machine, it will be redirected to a URL that it can't open. Paste that URL here.");
+        tell!(
+            "If your browser is on another machine, it will be redirected to a URL that it can't open. Paste that URL here."
+        );
         let (answers, state) = (answers.clone(), state.to_owned());
         std::thread::spawn(move || read_pasted(&state, &answers));
     }

@@ -141,8 +141,7 @@ impl LogFollower {
                 }
                 StreamEnd::Disconnected { .. } if last_received.elapsed() > client.retry_for_waiting() => {
                     return Err(Failure::Local(
-                        "the nodes keep closing the job's output stream; check them with `relais nodes`"
-                            .to_owned(),
+                        "the nodes keep closing the job's output stream; check them with `relais nodes`".to_owned(),
                     ));
                 }
                 StreamEnd::Disconnected { .. } => delay = (delay * 2).min(MAX_RECONNECT_DELAY),
@@ -273,7 +272,8 @@ impl LogFollower {
             if self.output.printer.error_terminal && previous > 0 {
                 self.output.message(&format!("attempt {number} started"))?;
             } else if self.output.printer.error_terminal && number > 1 && !self.has_attempt {
-                let message = format!("this is attempt {number}; use `--attempt {}` to see the previous one", number - 1);
+                let message =
+                    format!("this is attempt {number}; use `--attempt {}` to see the previous one", number - 1);
                 self.output.message(&message)?;
             }
         }

@@ -24,10 +24,10 @@ pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration
     // Earlier versions ignore the body.
     match response.json::<types::Node>()?.version.as_str() {
         version if Feature::Services.is_in(rules_of(version)) => Ok(response),
-        version => {
-            Err(Failure::Local(format!("{name} was drained, but the deadline was ignored because the node runs version \
-                {version}")))
-        }
+        version => Err(Failure::Local(format!(
+            "{name} was drained, but the deadline was ignored because the node runs version \
+                {version}"
+        ))),
     }
 }
 
@@ -41,13 +41,13 @@ pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &st
             return Ok(response);
         }
         if !node.draining {
-            return Err(Failure::Local(format!(
-                "{name} was undrained and is accepting jobs again; drain it again"
-            )));
+            return Err(Failure::Local(format!("{name} was undrained and is accepting jobs again; drain it again")));
         }
         if running != told {
             let jobs = if running == 1 { "1 job".to_owned() } else { format!("{running} jobs") };
-            printer.note(&format!("{name} is draining; waiting for {jobs} to finish (it stays drained if you press Ctrl-C)"));
+            printer.note(&format!(
+                "{name} is draining; waiting for {jobs} to finish (it stays drained if you press Ctrl-C)"
+            ));
             told = running;
         }
         sleep(POLL_INTERVAL).await;
@@ -117,7 +117,9 @@ fn print_removed(printer: Printer, name: &str, response: &Response) -> Result<()
         Format::Table => {
             let removed: types::NodeRemoved = response.json()?;
             printer.line(&match removed.data_dir {
-                Some(dir) => one_line(&format!("{name} left the cluster and is shutting down; its data remains in {dir}")),
+                Some(dir) => {
+                    one_line(&format!("{name} left the cluster and is shutting down; its data remains in {dir}"))
+                }
                 None => format!("{name} was removed; another machine can now join with that name"),
             })?;
         }

@@ -216,8 +216,11 @@ impl Files {
         let leftovers = if self.strict { leftovers::find(documents, self.env.as_deref(), plan) } else { Vec::new() };
         if leftovers.iter().any(|leftover| leftover.is_active) {
             leftovers::print(&leftovers);
-            return Err(Failure::Usage("objects removed from the project are still running, which --strict doesn't allow; \
-                nothing was changed".to_owned()));
+            return Err(Failure::Usage(
+                "objects removed from the project are still running, which --strict doesn't allow; \
+                nothing was changed"
+                    .to_owned(),
+            ));
         }
         Ok(())
     }
@@ -299,8 +302,12 @@ async fn lines(object: &AppliedObject, dry_run: bool, files: &mut FileChanges<'_
     }
     if object.action == "update" && object.differences.is_empty() {
         lines.push(
-            if object.kind == "workflow" { "  the order of its steps or parameters differs" } else { "  a hidden value differs" }
-                .to_owned(),
+            if object.kind == "workflow" {
+                "  the order of its steps or parameters differs"
+            } else {
+                "  a hidden value differs"
+            }
+            .to_owned(),
         );
     }
     Ok(lines)

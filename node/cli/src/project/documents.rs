@@ -138,8 +138,10 @@ impl Documents {
         let known =
             documents.project.as_ref().map(|project| project.variables.environments().join(", ")).unwrap_or_default();
         if environment.is_none() && !known.is_empty() {
-            tell!("relais: no --env given, so using the top-level `vars`; {PROJECT_FILE} also defines these environments: \
-                {known}");
+            tell!(
+                "relais: no --env given, so using the top-level `vars`; {PROJECT_FILE} also defines these environments: \
+                {known}"
+            );
         }
         if let Some(last) = documents.mistakes.pop() {
             documents.mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
@@ -269,7 +271,8 @@ fn find_files(
             continue;
         }
         if path.is_dir() && path.is_symlink() {
-            let detail = "is a symlink to a directory, so it was skipped; if it contains no documents, list it under `ignore`";
+            let detail =
+                "is a symlink to a directory, so it was skipped; if it contains no documents, list it under `ignore`";
             warnings.push(format!("relais: warning: {} {detail}", path.display()));
         } else if path.is_dir() {
             find_files(&path, is_ignored, found, warnings)?;
@@ -297,8 +300,10 @@ pub(super) fn cluster_of(path: &Path, environment: &str) -> Result<Option<String
         std::fs::read_to_string(file).is_ok_and(|text| spellings.iter().any(|spelling| text.contains(spelling)))
     };
     if field.is_variable && files_beside(path)?.iter().any(reads_it) {
-        tell!("relais: `cluster` is used as a variable in `{environment}`, so the target cluster is not checked; move it under \
-            `vars`");
+        tell!(
+            "relais: `cluster` is used as a variable in `{environment}`, so the target cluster is not checked; move it under \
+            `vars`"
+        );
         return Ok(None);
     }
     Ok(Some(field.name))

@@ -96,7 +96,9 @@ impl Reader<'_> {
             has_folder |= local.is_dir();
             let bundle = self.finder.find(&local, &remote, &excluded).map_err(wrong)?;
             if let Some(path) = self.lists.at(pointer).find_map(|earlier| clash(earlier, &bundle)) {
-                return Err(wrong(format!("the job would receive two files named `{path}`; exclude or rename one of them")));
+                return Err(wrong(format!(
+                    "the job would receive two files named `{path}`; exclude or rename one of them"
+                )));
             }
             let entry = |named: &LocalFile| Node::Plain { written: String::new(), json: named.by_hash().to_string() };
             entries.extend(bundle.named().iter().map(entry).map(Rc::new));

@@ -197,7 +197,10 @@ fn warn_of_passwords(lines: &[&str], machine: &impl Machine) {
     }
     for (name, value) in machine.variables() {
         if passwords::is_in_setting(&name, &value) {
-            machine.warn(1, &format!("the variable {name} on this machine appears to contain a password; {PASSWORD_ADVICE}"));
+            machine.warn(
+                1,
+                &format!("the variable {name} on this machine appears to contain a password; {PASSWORD_ADVICE}"),
+            );
         }
     }
 }

@@ -38,7 +38,8 @@ impl Init {
 
         let printer = Printer::new(Format::Table);
         printer.line(&format!("created the project {name} in {}", self.folder.display()))?;
-        printer.line("Next, start a cluster (for example with `relais dev`) and run these commands in that directory:")?;
+        printer
+            .line("Next, start a cluster (for example with `relais dev`) and run these commands in that directory:")?;
         printer.line("  relais run report.yaml --follow    # try the workflow")?;
         printer.line("  relais apply . --prune             # make the cluster match this directory")?;
         Ok(0)
@@ -72,7 +73,9 @@ fn write_project(folder: &Path) -> Result<String, Failure> {
 fn not_created(path: &Path, error: &io::Error) -> Failure {
     let path = path.display();
     if error.kind() == io::ErrorKind::AlreadyExists {
-        Failure::Usage(format!("{path} already exists, so nothing was changed; choose a new directory: relais init FOLDER"))
+        Failure::Usage(format!(
+            "{path} already exists, so nothing was changed; choose a new directory: relais init FOLDER"
+        ))
     } else {
         Failure::Local(format!("can't create {path}: {error}; choose another directory: relais init FOLDER"))
     }

@@ -110,9 +110,10 @@ fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, f
         && described.is_some_and(|described| matches!(described.form, Form::Json))
     {
         let written = node.as_text();
-        let mut detail =
-            format!("`{written}` is read as the number {read}; write \"{written}\" if you mean a string, or {read} if you mean \
-                the number");
+        let mut detail = format!(
+            "`{written}` is read as the number {read}; write \"{written}\" if you mean a string, or {read} if you mean \
+                the number"
+        );
         if path.windows(2).any(|keys| keys == ["from", "params"] || keys == ["from", "since"]) {
             detail += ". If you switch to a string, an existing incremental copy starts over";
         }

@@ -36,8 +36,7 @@ pub(super) fn schema() -> Value {
     let mut known = serde_json::from_str::<Value>(DESCRIPTION).unwrap_or_default()["components"]["schemas"].take();
     // The description leaves out `copy`, so that a tool that makes up requests from it copies nothing.
     known["Kind"]["pattern"] = "^[a-z][a-z0-9._-]{0,63}$".into();
-    let path =
-        json!({"type": "string", "description": "A file or directory, relative to this file, or `!PATTERN` to exclude files."});
+    let path = json!({"type": "string", "description": "A file or directory, relative to this file, or `!PATTERN` to exclude files."});
     let contents = json!({"type": "object", "required": ["contents_of"], "additionalProperties": false, "properties": {
         "contents_of": {"type": "string", "description": "A directory whose contents are placed directly in the job's \
             directory."}}});

@@ -69,7 +69,9 @@ fn find_child(files: &[PathBuf], name: &str, environment: Option<&str>) -> Resul
     let all: Vec<&Document> = found.iter().flat_map(|documents| &documents.all).collect();
     if all.len() > 1 {
         all.iter().for_each(|document| tell!("{}", document.message("/workflow", name)));
-        return Err(Failure::Usage(format!("the workflow `{name}` is defined in several documents; remove all but one")));
+        return Err(Failure::Usage(format!(
+            "the workflow `{name}` is defined in several documents; remove all but one"
+        )));
     }
 
     found.pop().ok_or_else(|| {

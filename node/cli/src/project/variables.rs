@@ -80,7 +80,10 @@ impl Variables {
         let written = match settings.get("environments").map(|all| &**all) {
             Some(Node::Map(entries)) => &entries[..],
             Some(_) => {
-                return Err(("/environments".to_owned(), "must be a map such as {prod: {vars: {NAME: VALUE}}}".to_owned()));
+                return Err((
+                    "/environments".to_owned(),
+                    "must be a map such as {prod: {vars: {NAME: VALUE}}}".to_owned(),
+                ));
             }
             None => &[],
         };
@@ -89,7 +92,10 @@ impl Variables {
             let pointer = format!("/environments/{}", escaped(name));
             check_name(name).map_err(|why| (pointer.clone(), why.to_string()))?;
             if name == DEFAULT_ENVIRONMENT {
-                return Err((pointer, "this name is reserved for the top-level `vars`; put the values there".to_owned()));
+                return Err((
+                    pointer,
+                    "this name is reserved for the top-level `vars`; put the values there".to_owned(),
+                ));
             }
             let cluster = read_cluster(fields, &pointer)?;
             let known_fields = 1 + usize::from(cluster.is_some());
@@ -98,7 +104,10 @@ impl Variables {
                     read_map(vars, &format!("{pointer}/vars"))?
                 }
                 (Some(_), _) => {
-                    return Err((pointer, "has fields other than `vars` and `cluster`; move them into `vars`".to_owned()));
+                    return Err((
+                        pointer,
+                        "has fields other than `vars` and `cluster`; move them into `vars`".to_owned(),
+                    ));
                 }
                 (None, _) => read_map(fields, &pointer)?,
             };

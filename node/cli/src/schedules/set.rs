@@ -115,7 +115,9 @@ impl Update {
             self.unset.iter().try_for_each(|field| unset("schedule", &mut body, &before, field))?;
         }
         if body == json!({"job": {}}) {
-            return Err(Failure::Usage("nothing to change; pass any of the options that `relais schedules set` accepts".to_owned()));
+            return Err(Failure::Usage(
+                "nothing to change; pass any of the options that `relais schedules set` accepts".to_owned(),
+            ));
         }
         send_as_set(client, printer, &mut body["job"], false).await?;
         let response = client.send(&Request::patch(self.settings.path(), body.to_string())).await?;

@@ -42,7 +42,8 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         "failing" => "its last run failed".to_owned(),
         "late" => "a run hasn't succeeded in time".to_owned(),
         "skipping" => {
-            "its runs are being skipped, because an earlier run hasn't finished or another job holds its unique key".to_owned()
+            "its runs are being skipped, because an earlier run hasn't finished or another job holds its unique key"
+                .to_owned()
         }
         "missed" => "its last run was missed, because no node could submit the job".to_owned(),
         "waiting" => "its runs are piling up, waiting to start".to_owned(),

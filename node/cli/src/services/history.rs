@@ -49,10 +49,7 @@ fn cause(deploy: &Deploy, before: Option<&Deploy>) -> String {
     match (deploy.restores, before) {
         (Some(number), _) => format!("{cause} to {number}"),
         (None, Some(before)) if cause == "change" && before.number + 1 == deploy.number => {
-            format!(
-                "changed {}",
-                joined_or(&changed_fields(&before.definition, &deploy.definition), "a hidden value")
-            )
+            format!("changed {}", joined_or(&changed_fields(&before.definition, &deploy.definition), "a hidden value"))
         }
         (None, _) => cause,
     }

@@ -16,9 +16,10 @@ fn for_service(option: clap::Arg) -> clap::Arg {
     match option.get_long() {
         Some(name) if ONLY_OF_JOBS.split(' ').any(|other| other == name) => option.hide(true),
         Some("slots") => option.help("The number of slots that each instance uses [default: none]"),
-        Some("on-disconnect") => option
-            .help("With `continue`, an instance keeps running while its node is unreachable, so two copies may run at once \
-                [default: stop]"),
+        Some("on-disconnect") => option.help(
+            "With `continue`, an instance keeps running while its node is unreachable, so two copies may run at once \
+                [default: stop]",
+        ),
         Some("late") => option.help("Alert if an instance is unhealthy for this long [default: 1m]"),
         Some("file") => option.help("Upload a file or directory to the service's working directory. Can be repeated"),
         _ => option,
@@ -95,7 +96,8 @@ impl Set {
     /// Without a command, the option would name a job file.
     fn check_files(&self) -> Result<(), Failure> {
         if self.work.has_files() && !self.work.has_command() {
-            let text = "--file also requires a command after `--`. To define a service in a file, use `relais apply FILE`";
+            let text =
+                "--file also requires a command after `--`. To define a service in a file, use `relais apply FILE`";
             return Err(Failure::Usage(text.to_owned()));
         }
         Ok(())
@@ -154,7 +156,9 @@ impl Update {
         }
 
         if body == json!({}) {
-            return Err(Failure::Usage("nothing to change; pass any of the options that `relais services set` accepts".to_owned()));
+            return Err(Failure::Usage(
+                "nothing to change; pass any of the options that `relais services set` accepts".to_owned(),
+            ));
         }
         Ok(body)
     }

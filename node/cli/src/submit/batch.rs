@@ -184,7 +184,10 @@ impl Batch {
         let mut code = 0;
         loop {
             let Some(next) = unless_interrupted(ended_jobs.next()).await else {
-                tell!("\nrelais: {} jobs haven't finished and will continue; list them with `relais jobs`", ids.len() - ended);
+                tell!(
+                    "\nrelais: {} jobs haven't finished and will continue; list them with `relais jobs`",
+                    ids.len() - ended
+                );
                 return Ok(EXIT_INTERRUPTED);
             };
             let Some(result) = next else { break };

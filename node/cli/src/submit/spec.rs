@@ -340,7 +340,8 @@ fn read_stdin_file(path: &Path) -> Result<String, Failure> {
         Ok(text) => Ok(text),
         Err(error) => relais_protocol::text::decode(error.as_bytes()).map(Cow::into_owned).map_err(|_| {
             Failure::Usage(
-                "the input for --stdin is not text; upload it with --file and have the job read that instead".to_owned(),
+                "the input for --stdin is not text; upload it with --file and have the job read that instead"
+                    .to_owned(),
             )
         }),
     }
@@ -359,7 +360,9 @@ fn concurrency(text: &str) -> Result<(String, u32), String> {
 fn resource(text: &str) -> Result<(String, u32), String> {
     let (name, number) = text.split_once('=').unwrap_or((text, "1"));
     relais_protocol::units::check_name(name)?;
-    let number = number.parse().map_err(|_| "specify a number of units, such as gpu=2; the node chooses which units to assign")?;
+    let number = number
+        .parse()
+        .map_err(|_| "specify a number of units, such as gpu=2; the node chooses which units to assign")?;
     Ok((name.to_owned(), number))
 }
 

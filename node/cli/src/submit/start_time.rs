@@ -34,8 +34,11 @@ impl StartTime {
         let ms = i64::try_from(time.0).map_err(|_| format!("`{text}` is too far in the future"))?;
         let local = Timestamp::from_millisecond(ms).map_err(|error| error.to_string())?.to_zoned(zone.clone());
         let local = local.strftime("%Y-%m-%d %H:%M %Z");
-        let understood =
-            if time > now { format!("runs at {local}") } else { format!("runs immediately, because {local} is in the past") };
+        let understood = if time > now {
+            format!("runs at {local}")
+        } else {
+            format!("runs immediately, because {local} is in the past")
+        };
         Ok(Self { text: time.rfc3339(), understood: Some(understood) })
     }
 }

@@ -112,8 +112,10 @@ impl Work {
                 && is_shell_line(line)
             {
                 let corrected = line_of(before, &["sh", "-c", line]);
-                let text = format!("commands run without a shell, so this whole string is treated as the program name; did you \
-                    mean: {corrected}");
+                let text = format!(
+                    "commands run without a shell, so this whole string is treated as the program name; did you \
+                    mean: {corrected}"
+                );
                 tell!("relais: warning: {}", one_line(&text));
             }
         } else {

@@ -41,7 +41,9 @@ impl Backfill {
         let name = &self.name;
         let Some(definition) = stored(&client, name).await? else {
             let advice = format!("run one date at a time with `relais run {name} --time DATE`");
-            return Err(Failure::Local(format!("`{name}` is a schedule, and only workflows can be backfilled; {advice}")));
+            return Err(Failure::Local(format!(
+                "`{name}` is a schedule, and only workflows can be backfilled; {advice}"
+            )));
         };
         let params = self.params.typed(&definition);
         let body = serde_json::json!({"from": self.from, "to": self.to, "parallel": self.parallel, "again": self.again, "params": params});
@@ -64,7 +66,9 @@ impl Backfill {
                 tell!("relais: {} {}", if self.dry_run { "would start" } else { "started" }, plural(runs.len(), "run"));
                 if left_out > 0 {
                     let skipped = plural(left_out, "scheduled time");
-                    tell!("relais: skipped {skipped} with a successful or active run; add --again to rerun the successful ones");
+                    tell!(
+                        "relais: skipped {skipped} with a successful or active run; add --again to rerun the successful ones"
+                    );
                 }
             }
         }

@@ -73,7 +73,9 @@ impl Files {
         }
 
         if has_more {
-            return Err(Failure::Local("only the first 10,000 files were read; select a single step with RUN/STEP".to_owned()));
+            return Err(Failure::Local(
+                "only the first 10,000 files were read; select a single step with RUN/STEP".to_owned(),
+            ));
         }
         Ok(0)
     }
@@ -152,7 +154,8 @@ async fn read(
     let request = Request::file(query.path(&format!("/v1/jobs/{}/file", file.job)), FETCH_LIMIT);
     let mut response = client.download(&request).await?;
 
-    let broken = |why: String| Failure::Local(format!("the download of `{}` is incomplete ({why}); try again", file.path));
+    let broken =
+        |why: String| Failure::Local(format!("the download of `{}` is incomplete ({why}); try again", file.path));
     let mut hash = Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await.map_err(|error| broken(error.to_string()))? {
         hash.update(&bytes);

@@ -55,7 +55,8 @@ struct Body<'a> {
 
 fn step_result(text: &str) -> Result<(String, Box<RawValue>), &'static str> {
     let (step, json) = pair(text).map_err(|_| "write STEP=JSON")?;
-    let result = RawValue::from_string(json).map_err(|_| "the result is not valid JSON; strings must be in double quotes")?;
+    let result =
+        RawValue::from_string(json).map_err(|_| "the result is not valid JSON; strings must be in double quotes")?;
     Ok((step, result))
 }
 
@@ -65,7 +66,9 @@ impl MarkDone {
         let mut results = BTreeMap::new();
         for (step, result) in self.results {
             if results.insert(step.clone(), result).is_some() {
-                return Err(Failure::Usage(format!("--result was given twice for `{step}`; specify one result per step")));
+                return Err(Failure::Usage(format!(
+                    "--result was given twice for `{step}`; specify one result per step"
+                )));
             }
         }
 

@@ -143,7 +143,11 @@ fn report(printer: Printer, response: &Response) -> Result<u8, Failure> {
 
     if refused > 0 {
         let has_warnings = runs.iter().any(|run| run.refusal.is_some() && !run.warnings.is_empty());
-        let advice = if has_warnings { "; add --despite-warnings to retry even if work could be skipped or done twice" } else { "" };
+        let advice = if has_warnings {
+            "; add --despite-warnings to retry even if work could be skipped or done twice"
+        } else {
+            ""
+        };
         tell!("relais: {} could not be retried{advice}", plural(refused, "run"));
     }
     Ok(u8::from(refused > 0))

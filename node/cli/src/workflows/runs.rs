@@ -202,7 +202,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("workflow", &format!("{}, version {}", run.workflow, run.version));
     table.field("trial", if run.trial { "yes, run from a file without being stored" } else { "" });
     table.field("environment", run.environment.as_deref().unwrap_or_default());
-    table.field("goes on from", run.continues.as_deref().unwrap_or_default());
+    table.field("continues", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);
     table.field("error", run.error.as_deref().unwrap_or_default());
     run.warnings.iter().for_each(|warning| table.field("warning", warning));
@@ -216,7 +216,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     if run.steps.values().any(|step| step.kind == StepKind::Child.name()) {
         table.field("children", &format!("`relais runs --parent {}` lists them", run.id));
     }
-    table.field("continued", &if run.round > 0 { format!("{} times", run.round) } else { String::new() });
+    table.field("retried", &if run.round > 0 { format!("{} times", run.round) } else { String::new() });
     table.print()?;
     printer.line("")?;
     let mut table = Table::new(printer, &["STEP", "JOB", "STATE"]);

@@ -51,8 +51,11 @@ fn write_lines() {
         let has_caught_up = QUEUE.write_next(write_all);
         let lost = lost_lines();
         if has_caught_up && lost > reported {
-            tracing::warn!(lines = lost - reported, "log lines were lost; check the process that reads the log, or the disk \
-                it is written to");
+            tracing::warn!(
+                lines = lost - reported,
+                "log lines were lost; check the process that reads the log, or the disk \
+                it is written to"
+            );
             reported = lost;
         }
     }

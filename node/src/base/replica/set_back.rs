@@ -55,7 +55,9 @@ impl Replica {
     }
 
     async fn restart_above(&self, row: &NodeRow) {
-        tracing::warn!("the data directory was rolled back to a snapshot; restarting so that this node can receive jobs");
+        tracing::warn!(
+            "the data directory was rolled back to a snapshot; restarting so that this node can receive jobs"
+        );
         self.save_numbers(row.incarnation, row.facts.journal).await;
 
         // The cluster has given up all attempts of this process, so there is nothing to stop in order.

@@ -56,7 +56,10 @@ impl Resolver {
         lookup.ended_at = Some(self.node.clock.mono());
 
         if addrs.is_empty() && !lookup.has_failed {
-            tracing::warn!(host, "can't resolve a node's host name; trying again, and using its last known address meanwhile");
+            tracing::warn!(
+                host,
+                "can't resolve a node's host name; trying again, and using its last known address meanwhile"
+            );
         }
         lookup.has_failed = addrs.is_empty();
         if !addrs.is_empty() && addrs != lookup.addrs {

@@ -36,10 +36,7 @@ impl Certificates {
                     identity.with_cas(&rotation.trusted(), "")?.with_old_ca(rotation.replaced())
                 })
                 .await?;
-                tracing::info!(
-                    step = rotation.step.as_str(),
-                    "this node applied a step of the CA rotation"
-                );
+                tracing::info!(step = rotation.step.as_str(), "this node applied a step of the CA rotation");
             }
         }
         drop(guard);
@@ -119,9 +116,7 @@ impl Certificates {
     async fn store(&self, rotation: &CaRotation) -> Result<(), String> {
         let record = Record::put_state(CA_ROTATION, rotation.to_string());
         let stored = self.node.dispatcher.propose(vec![record]).await;
-        stored.map_err(|error| {
-            format!("the CA rotation could not be saved ({error:?}); try again")
-        })?;
+        stored.map_err(|error| format!("the CA rotation could not be saved ({error:?}); try again"))?;
         tracing::info!(step = rotation.step.as_str(), "the certificate authority is being replaced");
         Ok(())
     }

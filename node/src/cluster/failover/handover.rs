@@ -124,7 +124,9 @@ impl Handover {
         target: RaftId,
         drained: impl Future<Output = ()>,
     ) -> Result<(), String> {
-        timeout(self.step_limit(), drained).await.map_err(|_| "in-flight proposals did not finish in time".to_owned())?;
+        timeout(self.step_limit(), drained)
+            .await
+            .map_err(|_| "in-flight proposals did not finish in time".to_owned())?;
         self.elect(target).await
     }
 

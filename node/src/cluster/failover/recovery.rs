@@ -171,7 +171,9 @@ impl Recovery {
         let mut changed = self.node.election.changed();
         self.replica.fork(generation, Cause::Recovered, self.node.clock.mono()).await?;
         let elected = tokio::time::timeout(TERM_LIMIT, changed.until_dispatcher(self.node.id)).await;
-        elected.map_err(|_| "the journal was forked, but no dispatcher was elected in time; see the log for details".to_owned())
+        elected.map_err(|_| {
+            "the journal was forked, but no dispatcher was elected in time; see the log for details".to_owned()
+        })
     }
 }
 

@@ -67,8 +67,9 @@ async fn wait_for<T>(node: &Node, mut work: JoinHandle<T>) -> Result<T, JoinErro
 
         stalled_s = if journal_syncs(node) == syncs_before { stalled_s + 1 } else { 0 };
         if stalled_s == HUNG_AFTER_S {
-            let reason =
-                format!("its disk isn't responding: no write has completed for {HUNG_AFTER_S} s; check the disk and its mount");
+            let reason = format!(
+                "its disk isn't responding: no write has completed for {HUNG_AFTER_S} s; check the disk and its mount"
+            );
             node.fitness.note(Trouble::BrokenDisk, Some(reason));
         }
     }

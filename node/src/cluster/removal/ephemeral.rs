@@ -36,7 +36,10 @@ impl Removal {
             Ok(Err(failed)) => failed.to_string(),
             Err(_) => "the dispatcher did not respond".to_owned(),
         };
-        tracing::warn!(why, "could not leave the cluster; this node will be removed after the cluster's `ephemeral_timeout`");
+        tracing::warn!(
+            why,
+            "could not leave the cluster; this node will be removed after the cluster's `ephemeral_timeout`"
+        );
         Ending::Stopped
     }
 }

@@ -217,8 +217,10 @@ fn select<'a>(kept: &'a [JobFile], patterns: &[String]) -> Result<Vec<&'a JobFil
         let pattern = KeepPattern::new(text);
         let found: Vec<_> = kept.iter().filter(|file| !file.is_folder() && pattern.takes(&file.path)).collect();
         if found.is_empty() {
-            return Err(format!("no earlier step produced an artifact matching `{text:.200}`; check `keep`, `needs` \
-                and `attach`"));
+            return Err(format!(
+                "no earlier step produced an artifact matching `{text:.200}`; check `keep`, `needs` \
+                and `attach`"
+            ));
         }
         selected.extend(found.into_iter().map(|file| (&file.path, file)));
     }

@@ -52,7 +52,10 @@ pub(super) fn teams(notice: &Notice) -> Value {
     let shown = teams_lines_that_fit(&body, TEAMS_BODY_BYTES);
     if shown < body.len() {
         body.truncate(shown);
-        body.push(teams_line("This message was shortened to fit. Open the link for full details.", json!({"italic": true})));
+        body.push(teams_line(
+            "This message was shortened to fit. Open the link for full details.",
+            json!({"italic": true}),
+        ));
     }
     teams_card(&body, &notice.link)
 }

@@ -68,8 +68,10 @@ fn why_unserved(ledger: &Ledger, queue: &QueueName, workers: &[WorkerGroup]) -> 
     };
     let unserved = ledger.external_demand(queue).find(|requires| !is_offered(requires))?;
 
-    let what =
-        unserved.fields.task().map_or_else(|| "the queue's external jobs".to_owned(), |task| format!("the task `{task}`"));
+    let what = unserved
+        .fields
+        .task()
+        .map_or_else(|| "the queue's external jobs".to_owned(), |task| format!("the task `{task}`"));
     let labels = if unserved.labels.is_empty() { "" } else { " with the required labels" };
     Some(format!("no worker{labels} is available to run {what}; start one for the queue `{queue}`"))
 }

@@ -80,8 +80,8 @@ impl Entry {
         }
     }
 
-    pub(super) fn summary(&self) -> String {
-        self.state.summary_with(self.local_time.as_deref())
+    pub(super) fn headline(&self) -> String {
+        self.state.headline(self.local_time.as_deref())
     }
 
     /// Returns a line for each thing that is known of open trouble.
@@ -95,12 +95,12 @@ impl Entry {
         let known = [
             ("Cause", &self.error_line),
             ("Question", &self.question),
-            ("Run for", &self.local_time),
+            ("Scheduled time", &self.local_time),
             ("Parameters", &facts.params),
             ("Step", &work.step),
             ("Item", &self.item),
             ("Node", &facts.node),
-            ("Jobs without a success", &jobs),
+            ("Unsuccessful jobs", &jobs),
             ("Next", &self.command),
         ];
         known.into_iter().filter_map(|(name, value)| Some(format!("{name}: {}", value.as_ref()?))).collect()
@@ -116,7 +116,7 @@ impl Entry {
 
     fn in_brief(&self) -> String {
         let error = self.state.current().cause.text;
-        let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.summary())];
+        let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.headline())];
         lines.push(format!("{:.BRIEF_CHARS$}", self.question.as_ref().unwrap_or(&error).replace('\n', " ")));
         lines.extend(self.error_line.as_ref().map(|line| format!("Cause: {line}")));
         lines.extend(self.command.as_ref().map(|command| format!("Next: {command}")));
@@ -205,7 +205,8 @@ impl Notice {
 
     /// Returns the headline, on one line.
     pub(super) fn title(&self) -> String {
-        self.title_for(&self.message.summary_with(self.entries.first().map(Entry::summary)))
+        let first = self.entries.first().map_or_else(|| self.message.alert.headline(), Entry::headline);
+        self.title_for(&self.message.with_others(first))
     }
 
     pub(super) fn title_for(&self, summary: &str) -> String {
@@ -245,7 +246,8 @@ impl Notice {
             let group =
                 contents.named.first().map_or_else(|| self.message.alert.subject.group(), AlertState::message_group);
             let group = group.replace('/', " ");
-            paragraphs.push(format!("Open alerts for {group}: {}. Run `relais alerts` to list them.", contents.still_open));
+            paragraphs
+                .push(format!("Open alerts for {group}: {}. Run `relais alerts` to list them.", contents.still_open));
         }
         paragraphs
     }

@@ -50,7 +50,7 @@ pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
         (_, None) => notice
             .entries
             .iter()
-            .map(|entry| trigger(&entry.state.id(), notice.title_for(&entry.summary()), formats::fields_of(entry)))
+            .map(|entry| trigger(&entry.state.id(), notice.title_for(&entry.headline()), formats::fields_of(entry)))
             .collect(),
     }
 }

@@ -58,10 +58,18 @@ impl Status {
             "Times that this node stopped being the dispatcher.",
             view.resignations,
         );
-        page.gauge("relais_election_heard_voters", "Other voters heard from within the last \
-            lease period.", view.heard_voters as f64);
-        page.gauge("relais_has_dispatcher", "Whether this node is in contact with \
-            a dispatcher.", view.dispatcher.is_some().into());
+        page.gauge(
+            "relais_election_heard_voters",
+            "Other voters heard from within the last \
+            lease period.",
+            view.heard_voters as f64,
+        );
+        page.gauge(
+            "relais_has_dispatcher",
+            "Whether this node is in contact with \
+            a dispatcher.",
+            view.dispatcher.is_some().into(),
+        );
         let is_unfit = self.node.fitness.reason().is_some();
         page.gauge("relais_limited", "Whether this node considers itself unfit.", is_unfit.into());
         let survives = self.cluster().high_availability;

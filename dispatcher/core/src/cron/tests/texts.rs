@@ -178,7 +178,7 @@ fn expressions_that_are_easily_misread_have_a_warning() {
         ("0 */36 * * *", "hour `*/36` starts again each day"),
         ("0 */5 * * *", "hour 0, 5, 10, 15 and 20"),
         ("0 0 */45 * *", "day `*/45`"),
-        ("0 0 */2 * *", "day `*/2` starts again on the 1st of each month"),
+        ("0 0 */2 * *", "day `*/2` restarts on the 1st of each month"),
         ("0 0 * * */14", "weekday `*/14`"),
         ("00 11, 16 * * *", "write `00 11,16 * * *`"),
         ("0 0 1 ,2 * *", "write `0 0 1,2 * *`"),

@@ -364,7 +364,7 @@ impl Ledger {
     #[must_use]
     pub fn explain_waiting(&self, job: &Job) -> String {
         if self.future_member(job.id).is_some() {
-            return "other members of its group are ahead of it; it is queued when they have started".to_owned();
+            return "other members of its group are ahead of it; it will be queued once they start".to_owned();
         }
         if job.role().starter() == Starter::Service {
             return self.why_instance_waits(job);
@@ -401,7 +401,7 @@ impl Ledger {
                 format!("concurrency key `{key}` is at its limit of {limit}; {ahead}")
             }
             None if is_external => {
-                format!("{ahead}; it waits for an external worker to lease it (POST /v1/leases)")
+                format!("{ahead}; it is waiting for an external worker to lease it (POST /v1/leases)")
             }
             None => {
                 let why = self.why_free_node_is_excluded(job).unwrap_or_else(|| self.why_no_node_is_free(job));

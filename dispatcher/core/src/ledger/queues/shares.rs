@@ -80,8 +80,8 @@ impl Ledger {
 
         match queue.waiting_shares - usize::from(share.is_some()) {
             0 => {}
-            1 => text += ", in turn with 1 other share",
-            others => text += &format!(", in turn with {others} other shares"),
+            1 => text += ", alternating with 1 other share",
+            others => text += &format!(", alternating with {others} other shares"),
         }
         Some(text)
     }

@@ -15,7 +15,9 @@ pub(super) fn refusal(ledger: &Ledger, spec: &JobSpec, user: &str) -> Option<War
     let example = refusing.first()?;
     let cause = format!("{} runs jobs only as {}", example.name, example.label(USERS_LABEL)?);
     let detail = match able.first() {
-        Some(other) => format!("the job will fail on some nodes: {cause}. Restrict it to a node such as {}", other.name),
+        Some(other) => {
+            format!("the job will fail on some nodes: {cause}. Restrict it to a node such as {}", other.name)
+        }
         None => format!(
             "no node can run this job as `{user}`, so it will fail: {cause}. Omit `user`, or run that node as root with \
              `{user}` in its `job_users`"

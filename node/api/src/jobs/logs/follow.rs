@@ -187,7 +187,9 @@ impl Follow {
         let cut = match cut {
             // The node may come back, and has all output.
             Some((_, failed)) if !has_ended && self.follows => return Err(failed),
-            cut => cut.map(|(until, failed)| format!("output written after {} is unavailable; {failed}", until.local_text("UTC"))),
+            cut => cut.map(|(until, failed)| {
+                format!("output written after {} is unavailable; {failed}", until.local_text("UTC"))
+            }),
         };
         let length = chunk.lengths.of(view);
         if !has_ended && matches!(start, Start::Offset(offset) if offset > length) {

@@ -75,8 +75,9 @@ struct Searching<'a> {
 pub(crate) async fn search(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
     let invalid = |detail: String| Problem::new(ProblemKind::InvalidRequest, detail);
-    let text =
-        query.one("pattern")?.ok_or_else(|| invalid("`pattern` is missing; specify a regular expression".to_owned()))?;
+    let text = query
+        .one("pattern")?
+        .ok_or_else(|| invalid("`pattern` is missing; specify a regular expression".to_owned()))?;
     let pattern = Pattern {
         text: text.to_owned(),
         is_fixed: query.boolean("fixed")?,

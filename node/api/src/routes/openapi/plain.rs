@@ -54,7 +54,8 @@ impl Schemas<'_> {
         }
 
         let mut united = types.iter().map(|one| self.plain(one)).reduce(|left, right| self.united(&left, &right))?;
-        united["description"] = "The combined fields of all variants of this response. `/v1/docs` shows each variant.".into();
+        united["description"] =
+            "The combined fields of all variants of this response. `/v1/docs` shows each variant.".into();
         for body in bodies {
             body["schema"] = reference(&name);
         }

@@ -105,8 +105,12 @@ async fn find_current_secret(
         let Some((version, sealed)) = stored else { continue };
 
         let opened = api.backend.open_sealed(SealedFor::Secret(name.clone(), version), sealed).await;
-        let no_keys =
-            || Problem::new(ProblemKind::NotReady, "only a voter can scan a file for secrets; send the request to another node");
+        let no_keys = || {
+            Problem::new(
+                ProblemKind::NotReady,
+                "only a voter can scan a file for secrets; send the request to another node",
+            )
+        };
         secrets.push((name, opened.ok_or_else(no_keys)?.map_err(conflict)?));
     }
 
@@ -115,7 +119,6 @@ async fn find_current_secret(
         let content = [pieces.collect::<io::Result<Vec<_>>>()?.concat()];
         io::Result::Ok(secrets.into_iter().find(|(_, value)| !traces::of(value, &content).is_empty()))
     };
-    let found =
-        read::in_turn(api, search).await?.map_err(|error| conflict(format!("can't read the file: {error}")))?;
+    let found = read::in_turn(api, search).await?.map_err(|error| conflict(format!("can't read the file: {error}")))?;
     Ok(found.map(|(name, _)| name))
 }

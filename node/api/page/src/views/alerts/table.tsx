@@ -31,7 +31,7 @@ function mayChange({ queue }: Alert): boolean {
 }
 
 /** Names the work within its group. */
-function workOf({ work, step, local_time, job_name, node, summary }: Alert): string {
+function workOf({ work, step, local_time, job_name, node, local_summary }: Alert): string {
   const run = local_time ? `for ${local_time}` : "";
   switch (work) {
     case "run":
@@ -44,7 +44,7 @@ function workOf({ work, step, local_time, job_name, node, summary }: Alert): str
     case "on_node":
       return `${job_name ? `Job ${job_name}` : "Run"} on ${node}`;
     default:
-      return summary.charAt(0).toUpperCase() + summary.slice(1);
+      return local_summary.charAt(0).toUpperCase() + local_summary.slice(1);
   }
 }
 

@@ -1,0 +1,85 @@
+//! The headlines of alerts as people read them, in messages, the CLI and the web UI.
+//!
+//! They can be reworded freely. An alert's `summary` can't, because the ledger stores it and programs may match on it.
+
+use crate::alert::{Alert, AlertEvent, Subject};
+use crate::alert_state::{AlertState, Facts, WorkKind};
+
+fn predicate(event: AlertEvent) -> &'static str {
+    match event {
+        AlertEvent::Late => "is late",
+        AlertEvent::Waiting => "is waiting for approval",
+        other => other.as_str(),
+    }
+}
+
+impl Alert {
+    /// Returns the headline of an alert about a whole subject, such as a node.
+    #[must_use]
+    pub fn headline(&self) -> String {
+        use AlertEvent::{Failed, Late, Recovered};
+        match (&self.subject, self.event) {
+            (Subject::Channel(_), Failed | Recovered) | (Subject::Node(_), Failed) | (Subject::Service(_), Late) => {
+                self.to_string()
+            }
+            (Subject::Channel(name), _) => format!("test message for channel {name}"),
+            (Subject::Majority, _) => "the cluster recovered after losing its majority".to_owned(),
+            (Subject::Backup, Recovered) => "scheduled backups are working again".to_owned(),
+            (Subject::Backup, _) => self.to_string(),
+            (Subject::Queue(name), event @ (Failed | Late)) => format!("a job in queue {name} {}", predicate(event)),
+            (subject, event) => {
+                format!("{} {} {}", subject.kind(), subject.name().unwrap_or_default(), predicate(event))
+            }
+        }
+    }
+}
+
+impl AlertState {
+    /// Returns the headline. `time` is the run's scheduled time in its workflow's time zone.
+    #[must_use]
+    pub fn headline(&self, time: Option<&str>) -> String {
+        let current = self.current();
+        let (work, owner) = (self.work_in_headline(time), self.owner());
+
+        match (self.work.kind, current.event) {
+            (_, AlertEvent::Closed) => match self.dismissed_by() {
+                Some("") => format!("the alert for {work} was dismissed"),
+                Some(by) => format!("the alert for {work} was dismissed by {by}"),
+                None => format!("the alert for {work} was closed"),
+            },
+            (WorkKind::Subject, _) => current.headline(),
+            (WorkKind::ExpectedFile, AlertEvent::Recovered) => format!("{work} arrived"),
+            (WorkKind::ExpectedFile, _) => format!("{work} hasn't arrived"),
+            (WorkKind::Worker, AlertEvent::Recovered) => format!("{work} have a worker again"),
+            (WorkKind::Worker, _) => format!("{work} have no worker"),
+            (WorkKind::Others, _) => format!("{owner} had further problems ({} so far)", current.count),
+            (WorkKind::Follower, AlertEvent::Recovered)
+            | (WorkKind::Fitness | WorkKind::Duplicates | WorkKind::MissedRuns | WorkKind::Drain, _) => self.summary(),
+            (_, event @ AlertEvent::Waiting) if let Some(params) = &self.facts.params => {
+                format!("{work} {} ({params})", predicate(event))
+            }
+            (_, event) => format!("{work} {}", predicate(event)),
+        }
+    }
+
+    fn work_in_headline(&self, time: Option<&str>) -> String {
+        let owner = self.owner();
+        let Facts { name, queue, params, .. } = &self.facts;
+
+        let whole = match (self.work.kind, &self.alert.subject) {
+            (WorkKind::Run, _) => {
+                let details: Vec<&str> = time.into_iter().chain(params.as_deref()).collect();
+                if details.is_empty() { owner } else { format!("{owner} ({})", details.join(", ")) }
+            }
+            (WorkKind::Job, Subject::Queue(_)) if let Some(queue) = queue => {
+                format!("job {} in queue {queue}", name.as_deref().unwrap_or_default())
+            }
+            (WorkKind::Scan, _) => format!("the file scan for {owner}"),
+            (WorkKind::ExpectedFile, _) => format!("the file expected by {owner}"),
+            (WorkKind::Worker, _) => format!("tasks in {owner}"),
+            (WorkKind::Others, _) => format!("further problems in {owner}"),
+            _ => return self.what(),
+        };
+        self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
+    }
+}
