@@ -363,7 +363,7 @@ pub fn not_open(id: &DocumentId, definition: &Document, queue: &QueueName, hints
         Hints::None => Vec::new(),
     };
     let next_step = match &allowed[..] {
-        [] => "it is restricted to other queues".to_owned(),
+        [] => "only other queues have access".to_owned(),
         some => format!("submit the job to {}", some.join(" or ")),
     };
     format!("jobs in queue `{queue}` aren't allowed to use the {id}; {next_step}")
@@ -390,7 +390,9 @@ fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId, hints: Hin
     let ids = stored.chain(planned.keys().filter(|other| other.kind == id.kind));
     match spelling::nearest(&id.name, ids.map(|other| other.name.as_str())) {
         Some(near) => format!("there is no {id}; did you mean `{near}`?"),
-        None => format!("there is no {id}; list {kind}s with `relais {kind}s ls`, or create one with `relais {kind}s set`"),
+        None => {
+            format!("there is no {id}; list {kind}s with `relais {kind}s ls`, or create one with `relais {kind}s set`")
+        }
     }
 }
 

@@ -87,7 +87,9 @@ impl Settings<'_> {
 
     fn only(&self, known: &[&str]) -> Result<(), SpecError> {
         match self.0.keys().find(|field| *field != "type" && !known.contains(&field.as_str())) {
-            Some(field) => Err(wrong(field, format!("is not a known field; this channel type accepts {}", known.join(", ")))),
+            Some(field) => {
+                Err(wrong(field, format!("is not a known field; this channel type accepts {}", known.join(", "))))
+            }
             None => Ok(()),
         }
     }
@@ -110,8 +112,8 @@ impl Settings<'_> {
         let Some(value) = self.get(field) else { return Ok(None) };
         let named = SecretRef::parse(&value.to_string()).filter(|named| named.prefix.is_empty() && !named.file);
         let detail = format!(
-            "is a credential, so it must be {{\"secret\": \"name\"}}; store it with `relais secrets set NAME`, and use \
-             `--secret {field}=NAME`"
+            "is a credential, so it must be written as {{\"secret\": \"name\"}}; store it with `relais secrets set \
+             NAME`, and use `--secret {field}=NAME`"
         );
         named.map(|named| Some(named.secret)).ok_or_else(|| wrong(field, detail))
     }
@@ -123,7 +125,9 @@ impl Settings<'_> {
     fn address(&self) -> Result<Address, SpecError> {
         let Some(text) = self.get("url").and_then(Value::as_str) else { return self.secret_url().map(Address::Secret) };
         match parse_url(text) {
-            Ok(url) if url.password().is_some() => Err(wrong("url", "contains a password; store the whole URL in a secret")),
+            Ok(url) if url.password().is_some() => {
+                Err(wrong("url", "contains a password; store the whole URL in a secret"))
+            }
             Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(Address::Url(text.to_owned())),
             _ => Err(wrong("url", "must be an http or https URL, or {\"secret\": \"name\"}")),
         }
@@ -165,8 +169,11 @@ impl Settings<'_> {
             }
             (Some(user), Some(password)) => Some((user.to_owned(), password)),
             (user, _) => {
-                return Err(wrong(if user.is_some() { "password" } else { "user" }, "is missing; logging in requires \
-                    both `user` and `password`"));
+                return Err(wrong(
+                    if user.is_some() { "password" } else { "user" },
+                    "is missing; logging in requires \
+                    both `user` and `password`",
+                ));
             }
         };
 
@@ -208,7 +215,8 @@ impl Channel {
             }
             Some("pagerduty") => {
                 settings.only(&["routing_key", "url"])?;
-                let missing = || wrong("routing_key", "is missing; specify the secret that contains the integration key");
+                let missing =
+                    || wrong("routing_key", "is missing; specify the secret that contains the integration key");
                 let url = match settings.get("url") {
                     Some(_) => settings.address()?,
                     None => Address::Url(PAGERDUTY_URL.to_owned()),

@@ -56,7 +56,8 @@ pub fn labels(labels: Option<Labels>, pointer: &str, errors: &mut FieldErrors) -
     for (key, value) in labels.iter().take(LABELS_MAX) {
         let fits = |text: &str| text.chars().count() <= LABEL_CHARS_MAX && !text.chars().any(char::is_control);
         if key.is_empty() || key.contains([':', '=']) || !fits(key) {
-            let detail = "a label key must be 1 to 200 characters long and can't contain `:`, `=` or control characters";
+            let detail =
+                "a label key must be 1 to 200 characters long and can't contain `:`, `=` or control characters";
             push(errors, &format!("{pointer}/{}", escaped(key)), detail);
         } else if !fits(value) {
             let detail = "a label value must be at most 200 characters long and can't contain control characters";

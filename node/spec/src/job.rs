@@ -131,7 +131,7 @@ fn check_scheduled_raw(mut raw: RawSpec<'_>) -> Result<ValidSpec, SpecError> {
 
     let is_large_array = valid.array.as_ref().is_some_and(|array| array.size != GroupSize::EveryNode);
     if is_large_array {
-        let detail = "must be at least 1 for an array, or all of its jobs would start at once";
+        let detail = "must be at least 1 for an array; otherwise all of the array's jobs would start at once";
         return Err(SpecError::field(Cause::Invalid, "/requires/slots", detail));
     }
     valid.spec.options.get_or_insert_default().requires.slots = 0;

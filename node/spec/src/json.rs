@@ -128,8 +128,12 @@ pub fn why(text: &[u8], error: &serde_json::Error) -> String {
         HINTS.iter().find(|(begins, _)| begins.iter().any(|begin| rest.starts_with(begin.as_bytes())))
     });
     let hint = found.map(|(_, hint)| *hint).next();
-    let hint = hint.or_else(|| error.is_eof().then_some("the input ends unexpectedly; in NDJSON, each job must be on a \
-        single line"));
+    let hint = hint.or_else(|| {
+        error.is_eof().then_some(
+            "the input ends unexpectedly; in NDJSON, each job must be on a \
+        single line",
+        )
+    });
     let hint = hint.or_else(|| {
         error
             .to_string()

@@ -144,7 +144,7 @@ pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, Spec
         push(
             &mut errors,
             "/start_deadline",
-            "must be longer than a run's total delay, or runs would expire before they can start",
+            "must be longer than the total delay before each run; otherwise runs would expire before they can start",
         );
     }
     match (name, times, job) {
@@ -209,7 +209,9 @@ fn times(raw: RawPreview, now: UnixMs, errors: &mut FieldErrors) -> Option<Times
         Ok(_) if fields.skip_dates().is_some() => {
             ("/skip_dates", "exclude every scheduled time, so the schedule would never run".to_owned())
         }
-        Ok(_) => ("/cron", format!("`{text}` never runs, because no date matches; check the day, month and weekday fields")),
+        Ok(_) => {
+            ("/cron", format!("`{text}` never runs, because no date matches; check the day, month and weekday fields"))
+        }
         Err(error @ CronError::Text(_)) => ("/cron", error.to_string()),
         Err(error @ CronError::Zone(_)) => ("/time_zone", error.to_string()),
     };
@@ -223,11 +225,7 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field:
         return None;
     }
     if let Some(index) = dates.iter().position(|date| !is_skip_date(date)) {
-        push(
-            errors,
-            &format!("/skip_dates/{index}"),
-            "must be a date like 2026-12-31, or an annual date like 12-31",
-        );
+        push(errors, &format!("/skip_dates/{index}"), "must be a date like 2026-12-31, or an annual date like 12-31");
         return None;
     }
     dates.sort_unstable();
@@ -237,7 +235,7 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field:
 
 fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {
     if matches!(&array.size, GroupSize::Inputs(lines) if lines.len() > INPUTS_BYTES_MAX) {
-        push(errors, "/job/array/inputs", "exceeds 64 KiB, the limit in a schedule; use `count` and a file");
+        push(errors, "/job/array/inputs", "exceeds the 64 KiB limit for schedules; put the inputs in a file and use `count`");
     }
     if spec.kind() == JobKind::Copy && increments_identity(&spec.payload).is_some() {
         let detail = "creates several jobs, but an incremental copy must be a single job; remove it";
@@ -259,7 +257,11 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     }
     description::job::check_context(text.get(), Context::Schedule, "/job", errors);
     if valid.spec.fields.debounce().is_some_and(|debounce| debounce.max_wait_ms.is_none()) {
-        push(errors, "/job/debounce", "requires `max_wait` in a schedule, otherwise each job could replace the one before it");
+        push(
+            errors,
+            "/job/debounce",
+            "requires `max_wait` in a schedule; otherwise new jobs could keep replacing earlier ones, and none would run",
+        );
     }
     Some(valid)
 }

@@ -85,12 +85,12 @@ macro_rules! schemas {
 
 schemas! {
     pub enum:
-    Missed = one_of("How to handle scheduled times that were missed while there was no dispatcher: `skip` them, run \
+    Missed = one_of("How to handle scheduled times that were missed while no dispatcher was running: `skip` them, run \
         `once`, or run `all` of them.",
         &MissedName::ALL.map(MissedName::as_str));
-    Overlap = one_of("What to do when a run is due while the previous job is still running: `allow` both, `forbid` the \
-        new one, `replace` the old one, or `queue` the new one behind it.", &OverlapName::ALL.map(OverlapName::as_str));
-    OnDisconnect = one_of("What a node does with a running job when it loses its connection to the cluster.",
+    Overlap = one_of("What to do when a run is due while the previous job is still running: `allow` both jobs, \
+        `forbid` the new job, `replace` the old job, or `queue` the new job until the old job finishes.", &OverlapName::ALL.map(OverlapName::as_str));
+    OnDisconnect = one_of("What happens to a running job when its node loses contact with the cluster.",
         &["stop", "continue"]);
     UniqueScope = one_of("The scope of a unique key. The default is `cluster`.", &["cluster", "queue"]);
     OnConflict = one_of("What to do if another job has the same unique key.", &["return", "reject", "replace"]);
@@ -98,8 +98,8 @@ schemas! {
     Jitter = one_of("Whether to randomise the delay between attempts.", &["full", "none"]);
     Condition = one_of("The required outcome of the other job.", &["succeeded", "finished", "failed"]);
     Placement = one_of("How to choose among the eligible nodes: `spread` jobs across all of them, `pack` jobs onto as \
-        few as possible, or run one job on `every` node. With `every_or_fail`, a matching node that isn't accepting \
-        jobs counts as a failure.",
+        few nodes as possible, or run one job on `every` node. With `every_or_fail`, a matching node that isn't \
+        accepting jobs counts as a failure.",
         &["spread", "pack", "every", "every_or_fail"]);
     Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a kind that one of your nodes offers.",
         "^(?!copy$)[a-z][a-z0-9._-]{0,63}$", "exec");
@@ -124,13 +124,13 @@ schemas! {
     Resources = json!({"type": "object", "maxProperties": 16, "example": {"gpu": 1},
         "propertyNames": {"type": "string", "pattern": "^[a-z][a-z0-9_]{0,31}$"},
         "additionalProperties": {"type": "integer", "minimum": 1, "maximum": 1024},
-        "description": "The number of units of each countable resource to reserve for the job."});
+        "description": "How many units of each countable resource the job reserves."});
     Image = text("A container image. The node must allow it.", "^(?!.*\\.\\.)[A-Za-z0-9][A-Za-z0-9._/:@-]{0,499}$",
         "docker.io/library/python:3.13");
     Mounts = json!({"type": "array", "maxItems": 64, "items": {"type": "string", "pattern": "^/"},
         "example": ["/srv/models:/models:ro"],
         "description": "Paths on the node to mount in the container, as `SOURCE[:TARGET][:ro]`. The node must allow them."});
-    InstanceCount = json!({"description": "The number of instances, or `every` for one on each suitable node.",
+    InstanceCount = json!({"description": "The number of instances, or `every` to run one instance on each suitable node.",
         "anyOf": [{"type": "integer", "minimum": 1, "maximum": 100}, {"type": "string", "enum": ["every"]}]});
     TcpCheck = json!({"description": "The port that must accept connections, or `true` for the service's port.",
         "anyOf": [{"type": "integer", "minimum": 1, "maximum": 65535}, {"type": "boolean", "enum": [true]}]});

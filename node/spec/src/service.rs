@@ -173,8 +173,9 @@ fn count(given: Option<Json>, errors: &mut FieldErrors) -> Option<u32> {
     let number =
         given.as_u64().and_then(|number| u32::try_from(number).ok()).filter(|number| (1..=COUNT_MAX).contains(number));
     if number.is_none() && given != "every".into() {
-        let detail =
-            format!("must be a number from 1 to {COUNT_MAX}, or `every`; to stop all instances, use `relais services stop`");
+        let detail = format!(
+            "must be a number from 1 to {COUNT_MAX}, or `every`; to stop all instances, use `relais services stop`"
+        );
         push(errors, "/count", &detail);
     }
     number

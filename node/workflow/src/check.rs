@@ -95,7 +95,9 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let text = serde_json::to_string(&written).unwrap_or_default();
     let bytes_with_defaults = text.len() + written.defaults.text().len() * step_count;
     if text.len() > TEXT_BYTES_MAX || bytes_with_defaults > 8 * TEXT_BYTES_MAX {
-        return Err(SpecError::TooLarge("the workflow is too large; move scripts and data into separate files".to_owned()));
+        return Err(SpecError::TooLarge(
+            "the workflow is too large; move scripts and data into separate files".to_owned(),
+        ));
     }
 
     written.params.iter().for_each(|params| params::check_all(params, &mut errors));
@@ -184,7 +186,7 @@ fn check_starts(
         let schedule = schedule.as_mut()?;
         if schedule.overlap == Overlap::Replace {
             let pointer = if written.overlap.is_null() { "/on/schedule/overlap" } else { "/overlap" };
-            push(errors, pointer, "would let one file's run cancel another file's run; use `queue`");
+            push(errors, pointer, "would let each new file cancel the run that is processing an earlier file; use `queue`");
         }
         schedule.set_watch(watch);
     }
@@ -226,7 +228,11 @@ fn distinct(mut files: Vec<NewFile>, text: &str, errors: &mut FieldErrors) -> Ve
         (file.path, file.mode) = (format!("{:.12}", file.sha256.to_string()), 0o644);
     }
     if files.len() > FILES_MAX || files.iter().map(|new| new.file.size).sum::<u64>() > FILES_BYTES_MAX {
-        push(errors, "", "exceeds the limit of 1000 files or 16 MiB in total; store large data where the steps can fetch it");
+        push(
+            errors,
+            "",
+            "exceeds the limit of 1000 files or 16 MiB in total; store large data where the steps can fetch it",
+        );
     }
     files
 }

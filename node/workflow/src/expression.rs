@@ -154,7 +154,8 @@ impl Operator {
             _ => (left == Number && right == Number).then_some(Number),
         };
         let advice = self.advice();
-        result.ok_or_else(|| format!("the operator can't be applied to {} and {}; {advice}", left.words(), right.words()))
+        result
+            .ok_or_else(|| format!("the operator can't be applied to {} and {}; {advice}", left.words(), right.words()))
     }
 
     /// Says what to write if the types of its values don't fit.

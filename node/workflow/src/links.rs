@@ -171,8 +171,10 @@ impl<'a> Graph<'a> {
         };
         let levels = self.levels(&other.name);
         if levels.len() > DEPTH_MAX {
-            return vec![format!("nests sub-workflows more than {DEPTH_MAX} levels deep; call some of them from the \
-                same parent instead")];
+            return vec![format!(
+                "nests sub-workflows more than {DEPTH_MAX} levels deep; flatten the hierarchy by calling several \
+                 sub-workflows from one parent"
+            )];
         }
         if let Some(followed) = own
             .after

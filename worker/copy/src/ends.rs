@@ -52,8 +52,10 @@ impl Place {
         let is_far = task.far.as_ref().is_some_and(|far| end.connection() == Some(&far.connection));
         Ok(match end {
             spec::End::Connection { name, path } => {
-                let missing =
-                    || Kind::Fatal.because(format!("connection {name} doesn't exist; create it with `relais connections set`"));
+                let missing = || {
+                    Kind::Fatal
+                        .because(format!("connection {name} doesn't exist; create it with `relais connections set`"))
+                };
                 let connection = Connection::parse(task.connections.get(name).ok_or_else(missing)?)?;
                 let (service, path) = (connection.service.clone(), task.expand(path));
                 Self { connection: Some((name.clone(), connection)), service, path, is_far }
@@ -145,9 +147,9 @@ impl Ends {
             if let Some(store) = source_store.take()
                 && merged.strip_prefix(&(store.address() + &folder)).is_some_and(|name| spec.filter.takes(name))
             {
-                return Err(
-                    Kind::Fatal.because("the merged file would be one of its own inputs; exclude it, or write it somewhere else")
-                );
+                return Err(Kind::Fatal.because(
+                    "the merged file would be one of its own inputs; exclude it, or write it somewhere else",
+                ));
             }
             let merging = Merged::of(source, &folder, &spec.filter, spec.filter.window(task));
             source = Arc::new(merging.await.map_err(Error::of_source)?);
@@ -211,15 +213,15 @@ pub(crate) async fn test(task: TestTask) -> Result<Option<String>> {
     if let Service::Database(database) = service {
         let login = Login { timeout: timeout.min(TEST_TIMEOUT), ..login(database, &settings)? };
         let inexact = crate::host::blocking(move || login.test()).await?;
-        return Ok(
-            (!inexact.is_empty()).then(|| format!("some values don't survive a round trip to this server: {}", inexact.join("; ")))
-        );
+        return Ok((!inexact.is_empty())
+            .then(|| format!("some values don't survive a round trip to this server: {}", inexact.join("; "))));
     }
     let (source, _) = open(&service, settings, &Arc::default()).await?;
     tokio::time::timeout(TEST_TIMEOUT, source.check("")).await.map_err(|_| {
-        Kind::Failed
-            .because(format!("no valid response from the storage service within {TEST_TIMEOUT:?}; check its address and \
-                your firewall rules"))
+        Kind::Failed.because(format!(
+            "no valid response from the storage service within {TEST_TIMEOUT:?}; check its address and \
+                your firewall rules"
+        ))
     })??;
     Ok(None)
 }

@@ -60,16 +60,20 @@ impl Kind {
 
 impl Error {
     pub(crate) fn changed() -> Self {
-        Kind::Changed.because("the file changed while it was being read; copy it when nothing is writing to it")
+        Kind::Changed.because("the file changed while it was being read; wait until the file is no longer being \
+            written, then retry")
     }
 
     pub(crate) fn damaged() -> Self {
-        Kind::Damaged.because("the data at the destination doesn't match what was sent; check the destination's disk and \
-            the network")
+        Kind::Damaged.because(
+            "the data at the destination doesn't match what was sent; check the destination's disk and \
+            the network",
+        )
     }
 
     pub(crate) fn overlap() -> Self {
-        Kind::Fatal.because("the source and destination overlap; choose another destination, or exclude the nested directory")
+        Kind::Fatal
+            .because("the source and destination overlap; choose another destination, or exclude the nested directory")
     }
 
     pub(crate) fn not_a_folder(name: &str) -> Self {
@@ -94,7 +98,9 @@ impl Error {
     /// Adds the way out to a refusal to read what was just written.
     pub(crate) fn of_reading_back(self) -> Self {
         match self.kind {
-            Kind::Forbidden => self.kind.because(self.message + ", or set `verify` to size if the account can only upload"),
+            Kind::Forbidden => {
+                self.kind.because(self.message + ", or set `verify` to size if the account can only upload")
+            }
             _ => self,
         }
     }

@@ -255,9 +255,10 @@ impl<'a> Job<'a> {
         let outcome = match &pair.target {
             Some(target) if self.is_same(pair, source, target).await? => Action::Same.of(file.size),
             Some(_) if self.spec.existing == Existing::Refuse => {
-                return Err(Kind::Conflict
-                    .because("a different file with this name already exists at the destination; remove it, or change \
-                        `existing`"));
+                return Err(Kind::Conflict.because(
+                    "a different file with this name already exists at the destination; remove it, or change \
+                        `existing`",
+                ));
             }
             _ if self.spec.dry_run => Action::Copied.of(file.size),
             _ => {
@@ -334,7 +335,8 @@ impl<'a> Job<'a> {
         };
         if self.spec.mode == Mode::Sync && survey.is_below_link(&key) {
             let warning =
-                "a destination directory is a symbolic link in the source, so its files were kept but not updated";
+                "a directory at the destination corresponds to a symbolic link in the source, so the files in that \
+                 directory were kept but not updated";
             self.transfer.report.borrow_mut().warnings.insert(warning);
             return Ok(());
         }

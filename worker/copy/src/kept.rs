@@ -61,8 +61,10 @@ pub(crate) async fn run(task: KeptTask) -> Result<()> {
 }
 
 fn gone() -> Error {
-    Kind::Missing.because("the file is missing from the artifact store; check that all nodes use the same store, and retry \
-        the run from the step that saves the file")
+    Kind::Missing.because(
+        "the file is missing from the artifact store; check that all nodes use the same store, and retry \
+        the run from the step that saves the file",
+    )
 }
 
 async fn get(folders: &[Folder], local: &Path, file: &JobFile) -> Result<()> {

@@ -33,8 +33,10 @@ impl Search<'_> {
 
         let file = source.stat(self.path).await?;
         if file.kind != Type::File {
-            return Err(Kind::Fatal.because("this is not a regular file; to match the files in a directory, end the path \
-                with /**"));
+            return Err(Kind::Fatal.because(
+                "this is not a regular file; to match the files in a directory, end the path \
+                with /**",
+            ));
         }
         Ok(if self.is_in_window(&file) { vec![file] } else { Vec::new() })
     }

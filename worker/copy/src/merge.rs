@@ -45,7 +45,8 @@ impl Visitor for Found<'_> {
         }
         check_name(name).and(if entry.kind == Type::File { Ok(()) } else { Err("is not a file") }).map_err(refuse)?;
         if self.files.len() == FILES_MAX {
-            return Err(Kind::Fatal.because(format!("a merge is limited to {FILES_MAX} files; use a narrower `include` pattern")));
+            return Err(Kind::Fatal
+                .because(format!("a merge is limited to {FILES_MAX} files; use a narrower `include` pattern")));
         }
         self.files.push(entry);
         Ok(())

@@ -122,8 +122,12 @@ impl<'a> Probe<'a> {
             in_source.insert(String::new());
             in_target.insert(String::new());
         }
-        let about = |error: Error| error.about("failed to check whether the source and destination overlap (using an empty \
-            marker file)");
+        let about = |error: Error| {
+            error.about(
+                "failed to check whether the source and destination overlap (using an empty \
+            marker file)",
+            )
+        };
         if self.is_seen(target, source, [&in_target, &in_source]).await.map_err(about)? {
             return Err(Error::overlap());
         }

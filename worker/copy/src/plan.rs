@@ -65,8 +65,8 @@ impl Visitor for Collector<'_> {
         };
         if is_taken && self.is_trash(&name) {
             return Err(Kind::Fatal.because(format!(
-                "\"{name:.200}\" would be copied into the destination's directory for deleted files; exclude it, or change \
-                 `delete.keep_in`"
+                "\"{name:.200}\" would be copied into the directory where deleted files are kept; exclude the file, \
+                 or change `delete.keep_in`"
             )));
         }
         if is_taken && entry.kind == Type::File && name.len() > self.longest.len() && check_name(&name).is_ok() {
@@ -90,7 +90,9 @@ fn if_allowed<T>(spec: &CopySpec, result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == Kind::Forbidden && spec.mode == Mode::Copy => match spec.existing {
             Existing::Overwrite => Ok(None),
-            _ => Err(error.kind.because(error.message + ", or set `existing` to overwrite if the account can only upload")),
+            _ => Err(error
+                .kind
+                .because(error.message + ", or set `existing` to overwrite if the account can only upload")),
         },
         result => result.map(Some),
     }
@@ -108,7 +110,8 @@ async fn target_of_file(ends: &Ends, spec: &CopySpec) -> Result<String> {
         if_allowed(spec, ends.target.check(&as_folder(path)).await)?;
     }
     check_name(&ends.file_name).map_err(|_| {
-        Kind::Fatal.because("the source has no file name and is not an index page; add a file name to the destination path")
+        Kind::Fatal
+            .because("the source has no file name and is not an index page; add a file name to the destination path")
     })?;
     Ok(as_folder(path) + &ends.file_name)
 }

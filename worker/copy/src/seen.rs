@@ -117,8 +117,10 @@ impl Seen {
     pub(crate) fn read(text: &str, first_floor: UnixMs, submitted_at: UnixMs) -> Result<Self> {
         let (floor, earlier) = if text.is_empty() { Some((first_floor, BTreeMap::new())) } else { decode(text) }
             .ok_or_else(|| {
-                Kind::Fatal.because("the schedule's list of copied files can't be read; make sure that all nodes run the \
-                    same version")
+                Kind::Fatal.because(
+                    "the schedule's list of copied files can't be read; make sure that all nodes run the \
+                    same version",
+                )
             })?;
         Ok(Self {
             moved: None,

@@ -91,8 +91,11 @@ impl Settings {
     fn token(&self, secret: &Secret) -> Result<String> {
         let value = self.secret(secret)?.trim();
         if !value.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(Kind::Fatal.because(format!("the secret {} must contain only printable ASCII characters and no \
-                spaces; set it again", secret.0)));
+            return Err(Kind::Fatal.because(format!(
+                "the secret {} must contain only printable ASCII characters and no \
+                spaces; set it again",
+                secret.0
+            )));
         }
         Ok(value.to_owned())
     }

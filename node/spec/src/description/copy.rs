@@ -15,9 +15,17 @@ pub(super) fn payload() -> Type {
     record(vec![
         Field::new("from", source(), "The source.").required(),
         Field::new("to", target(), "The destination.").required(),
-        Field::new("cursor", cursor(), "Names an incremental copy's cursor, so that its position survives edits to the copy."),
-        Field::new("mode", mode, "`sync` also deletes extra files from the destination, `move` deletes the source \
-            files, and `check` only compares."),
+        Field::new(
+            "cursor",
+            cursor(),
+            "The cursor that tracks an incremental copy's progress. A named cursor keeps its position when you edit the copy.",
+        ),
+        Field::new(
+            "mode",
+            mode,
+            "`sync` also deletes extra files from the destination, `move` deletes the source \
+            files, and `check` only compares.",
+        ),
         Field::new("existing", existing, "What to do if a file already exists at the destination."),
         Field::new("verify", verify, "How each copied file is verified."),
         Field::new("layout", layout, "Whether to keep the folder structure, flatten it, or merge all files into one."),
@@ -34,11 +42,12 @@ fn cursor() -> Type {
     let after = record(vec![Field::new("after", text(), "The step that merges the data.").required()]);
     let commit = either(vec![choice(&["step", "run"]), after]);
     record(vec![
-        Field::new("name", text(), "The name that identifies the cursor across the cluster.").required(),
+        Field::new("name", text(), "The cursor's cluster-wide name.").required(),
         Field::new(
             "commit",
             commit,
-            "When the cursor advances: with the copy (`step`), when the run succeeds (`run`), or after a given step (`after`).",
+            "When the cursor advances: when the copy succeeds (`step`), when the whole run succeeds (`run`), or when \
+             a given step succeeds (`after`).",
         ),
     ])
 }
@@ -71,7 +80,7 @@ fn of_source_and_target() -> Vec<Field> {
 
 fn source() -> Type {
     let split = record(vec![
-        Field::new("column", text(), "The column whose ranges are read in parallel.").required(),
+        Field::new("column", text(), "The column used to split the rows into ranges, which are read in parallel.").required(),
         Field::new("parts", integer(1..=16).with("default", 4), "The number of ranges."),
     ]);
     let since = record(vec![
@@ -81,8 +90,8 @@ fn source() -> Type {
         Field::new(
             "lookback",
             either(vec![count(), plain("string")]),
-            "How far back to re-read, to catch rows that commit late: a duration such as `10m`, or a number for an \
-             integer column.",
+            "How far back to re-read, so that rows committed late aren't missed. Use a duration such as `10m`, or a \
+             number for an integer column.",
         ),
     ]);
 
@@ -104,7 +113,11 @@ fn target() -> Type {
         Field::new("create", flag(), "Creates the table if it doesn't exist."),
         Field::new("replace", flag(), "Replaces the table's existing rows."),
         Field::new("upsert", one_or_more(), "The key columns used to match existing rows and update them."),
-        Field::new("columns", columns, "Maps source columns to different names in the table. Use `null` to omit a column."),
+        Field::new(
+            "columns",
+            columns,
+            "Maps source column names to destination column names. Use `null` to omit a column.",
+        ),
         Field::new(
             "bad_rows",
             text(),
@@ -113,9 +126,13 @@ fn target() -> Type {
         Field::new(
             "max_bad_rows",
             count(),
-            "The maximum number of bad rows before the job fails. By default, it fails only if every row is bad.",
+            "The maximum number of bad rows before the job fails. By default, the job fails only if every row is bad.",
         ),
-        Field::new("allow_inexact", flag(), "Allows lossy conversions: writing a column to a file as text, or rounding a value."),
+        Field::new(
+            "allow_inexact",
+            flag(),
+            "Allows lossy conversions: writing a column to a file as text, or rounding a value.",
+        ),
     ];
     record([of_source_and_target(), own].concat())
 }
@@ -174,15 +191,22 @@ fn delete() -> Type {
             either(vec![count(), plain("string")]),
             "The maximum number or percentage of files to delete, such as `100`; `50%` by default.",
         ),
-        Field::new("keep_in", text(), "A folder inside the destination that deleted files are moved to."),
-        Field::new("allow_empty_source", flag(), "Whether to proceed when the source is empty, which deletes \
-            everything at the destination."),
+        Field::new("keep_in", text(), "Moves files to this folder inside the destination instead of deleting them."),
+        Field::new(
+            "allow_empty_source",
+            flag(),
+            "Whether to sync even if the source is empty. Doing so deletes everything at the destination.",
+        ),
     ])
 }
 
 fn limits() -> Type {
     let own = vec![
-        Field::new("files", integer(1..=64).with("default", 16), "The number of files that each shard copies concurrently."),
+        Field::new(
+            "files",
+            integer(1..=64).with("default", 16),
+            "The number of files that each shard copies concurrently.",
+        ),
         Field::new("memory", like::<schema::Size>(), "The memory limit per shard; 192MiB by default."),
     ];
     record([own, bandwidth()].concat())

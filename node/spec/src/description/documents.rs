@@ -21,13 +21,20 @@ pub fn calendar() -> Vec<Field> {
 
 fn times() -> Vec<Field> {
     let own = vec![
-        Field::new("cron", like::<schema::Cron>(), "The cron expression that determines when it runs."),
-        Field::new("every", duration(), "A fixed interval in whole seconds. Runs occur at multiples of the interval \
-            since the Unix epoch."),
+        Field::new("cron", like::<schema::Cron>(), "The cron expression that determines the scheduled times."),
+        Field::new(
+            "every",
+            duration(),
+            "A fixed interval in whole seconds. Runs occur at multiples of the interval \
+            since the Unix epoch.",
+        ),
     ];
     let moves = choice(&DateMove::ALL.map(DateMove::as_str));
-    let move_skipped = Field::new("move_skipped", moves, "Moves a run that falls on a skipped date to the previous or \
-        next working day.");
+    let move_skipped = Field::new(
+        "move_skipped",
+        moves,
+        "If a run falls on a skipped date, moves the run to the previous or next working day.",
+    );
     [own, calendar(), vec![move_skipped]].concat()
 }
 
@@ -37,7 +44,7 @@ pub fn overlap() -> Field {
     Field::new(
         "overlap",
         like::<schema::Overlap>(),
-        "What to do with a new run while another is still active; `allow` by default.",
+        "What to do if a run is due while an earlier run is still active; `allow` by default.",
     )
 }
 
@@ -51,7 +58,11 @@ pub fn timing() -> Vec<Field> {
             "How to handle runs that were missed while the cluster was down; `skip` by default.",
         ),
         overlap(),
-        Field::new("start_deadline", duration(), "A run expires if it hasn't started this long after its scheduled time."),
+        Field::new(
+            "start_deadline",
+            duration(),
+            "The deadline for starting each run, measured from its scheduled time. A run that misses the deadline expires.",
+        ),
         Field::new("random_delay", duration(), "Delays each run by a random amount, up to this duration."),
     ];
     [times(), own].concat()
@@ -85,10 +96,14 @@ pub fn service() -> Type {
         Field::new(
             "count",
             like::<schema::InstanceCount>(),
-            "The number of instances: 1 by default, or `every` for one on each suitable node.",
+            "The number of instances: 1 by default, or `every` to run one instance on each suitable node.",
         ),
-        Field::new("port", integer(1..=65_535), "The service's port. Instances that use the same port never run on the \
-            same node."),
+        Field::new(
+            "port",
+            integer(1..=65_535),
+            "The service's port. Instances that use the same port never run on the \
+            same node.",
+        ),
         Field::new("health", health(), "The health check for each instance."),
         Field::new(
             "healthy_for",
@@ -120,9 +135,17 @@ fn health() -> Type {
         ),
         Field::new("notify", flag(), "The program sends `READY=1` to its `NOTIFY_SOCKET`, as under systemd."),
         Field::new("every", duration(), "The interval between checks, from 100ms to 1h; 5s by default."),
-        Field::new("timeout", duration(), "The timeout for each check. Defaults to `every`, clamped to between 1s and 5s."),
-        Field::new("failures", failures, "The number of consecutive failed checks after which the instance is replaced."),
-        Field::new("start_period", duration(), "Extra time for a new instance to pass its first check."),
+        Field::new(
+            "timeout",
+            duration(),
+            "The timeout for each check. Defaults to `every`, clamped to between 1s and 5s.",
+        ),
+        Field::new(
+            "failures",
+            failures,
+            "The number of consecutive failed checks after which the instance is replaced.",
+        ),
+        Field::new("start_period", duration(), "Extra time allowed for a new instance to pass its first check."),
     ])
     .named("HealthSpec", "A health check, with one of `http`, `tcp`, `command` or `notify`.")
 }
@@ -140,7 +163,7 @@ fn credential(name: &'static str, about: &'static str) -> Field {
 fn of_connections_and_channels() -> Vec<Field> {
     vec![
         Field::new("type", plain("string"), "The type, which determines the other available fields.").required(),
-        Field::new("queues", texts(), "Only jobs in these queues may use it."),
+        Field::new("queues", texts(), "Restricts access to jobs in these queues."),
         Field::new("host", text(), "The server's hostname or IP address."),
         Field::new("port", integer(1..=65_535), "The server's port."),
         Field::new("tls", plain("string"), "How the connection to the server is encrypted."),
@@ -154,24 +177,40 @@ fn of_connections_and_channels() -> Vec<Field> {
 #[must_use]
 pub fn connection() -> Type {
     let own = vec![
-        Field::new("nodes", labels(), "Only nodes with these labels can reach it."),
+        Field::new("nodes", labels(), "The labels that a node must have to use this connection."),
         Field::new("path", text(), "The root directory for all paths, or the SQLite database file."),
         Field::new("timeout", duration(), "How long to wait for the server to respond."),
         Field::new("endpoint", text(), "The URL of the server."),
         credential("token", "The bearer token for a web server."),
         Field::new("instance", text(), "The SQL Server named instance, used instead of `port`."),
         Field::new("database", text(), "The name of the database."),
-        Field::new("sql", flag(), "`true` lets anyone who can use the connection run SQL, and `false` lets nobody. By \
-            default, only admins can."),
+        Field::new(
+            "sql",
+            flag(),
+            "Who can run SQL: everyone with access to the connection (`true`), or nobody (`false`). By default, only \
+             admins can.",
+        ),
         Field::new("host_key", text(), "The SFTP server's public host key."),
         credential("private_key", "The SFTP user's private key."),
-        Field::new("in_place", flag(), "Writes files directly under their final names, for servers that can't rename files."),
+        Field::new(
+            "in_place",
+            flag(),
+            "Writes files directly under their final names, for servers that can't rename files.",
+        ),
     ];
     let of_s3 = vec![
         Field::new("bucket", text(), "The bucket."),
         Field::new("region", text(), "The bucket's region."),
-        Field::new("addressing", choice(&["path", "virtual"]), "Whether the bucket name goes in the URL path or the hostname."),
-        Field::new("max_parts", plain("integer"), "The maximum number of parts that the server accepts in a multipart upload."),
+        Field::new(
+            "addressing",
+            choice(&["path", "virtual"]),
+            "Whether the bucket name goes in the URL path or the hostname.",
+        ),
+        Field::new(
+            "max_parts",
+            plain("integer"),
+            "The maximum number of parts that the server accepts in a multipart upload.",
+        ),
         Field::new("encryption", plain("string"), "How the server encrypts new files."),
         Field::new("kms_key_id", text(), "The KMS key for server-side encryption."),
         Field::new("storage_class", text(), "The storage class of new files."),

@@ -65,12 +65,20 @@ fn key() -> Type {
 
 fn of_identity() -> Vec<Field> {
     vec![
-        Field::new("name", text().with("maxLength", NAME_CHARS_MAX), "A name shown in lists, search results and alerts.")
-            .also_without_worker(),
-        Field::new("queue", name(), "The job's queue, which determines its limits, permissions and available secrets. \
-            Defaults to `default`.")
-            .also_without_worker()
-            .also_for_services(),
+        Field::new(
+            "name",
+            text().with("maxLength", NAME_CHARS_MAX),
+            "A name shown in lists, search results and alerts.",
+        )
+        .also_without_worker(),
+        Field::new(
+            "queue",
+            name(),
+            "The job's queue, which determines its limits, permissions and available secrets. \
+            Defaults to `default`.",
+        )
+        .also_without_worker()
+        .also_for_services(),
         Field::new("labels", labels(), "Labels to filter by.")
             .also_without_worker()
             .also_for_services()
@@ -81,12 +89,16 @@ fn of_identity() -> Vec<Field> {
             "An arbitrary JSON object stored with the job.",
         )
         .also_without_worker(),
-        Field::new("idempotency_key", key(), "Repeating a request with the same key returns the original job instead \
-            of creating another.")
-            .not_cloned()
-            .not_in(FollowUp, "is not needed, because the follow-up job is submitted only once; remove it")
-            .not_in(Schedule, "would deduplicate all of the schedule's runs into a single job; remove it")
-            .not_in(Step, "is not needed in a step, because a step is submitted only once; remove it"),
+        Field::new(
+            "idempotency_key",
+            key(),
+            "Repeating a request with the same key returns the original job instead \
+            of creating another.",
+        )
+        .not_cloned()
+        .not_in(FollowUp, "is not needed, because the follow-up job is submitted only once; remove it")
+        .not_in(Schedule, "would deduplicate all of the schedule's runs into a single job; remove it")
+        .not_in(Step, "is not needed in a step, because a step is submitted only once; remove it"),
     ]
 }
 
@@ -97,10 +109,11 @@ fn of_start() -> Vec<Field> {
         Field::new("run_at", like::<schema::Time>(), "The earliest time at which the job can start.")
             .not_cloned()
             .not_in(FollowUp, "is a fixed time; use `delay` instead")
-            .not_in(Schedule, "is a fixed time, but the schedule determines the time; remove it or use `delay`"),
+            .not_in(Schedule, "is a fixed time, but the schedule determines when the job runs; remove it or use `delay`"),
         Field::new("expires_at", like::<schema::Time>(), "The job expires unless it has started by this time.")
             .not_cloned()
-            .not_in(Schedule, "is a fixed time, so all later jobs would expire immediately; use `start_deadline`"),
+            .not_in(Schedule, "is a fixed time, so every job created after that time would expire immediately; use \
+                `start_deadline`"),
         Field::new("requires", requires(), "Requirements that the node or worker must meet.")
             .also_for_services()
             .also_merged_by(Change::Clone)
@@ -120,7 +133,7 @@ fn requires() -> Type {
         Field::new(
             "slots",
             integer(0..=65_535),
-            "The number of slots it uses; by default 1, or none for a service. Only a schedule's job can request 0.",
+            "The number of slots to reserve; 1 by default, or 0 for a service. Only scheduled jobs can request 0.",
         ),
         Field::new("cpu", cores, "The number of CPU cores to reserve."),
         Field::new("memory", text().shown_as::<schema::Size>(), "The amount of memory to reserve."),
@@ -147,7 +160,7 @@ fn of_attempts() -> Vec<Field> {
         Field::new(
             "on_disconnect",
             like::<schema::OnDisconnect>(),
-            "Whether it pauses (`stop`, the default) or keeps running (`continue`) while its node is unreachable.",
+            "Whether the process pauses (`stop`, the default) or keeps running (`continue`) while its node is unreachable.",
         )
         .also_for_services(),
     ]
@@ -167,7 +180,10 @@ fn file() -> Type {
         Field::new("size", integer(0..=16 << 20), "The size of a file that is already stored."),
         Field::new("sha256", text().with("pattern", "^[0-9A-Fa-f]{64}$"), "The hash of a file that is already stored."),
     ])
-    .named("FileSpec", "A file, specified by `content`, by `base64`, or by the `size` and `sha256` shown in API responses.")
+    .named(
+        "FileSpec",
+        "A file, specified by `content`, by `base64`, or by the `size` and `sha256` of a file that is already stored.",
+    )
 }
 
 fn retry() -> Type {
@@ -183,7 +199,11 @@ fn retry() -> Type {
         Field::new("initial_interval", duration(), "The delay before the first retry; 1s by default."),
         Field::new("backoff_coefficient", factor, "The factor by which the delay grows after each retry."),
         Field::new("maximum_interval", duration(), "The maximum delay between attempts; 10m by default."),
-        Field::new("jitter", like::<schema::Jitter>(), "With `full`, the default, each delay is shortened by a random amount."),
+        Field::new(
+            "jitter",
+            like::<schema::Jitter>(),
+            "With `full`, the default, each delay is shortened by a random amount.",
+        ),
         Field::new("non_retryable", errors, "Errors that fail the job immediately, without a retry."),
         Field::new(
             "on_lost",
@@ -198,7 +218,7 @@ fn retry() -> Type {
 fn of_turns() -> Vec<Field> {
     let unique = record(vec![
         Field::new("key", key(), "The unique key.").required(),
-        Field::new("for", duration(), "How long the job holds the key; by default, until it finishes."),
+        Field::new("for", duration(), "How long the job holds the key; by default, until the job finishes."),
         Field::new(
             "on_conflict",
             like::<schema::OnConflict>(),
@@ -214,28 +234,42 @@ fn of_turns() -> Vec<Field> {
 
     let concurrency = record(vec![
         Field::new("key", key(), "The key that the jobs share.").required(),
-        Field::new("limit", integer(1..=CONCURRENCY_MAX).with("default", 1), "The maximum number of jobs with this key \
-            that can run concurrently."),
+        Field::new(
+            "limit",
+            integer(1..=CONCURRENCY_MAX).with("default", 1),
+            "The maximum number of jobs with this key \
+            that can run concurrently.",
+        ),
     ])
     .named("ConcurrencySpec", "How many jobs with the same key may run at once.");
 
     let debounce = record(vec![
         Field::new("key", key(), "Jobs with the same key replace each other.").required(),
-        Field::new("delay", duration(), "How long the job waits in case a newer one replaces it.").required(),
-        Field::new("max_wait", duration(), "The maximum total delay: this long after the first job was submitted, the \
-            latest one is queued regardless."),
+        Field::new("delay", duration(), "How long to wait before queuing the job. A newer job submitted during this \
+            time replaces it.").required(),
+        Field::new(
+            "max_wait",
+            duration(),
+            "The maximum total delay. Once this much time has passed since the first submission, the most recent job \
+             is queued.",
+        ),
     ])
-    .named("DebounceSpec", "A new job with the same key, queue and share replaces the earlier ones.");
+    .named("DebounceSpec", "A new job replaces earlier jobs that have the same key, queue and `share`.");
 
     vec![
         Field::new("unique", unique, "Prevents duplicate jobs for the same work.")
             .not_in(FollowUp, "is not supported, because the follow-up job must always be submitted; remove it"),
         Field::new("concurrency", concurrency, "Limits how many jobs with the same key run concurrently."),
-        Field::new("share", key(), "A fair-share key, such as a tenant. Within a queue and priority, jobs from \
-            different shares take turns."),
-        Field::new("debounce", debounce, "Runs only the last of several jobs submitted in quick succession.")
-            .not_in(Step, "is not supported in a step, because replacing the step would end its run; set `overlap` on \
-                the workflow instead"),
+        Field::new(
+            "share",
+            key(),
+            "A fair-share key, such as a tenant. Within a queue and priority, jobs with different keys take turns.",
+        ),
+        Field::new("debounce", debounce, "Runs only the last of several jobs submitted in quick succession.").not_in(
+            Step,
+            "is not supported in a step, because replacing the step would end its run; set `overlap` on \
+                the workflow instead",
+        ),
     ]
 }
 
@@ -252,21 +286,32 @@ fn of_relatives() -> Vec<Field> {
         Field::new("count", integer(1..=MEMBERS_MAX), "The number of jobs."),
         Field::new("inputs", inputs, "One input for each job."),
         Field::new("first", integer(0..=1_000_000_000).with("default", 0), "The index of the first job."),
-        Field::new("max_failures", integer(0..=MEMBERS_MAX), "The group is cancelled if more than this many jobs fail."),
+        Field::new(
+            "max_failures",
+            integer(0..=MEMBERS_MAX),
+            "The group is cancelled if more than this many jobs fail.",
+        ),
     ])
     .named("ArraySpec", "The number of jobs in a group, or an input for each of them.");
 
     vec![
         Field::new("depends_on", list(parent).with("maxItems", DEPENDENCIES_MAX), "The jobs that must finish first.")
             .not_cloned()
-            .not_in(FollowUp, "is not supported, because the follow-up job already waits for this job; remove it")
-            .not_in(Schedule, "is not supported in schedules, because the jobs it depends on finish only once; remove it")
+            .not_in(FollowUp, "is not supported, because the follow-up job already waits for the main job; remove it")
+            .not_in(
+                Schedule,
+                "is not supported in schedules, because a dependency finishes only once, while a schedule repeats; remove it",
+            )
             .not_in(Step, "is not supported in a step; use `needs` to order steps"),
-        Field::new("ref", text_of_length(1..=100), "The name that other jobs in the same batch use to depend on this one.")
-            .not_cloned()
-            .not_in(FollowUp, "is only valid in a batch; remove it")
-            .not_in(Schedule, "is only valid in a batch; remove it")
-            .not_in(Step, "is not supported in a step; `needs` refers to steps by name"),
+        Field::new(
+            "ref",
+            text_of_length(1..=100),
+            "The name that other jobs in the same batch use to depend on this job.",
+        )
+        .not_cloned()
+        .not_in(FollowUp, "is only valid in a batch; remove it")
+        .not_in(Schedule, "is only valid in a batch; remove it")
+        .not_in(Step, "is not supported in a step; `needs` refers to steps by name"),
         // `count` and `inputs` exclude each other.
         Field::new("array", array, "Creates a group of similar jobs.")
             .never_merged()
@@ -302,7 +347,11 @@ pub fn alert() -> Field {
     let channels = list(verbatim().shown_as::<schema::DefinitionName>()).with("maxItems", 16);
     let rule = record(vec![
         Field::new("to", channels, "The channels to notify. An empty list turns notifications off."),
-        Field::new("late", duration(), "Alerts if the work hasn't succeeded this long after it was due. The minimum is 1s."),
+        Field::new(
+            "late",
+            duration(),
+            "The deadline for success, measured from when the work was due. Missing it raises an alert. The minimum is 1s.",
+        ),
     ])
     .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue, then from the cluster.");
 

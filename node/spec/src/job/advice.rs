@@ -35,7 +35,10 @@ fn rows_twice(raw: &RawSpec<'_>) -> Option<Warning> {
     let detail = match copy.load() {
         Some(load) if !load.upsert.is_empty() => return None,
         Some(_) => "re-reads rows, which would duplicate them in the table; add `upsert` with the table's key columns",
-        None => "re-reads rows, so the exported files will contain duplicates; whatever reads those files must deduplicate them",
+        None => {
+            "re-reads rows, so the exported files will contain duplicates; any program that reads those files must \
+             deduplicate the rows"
+        }
     };
     Some(Warning::new("/payload/from/since/lookback", detail))
 }
@@ -51,7 +54,8 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
     if raw.kind()? != JobKind::Http {
         return None;
     }
-    let detail = "contains {\"secret\": …}, which is sent as literal text; secrets can only be used in `headers` and `url`";
+    let detail =
+        "contains {\"secret\": …}, which is sent as literal text; secrets can only be used in `headers` and `url`";
     has_reference(Json::parse(payload).ok()?.member("body")?).then(|| Warning::new("/payload/body", detail))
 }
 

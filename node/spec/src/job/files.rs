@@ -19,8 +19,7 @@ use std::collections::HashMap;
 const PATH_BYTES_MAX: usize = 1_000;
 const PART_BYTES_MAX: usize = 255;
 /// The error for files that are too large together.
-pub(super) const FILES_TOO_LONG: &str =
-    "exceed 16 MiB in total. Store large data elsewhere and have the job fetch it";
+pub(super) const FILES_TOO_LONG: &str = "exceed 16 MiB in total. Store large data elsewhere and have the job fetch it";
 
 /// A file of a new job.
 #[derive(Clone, Debug)]
@@ -197,7 +196,7 @@ fn check_places(files: &[NewFile], errors: &mut FieldErrors) {
     for (index, new) in files.iter().enumerate() {
         let mut folders = new.file.path.match_indices('/').map(|(end, _)| &new.file.path[..end]);
         if let Some(other) = folders.find_map(|folder| places.get(folder)) {
-            let detail = format!("uses /files/{other} as a directory, but that is a file; rename one of them");
+            let detail = format!("treats /files/{other} as a directory, but it is a file; change one of the two paths");
             push(errors, &format!("/files/{index}/path"), &detail);
         }
     }
@@ -213,8 +212,8 @@ pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mu
     if bytes > LIST_BYTES_MAX {
         push(errors, "/files", "has paths that exceed 256 KiB in total; put the files in an archive");
     } else if is_group && payload.len() + bytes > ARRAY_PAYLOAD_BYTES_MAX {
-        let detail = "is too large for a group: the file list and payload are limited to 64 KiB in total, because each \
-            job gets a copy. Put the files in an archive";
+        let detail = "is too large for a group: the file list and payload are duplicated for each job, so they are \
+            limited to 64 KiB in total. Put the files in an archive";
         push(errors, "/files", detail);
     }
     Some(field::Files(list))

@@ -43,11 +43,15 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
     let every = raw.placement.as_ref().is_some_and(|placement| matches!(&*placement.0, "every" | "every_or_fail"));
     let shards = payload.and_then(|payload| shards(raw.kind()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
-        push(errors, "/payload/shards", "already creates an array; either remove it, or remove `array` and `placement: every`");
+        push(
+            errors,
+            "/payload/shards",
+            "already creates an array; either remove `shards`, or remove `array` and `placement: every`",
+        );
     }
     let array = match (&raw.array, every) {
         (Some(_), true) => {
-            push(errors, "/placement", "`every` already creates one job per node; remove it or `array`");
+            push(errors, "/placement", "`every` already creates one job per node; remove either `placement` or `array`");
             return None;
         }
         (Some(array), false) => array_of(&array.0, raw.kind().unwrap_or(JobKind::Custom), errors)?,
@@ -68,7 +72,7 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
         push(
             errors,
             "/payload",
-            "exceeds 64 KiB, the limit for a group, where each job gets a copy; use a file instead",
+            "exceeds the 64 KiB limit for groups, because it is duplicated for each job; use a file instead",
         );
     }
     Some(array)
@@ -117,11 +121,7 @@ fn lines(inputs: &[&str], errors: &mut FieldErrors) -> Option<String> {
         return None;
     }
     if inputs.iter().map(|input| input.len() + 1).sum::<usize>() > INPUTS_BYTES_MAX {
-        push(
-            errors,
-            "/array/inputs",
-            "exceeds 2 MiB in total; store the data in files and use their names as inputs",
-        );
+        push(errors, "/array/inputs", "exceeds 2 MiB in total; store the data in files and use their names as inputs");
         return None;
     }
     Some(inputs.iter().map(|input| input.replace(['\n', '\r'], " ")).collect::<Vec<_>>().join("\n"))

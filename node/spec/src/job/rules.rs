@@ -160,7 +160,7 @@ fn expiry(text: Option<&Text<'_>>, start: StartTime, errors: &mut FieldErrors) -
 fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
     let ms = duration(text?, "/timeout", errors)?;
     if ms == 0 {
-        push(errors, "/timeout", "must be longer than 0; to run without a timeout, omit it");
+        push(errors, "/timeout", "must be longer than 0; to run without a timeout, omit this field");
     }
     Some(ms)
 }
@@ -310,7 +310,9 @@ fn cpu_millis(cores: f64, errors: &mut FieldErrors) -> u32 {
 
 fn memory_bytes(text: &Text<'_>, errors: &mut FieldErrors) -> u64 {
     match parse_bytes(&text.0) {
-        Ok(0) => push(errors, "/requires/memory", "must be greater than 0; omit it if the job needs no reserved memory"),
+        Ok(0) => {
+            push(errors, "/requires/memory", "must be greater than 0; omit it if the job needs no reserved memory")
+        }
         Ok(bytes) => return bytes,
         Err(why) => push(errors, "/requires/memory", &why),
     }
@@ -336,7 +338,7 @@ pub(crate) fn unique(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<Un
     let on_conflict = one_of(raw.on_conflict.as_deref(), "/unique/on_conflict", &known, errors);
     let for_ms = raw.window.as_ref().and_then(|text| duration(text, "/unique/for", errors));
     if for_ms == Some(0) {
-        push(errors, "/unique/for", "must be longer than 0; to hold the key until the job finishes, omit it");
+        push(errors, "/unique/for", "must be longer than 0; to hold the key until the job finishes, omit this field");
     }
     Some(Unique { key: key(raw.key.as_ref(), "/unique/key", errors)?, for_ms, on_conflict })
 }
@@ -361,7 +363,7 @@ fn debounce(job: &RawSpec<'_>, has_parents: bool, errors: &mut FieldErrors) -> O
         }
     }
     if raw.delay.is_none() {
-        push(errors, "/debounce/delay", "is missing; specify how long the job waits for a newer one, such as 5s");
+        push(errors, "/debounce/delay", "is missing; specify how long to wait for a newer job, such as 5s");
     }
 
     let key = key(raw.key.as_ref(), "/debounce/key", errors)?;
@@ -437,7 +439,7 @@ fn url_error(url: &str) -> Option<String> {
 
 fn secret_error(secret: &str) -> Option<String> {
     if secret.is_empty() || secret.chars().count() > SECRET_CHARS_MAX {
-        return Some(format!("must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit it"));
+        return Some(format!("must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit this field"));
     }
     if secret == relais_protocol::redaction::HIDDEN {
         return Some("is a redacted value from an API response; replace it with the real value".to_owned());

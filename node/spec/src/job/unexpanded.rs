@@ -113,21 +113,21 @@ impl Search<'_> {
                 let place = if is_code { " in `env` or `params`, and use that value here" } else { "" };
                 (format!("{{{{ {inner:.60} }}}}"), format!("write `${{{{ {expression:.60} }}}}`{place}"))
             }
-            (Placeholder::Template(inner), Origin::Definition) => {
-                (format!("{{{{ {inner:.60} }}}}"), format!("only workflows support expressions; for the date, use {date}"))
-            }
+            (Placeholder::Template(inner), Origin::Definition) => (
+                format!("{{{{ {inner:.60} }}}}"),
+                format!("only workflows support expressions; for the date, use {date}"),
+            ),
             (Placeholder::Expression, _) => {
                 ("${{ … }}".to_owned(), format!("only workflows support expressions; for the date, use {date}"))
             }
             (Placeholder::Variable("RELAIS_DATE"), _) => ("$RELAIS_DATE".to_owned(), format!("use {date}")),
             (Placeholder::Variable(name), _) => (
                 format!("${name:.60}"),
-                "only a shell expands variables, so write out the value or use the variable in a script".to_owned(),
+                "variables are only expanded by a shell, so use the literal value or move the variable into a script".to_owned(),
             ),
-            (Placeholder::OfCopy(name), _) => (
-                (*name).to_owned(),
-                format!("this placeholder only works in a copy's paths; for the date, use {date}"),
-            ),
+            (Placeholder::OfCopy(name), _) => {
+                ((*name).to_owned(), format!("this placeholder only works in a copy's paths; for the date, use {date}"))
+            }
         };
 
         let way_out = match self.origin {

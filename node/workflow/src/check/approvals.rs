@@ -29,7 +29,9 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
 
             let name = &approval.name;
             let when = match (rejected[at], cancelled[at]) {
-                (Progress::Succeeded, Progress::Succeeded) => "is rejected, or the run is cancelled before anyone responds",
+                (Progress::Succeeded, Progress::Succeeded) => {
+                    "is rejected, or the run is cancelled before anyone responds"
+                }
                 (Progress::Succeeded, _) => "is rejected",
                 (_, Progress::Succeeded) => "is still pending when the run is cancelled",
                 _ => continue,
@@ -37,7 +39,7 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
             let need = if approval.has_condition() { "not_failed" } else { "succeeded" };
             let detail = format!(
                 "this step also starts if the approval `{name}` {when}; add `{name}: {need}` to its `needs`, or set \
-                 `without_approval: true` if it only cleans up or reports"
+                 `without_approval: true` if the step only cleans up or reports"
             );
             warnings.entry(at).or_insert_with(|| Warning::new(&format!("/steps/{}/needs", step.name), detail));
         }

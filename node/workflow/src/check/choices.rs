@@ -21,8 +21,8 @@ const JOB_BYTES_MIN: usize = 1 << 10;
 
 const FREE_HOST: &str = "the host can only come from `vars` or a parameter with `choices`; other expressions must come \
     after the `/` or `?` that follows the host";
-const FREE_VALUE: &str = "can't use an unrestricted value, because this field controls what runs, where, or with which \
-    permissions; use `vars` or a parameter with `choices`";
+const FREE_VALUE: &str = "can't use an unrestricted value, because this field controls what runs, where it runs, or \
+    what permissions it has; use `vars` or a parameter with `choices`";
 
 /// Returns the parameters of an expression, if it reads nothing but variables and parameters with listed values.
 fn listed_params(expression: &Expr, step: &Step) -> Option<Vec<String>> {

@@ -7,8 +7,8 @@ use crate::expression::template::{self, OPEN, Place, paths_in};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 
-const FREE_TABLE: &str = "can't use an unrestricted value, because it could select any table; add a list like \
-    `allowed_names: [sales.*]` to the step, or use `vars` or a parameter with `choices`";
+const FREE_TABLE: &str = "can't use an unrestricted value, because the value could refer to any table; add a list \
+    like `allowed_names: [sales.*]` to the step, or use `vars` or a parameter with `choices`";
 const VALUE_IN_SQL: &str = "a value inserted here would run as SQL; write `:name` in the query and put the expression \
     in `params`";
 /// A value follows these, and no name.
@@ -26,7 +26,9 @@ pub(super) fn check(workflow: &Workflow, step: &Step, pointer: &str, errors: &mu
         let why = match place {
             Place::Sql if stands_for_value(&text) => VALUE_IN_SQL.to_owned(),
             _ if patterns.is_some() || is_listed(workflow, step, part) => return,
-            Place::Sql => format!("{VALUE_IN_SQL}. If the value is a table or column name, add `{FIELD}: [sales.*]` to the step"),
+            Place::Sql => {
+                format!("{VALUE_IN_SQL}. If the value is a table or column name, add `{FIELD}: [sales.*]` to the step")
+            }
             _ => FREE_TABLE.to_owned(),
         };
         let in_job = path.iter().fold(String::new(), |parent, name| member_pointer(&parent, name));

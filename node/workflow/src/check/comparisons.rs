@@ -65,7 +65,7 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
     if let Ok(Some(known)) = check_expression(subject, names)
         && known != Type::of(value)
     {
-        return Some(format!("the other side is always {0}; compare it with {0}", known.words()));
+        return Some(format!("the other operand is always {0}; use {0} on both sides", known.words()));
     }
 
     if let Some(Variable::Param(name)) = Variable::of(subject) {
@@ -96,10 +96,10 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
             })
         }
         Expr::Call(function, _) if function.name == "lower" && text != text.to_lowercase() => {
-            Some("the other side is always lowercase".to_owned())
+            Some("the other operand is always lowercase".to_owned())
         }
         Expr::Call(function, _) if function.name == "upper" && text != text.to_uppercase() => {
-            Some("the other side is always uppercase".to_owned())
+            Some("the other operand is always uppercase".to_owned())
         }
         _ if subject.path()? == ["run", "date"] && text.parse::<jiff::civil::Date>().is_err() => {
             Some("`run.date` is a date like 2026-12-31".to_owned())

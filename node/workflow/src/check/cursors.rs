@@ -14,8 +14,8 @@ pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) 
     check_name(load, errors);
     check_commit(load, errors);
     if copy.write == Write::Replace && erases_staged_rows(load) {
-        let why = "would delete the rows that another item or step has just staged; remove it, and empty the table in \
-            an earlier step";
+        let why = "would delete the rows that another item or step has just staged; remove `replace`, and empty the \
+            table in an earlier step";
         push(errors, &step.pointer("/payload/to/replace"), why);
     }
 }
@@ -52,10 +52,11 @@ fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
     let reads = |roots: &[&str]| paths_in(&name.into()).iter().any(|path| roots.contains(&path[0].as_str()));
 
     let why = if reads(&["run", "steps", "index"]) {
-        "could differ from run to run, and each new name would copy everything again; use only `params`, `vars` and `item`"
+        "could differ from run to run, and everything would be copied again whenever the name changes; use only \
+         `params`, `vars` and `item`"
     } else if step.has_list() && !reads(&["item"]) {
-        "is the same for all items, so each item would skip data that another has read; include `${{ item }}` or one \
-         of its fields"
+        "is the same for all items, so each item would skip data that another item has already read; include `${{ \
+         item }}` or one of its fields"
     } else {
         return;
     };
@@ -120,18 +121,18 @@ impl Incremental<'_> {
         let cleaner = workflow.steps.iter().filter(runs_after_failure).find(|other| other.visibly_empties(copy));
 
         let cause = match cleaner {
-            Some(other) if copy.is_load() => format!("`{}` empties its table on every run", other.name),
+            Some(other) if copy.is_load() => format!("`{}` empties the destination table on every run", other.name),
             _ if self.later().next().is_none() => return None,
-            _ if copy.write == Write::Replace => "each run replaces the rows in its table".to_owned(),
-            _ if copy.target.is_artifact => "its files are only available to steps in the same run".to_owned(),
+            _ if copy.write == Write::Replace => "each run replaces the rows in the destination table".to_owned(),
+            _ if copy.target.is_artifact => "the copied files are only available to steps in the same run".to_owned(),
             _ => return None,
         };
-        Some(format!("{cause}, so the data may not survive if a later step fails; {}", self.advice()))
+        Some(format!("{cause}, so the data may be lost if a later step fails; {}", self.advice()))
     }
 
     fn stuck_cursor(&self) -> Option<String> {
         if self.later().next().is_none() {
-            let why = "no step follows this copy, and its cursor doesn't wait for calling or downstream workflows; \
+            let why = "no step follows this copy, and its cursor doesn't wait for parent or downstream workflows; \
                 move the steps that use the data into this workflow";
             return Some(why.to_owned());
         }
@@ -156,8 +157,8 @@ impl Incremental<'_> {
         let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
         let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
         Some(format!(
-            "`{}` replaces the rows in `{refilled}` on every run, so they are lost if `{}` still needs them and fails; \
-             in that case, set `commit` to the last step that merges the data",
+            "`{}` replaces the rows in `{refilled}` on every run, so those rows are lost if `{}` fails before it has \
+             merged them; if that step needs the rows, set `commit` to the last step that merges the data",
             steps[merge].name, steps[later].name
         ))
     }
@@ -185,7 +186,7 @@ impl Incremental<'_> {
         let mut merges = self.load.merges().into_iter().filter(|at| steps[*at].before[stage.at]);
         let merge = &steps[merges.find(|at| steps[*at].visibly_appends_to().is_some() && self.may_repeat(*at))?];
 
-        let advice = if self.cursor.has_lookback { "make it an upsert".to_owned() } else { self.advice() };
+        let advice = if self.cursor.has_lookback { "change that step to an upsert".to_owned() } else { self.advice() };
         Some(format!("{}, and `{}` would insert them twice; {advice}", self.cause_of_repeat(), merge.name))
     }
 
@@ -198,7 +199,7 @@ impl Incremental<'_> {
         let is_emptied = stage.workflow.steps.iter().zip(&stage.step.before).any(may_empty);
         (stage.copy.write == Write::Append && !is_emptied && self.may_repeat(stage.at)).then(|| {
             format!(
-                "{}, and `{}` would load them twice; add `upsert` to that step, or empty its table in an earlier step",
+                "{}, and `{}` would load them twice; add `upsert` to that step, or empty the table in an earlier step",
                 self.cause_of_repeat(),
                 stage.step.name
             )
@@ -213,7 +214,10 @@ impl Incremental<'_> {
             has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
 
         (self.cursor.has_lookback || is_dated && self.load.copy.reads_rows).then(|| {
-            format!("{}, so they end up in two files; whatever reads those files must deduplicate them", self.cause_of_repeat())
+            format!(
+                "{}, so they end up in two files; any program that reads those files must deduplicate the rows",
+                self.cause_of_repeat()
+            )
         })
     }
 
@@ -227,8 +231,8 @@ impl Incremental<'_> {
         let is_folder = source.path.ends_with('/') || !source.path.contains('.');
         let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;
         Some(format!(
-            "`{name}` also moves files that this step skipped or that arrive after it runs; move the files first, then \
-             read them from their new location"
+            "`{name}` also moves files that this step skipped or that arrive after this step runs; move the files \
+             first, then read them from their new location"
         ))
     }
 
@@ -247,6 +251,9 @@ impl Incremental<'_> {
             Some(_) => format!("include `${{{{ {value} }}}}` in the cursor's name"),
             None => format!("add `{}`", workflow.cursor_line(step, copy, "")),
         };
-        Some(format!("all values of `{value}` share one cursor, so a run with one value skips data read for another; {advice}"))
+        Some(format!(
+            "all values of `{value}` share one cursor, so a run with one value skips data that was already read for a \
+             different value; {advice}"
+        ))
     }
 }

@@ -121,8 +121,8 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
     let (found, rest) = match path {
         [name @ ("item" | "index"), ..] if !names.roots.contains(name) => {
             return Err(format!(
-                "`{name}` is only available in a step with `for_each`, and not in its `if`, which applies to the whole \
-                 step. To filter items, have an earlier step return the list that you want"
+                "`{name}` is only available in a step with `for_each`, and can't be used in `if`, because that \
+                 condition applies to the whole step. To filter items, have an earlier step return the list that you want"
             ));
         }
         // The variables were checked when their values were put in.
@@ -153,8 +153,12 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
                 ("state" | "error", _) => (Some(Type::String), rest),
                 ("result", false) => (None, rest),
                 ("results", true) => (Some(Type::List), rest),
-                ("result", true) => return Err(format!("step `{name}` runs once per item; use `steps.{name}.results`")),
-                ("results", false) => return Err(format!("step `{name}` doesn't run per item; use `steps.{name}.result`")),
+                ("result", true) => {
+                    return Err(format!("step `{name}` runs once per item; use `steps.{name}.results`"));
+                }
+                ("results", false) => {
+                    return Err(format!("step `{name}` doesn't run per item; use `steps.{name}.result`"));
+                }
                 _ => return Err(unknown("step field", field, ["state", "result", "results", "error"])),
             }
         }

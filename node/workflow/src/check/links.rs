@@ -68,7 +68,11 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
     names.items().for_each(|item| check_followed(&item, POINTER, errors));
     let followed = &workflow.after.workflows;
     if !followed.is_empty() && followed.iter().all(Followed::is_shifted) {
-        push(errors, POINTER, "requires at least one workflow without `shift`, which determines this workflow's scheduled time");
+        push(
+            errors,
+            POINTER,
+            "requires at least one workflow without `shift`, because this workflow takes its scheduled time from that workflow",
+        );
     }
     // The end of one run starts a follower only once, but would then be needed for two of its times.
     if followed.iter().any(|one| followed.iter().any(|other| one.name == other.name && one.shift != other.shift)) {
@@ -77,7 +81,11 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
 
     let values = &workflow.after.params;
     if !(values.is_null() || values.is_map()) || values.text().contains(OPEN) {
-        push(errors, "/on/after/params", "must be a map of literal values; to read another run's result, use a `wait` step");
+        push(
+            errors,
+            "/on/after/params",
+            "must be a map of literal values; to read another run's result, use a `wait` step",
+        );
     } else if let Err(wrong) = params::resolve(&workflow.params, values) {
         errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under(POINTER));
     }
@@ -120,8 +128,12 @@ pub(super) fn check_step(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         Wait::Time if work.given("duration").is_some() == work.given("until").is_some() => {
             push(errors, &at_work, "must have exactly one of workflow, file, duration, until");
         }
-        Wait::Time if step.has_list() => push(errors, &format!("{pointer}/for_each"), "can't be used when waiting for \
-            a time or duration"),
+        Wait::Time if step.has_list() => push(
+            errors,
+            &format!("{pointer}/for_each"),
+            "can't be used when waiting for \
+            a time or duration",
+        ),
         Wait::Time => {}
     }
     let params = work.get("params");

@@ -14,7 +14,7 @@ const WORDS: [(&str, &str, &str); 26] = [
     ("variables", "steps", "write `vars`"),
     ("maxactiveruns concurrency", "steps", "write `overlap: queue` or `overlap: forbid`"),
     ("retries retry", "steps", "write `defaults: {retry: 3}`"),
-    ("defaultargs env environment queue image shell files", "steps", "put fields shared by all steps in `defaults`"),
+    ("defaultargs env environment queue image shell files", "steps", "use `defaults` for fields that all steps share"),
     ("email mailon notify notifications onfailure onfailurecallback", "alert", "write `alert: {to: [CHANNEL]}`"),
     ("cron", "schedule", "write `schedule: \"0 2 * * *\"`"),
     ("workflowdispatch manual", "schedule", "remove it, since `relais run` can start any workflow"),
@@ -61,7 +61,8 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
     let text = step.own.text().replace(' ', "").replace("${{", "");
     PLACEHOLDERS.iter().find_map(|(theirs, ours)| {
         let found = theirs.split(' ').find(|one| text.contains(one))?;
-        let detail = format!("contains `{found}`, a placeholder from another tool that Relais doesn't expand; write {ours}");
+        let detail =
+            format!("contains `{found}`, a placeholder from another tool that Relais doesn't expand; write {ours}");
         Some(Warning::new(&format!("/steps/{}", step.name), detail))
     })
 }

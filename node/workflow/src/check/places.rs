@@ -7,7 +7,8 @@ use crate::expression::template::Place;
 use relais_spec::job::code::{TAKE_ANY_CODE, code_positions};
 use relais_spec::json::Json;
 
-const AS_CODE: &str = "a value inserted here would run as code; put the expression in `env` and use the variable in quotes";
+const AS_CODE: &str =
+    "a value inserted here would run as code; put the expression in `env` and use the variable in quotes";
 
 /// The job of a step, as far as it decides where expressions may stand.
 pub(super) struct JobPlaces {

@@ -103,15 +103,15 @@ impl Search<'_> {
         let name = |other: usize| self.workflow.steps[other].name.as_str();
         if let Some(other) = self.ends.iter().position(|ends| *ends == 0) {
             let why = format!(
-                "its `needs` require `{}` both to fail and not to fail; remove one of them, or use `finished`",
+                "its `needs` require `{}` both to fail and not to fail; remove one of the two requirements, or use `finished`",
                 name(other)
             );
             return Some(("needs", why));
         }
 
         if self.condition(at).is_some_and(|own| !self.can_all_be(true, &[own])) {
-            let why = "its `if` is false for every parameter value and every state that its `needs` allow; fix the \
-                `if` or the `needs`";
+            let why = "its `if` is always false, for all parameter values and all step states that `needs` allows; \
+                fix the `if` or the `needs`";
             return Some(("if", why.to_owned()));
         }
 
@@ -122,7 +122,10 @@ impl Search<'_> {
             return None;
         }
         let names = names.join("`, `");
-        Some(("needs", format!("the conditions of `{names}` can't all be true at once; to join branches, use `not_failed`")))
+        Some((
+            "needs",
+            format!("the conditions of `{names}` can't all be true at once; to join branches, use `not_failed`"),
+        ))
     }
 
     /// Finds `a != 1 or a != 2`. Other conditions that always hold may just list all choices.

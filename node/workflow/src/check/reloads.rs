@@ -52,9 +52,9 @@ impl<'a> WatchedFolder<'a> {
                 Some(Warning::new(&step.pointer("/payload/to"), detail))
             }
             kind if kind.runs_program() && !workflow.has_chosen_folders && self.may_move_file(step) => {
-                let detail = "if this step puts the file in a subfolder of the watched folder, it will trigger another \
-                    run; add `recursive: false` or `exclude` to `on.files`, or set `recursive: true` to silence this \
-                    warning";
+                let detail = "if this step puts the file in a subfolder of the watched folder, the file will trigger \
+                    another run; add `recursive: false` or `exclude` to `on.files`, or set `recursive: true` to \
+                    silence this warning";
                 Some(Warning::new(&step.pointer("/payload/command"), detail))
             }
             _ => None,
@@ -76,7 +76,8 @@ impl<'a> WatchedFolder<'a> {
         let (field, cause) = if self.root != before.root {
             ("/connection", "with this connection, existing files may count as new")
         } else if self.place != before.place && before.place.starts_with(&self.place) {
-            ("/path", "this folder covers more files than the previous one, including any that were moved there")
+            ("/path", "this folder contains the previously watched folder, so more files count as new, including any \
+                that were moved here after processing")
         } else if self.place == before.place && folders_left_out.any(is_taken_now) {
             ("", "previously excluded files are now included, even those that were moved after being processed")
         } else {
@@ -84,7 +85,7 @@ impl<'a> WatchedFolder<'a> {
         };
         Some(Warning::new(
             &format!("/on/files{field}"),
-            format!("{cause}, and each one will trigger a run; {LEAVE_OUT_OLD_FILES}"),
+            format!("{cause}, and each file will trigger a run; {LEAVE_OUT_OLD_FILES}"),
         ))
     }
 
@@ -94,7 +95,8 @@ impl<'a> WatchedFolder<'a> {
         let has_same_files = self.place == other.place && self.fields.get("include") == other.fields.get("include");
         (has_same_files && self.scan.since <= other.scan.since).then(|| {
             let name = &other.watch.workflow;
-            let cause = format!("files that workflow `{name}` already processed will also trigger runs of this new workflow");
+            let cause =
+                format!("this new workflow will also run for files that were already processed by workflow `{name}`");
             Warning::new("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
         })
     }

@@ -32,7 +32,8 @@ pub(super) fn check_name_of_shell(fields: &Json, pointer: &str, errors: &mut Fie
     let Some(shell) = fields.given("shell") else { return };
     let name = shell.as_str().unwrap_or(shell.text().into());
     if !SHELLS.contains(&&*name) {
-        let why = format!("{} (to use another interpreter, start the script with `#!`)", unknown("shell", &name, SHELLS));
+        let why =
+            format!("{} (to use another interpreter, start the script with `#!`)", unknown("shell", &name, SHELLS));
         push(errors, &format!("{pointer}/shell"), &why);
     }
 }
@@ -44,7 +45,10 @@ pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let why = match step.script() {
         None => "is only valid in a step with `run`; remove it".to_owned(),
         Some(script) if script.has_first_line() && !script.follows_shell() => {
-            format!("the script's `#!` line already specifies `{:.80}`; remove either that line or `shell`", script.program())
+            format!(
+                "the script's `#!` line already specifies `{:.80}`; remove either that line or `shell`",
+                script.program()
+            )
         }
         Some(_) => return check_name_of_shell(&step.own, pointer, errors),
     };
@@ -64,7 +68,10 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
         || script.has_first_line() && script.text.trim_start().lines().take(1).any(|line| line.contains("pipefail"));
 
     let trouble = if is_plain_sh && let Some(syntax) = bash_syntax(&code) {
-        format!("`{}` is bash syntax, but this script runs in `sh`, which may misinterpret it without failing", syntax.trim())
+        format!(
+            "`{}` is bash syntax, but this script runs in `sh`, which may silently misinterpret it",
+            syntax.trim()
+        )
     } else if has_pipe(&code) && !mentions_pipefail {
         "if a command before a pipe (`|`) fails, this step still succeeds".to_owned()
     } else {

@@ -62,7 +62,7 @@ pub(super) fn check_overlap(workflow: &Workflow, given: &Json, errors: &mut Fiel
         return None;
     }
     if workflow.times.fields().given("overlap").is_some_and(|other| other != *given) {
-        push(errors, "/overlap", "differs from `on.schedule.overlap`, which is the same setting; remove one of them");
+        push(errors, "/overlap", "conflicts with `on.schedule.overlap`, which controls the same setting; remove one of them");
     }
 
     let name = given.as_str().unwrap_or(given.text().into());
@@ -95,7 +95,11 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
     if let Some(condition) = fields.given("if") {
         errors.extend(check_value(&condition, &["on", "webhook", "if"], names, &|_| Ok(Place::Json)));
         if let Some(Err(why)) = known_type(&condition, names).map(|known| known.require(Type::Boolean)) {
-            push(errors, "/on/webhook/if", &format!("{why}; write the whole value as a single `${{{{ … }}}}` expression"));
+            push(
+                errors,
+                "/on/webhook/if",
+                &format!("{why}; write the whole value as a single `${{{{ … }}}}` expression"),
+            );
         }
     }
 
@@ -107,7 +111,7 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
 /// Warns of expressions in the parameters of a schedule or a watched folder. Variables are already put in.
 pub(super) fn warnings(on: &Json) -> Vec<Warning> {
     const DETAIL: &str = "is passed as literal text, because expressions here can only read `vars`; move the \
-        expression into the step that needs its value";
+        expression into the step that uses the value";
 
     let mut warnings = Vec::new();
     for start in ["schedule", "files"] {

@@ -50,8 +50,8 @@ pub(super) fn check_all<'a>(workflow: &'a Workflow, defaults: &Json, errors: &mu
             && let Some(other) = new_data_of(step).and_then(|data| incremental_copies.insert(data, &step.name))
         {
             let why = format!(
-                "reads the same new data as `{other}`, so only one of them would receive it; give each step a `cursor` \
-                 with a different name"
+                "reads the same new data as `{other}`, so only one of the two steps would receive that data; give \
+                 each step a `cursor` with a different name"
             );
             push(&mut found, &step.pointer("/payload"), &why);
         }
@@ -206,8 +206,7 @@ fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &m
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
 
     if step.kind == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
-        let why =
-            "no earlier step produces artifacts; add `keep` to the step that writes the files, and list that step in `needs`";
+        let why = "no earlier step produces artifacts; add `keep` to the step that writes the files, and list that step in `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
     }
 }
@@ -242,8 +241,14 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
         if found.is_empty()
             && let Some(Err(why)) = known_type(&value, names).map(|known| known.require(needed))
         {
-            push(&mut found, &format!("/{field}"), &format!("{why}; write the whole value as a single `${{{{ … }}}}` \
-                expression"));
+            push(
+                &mut found,
+                &format!("/{field}"),
+                &format!(
+                    "{why}; write the whole value as a single `${{{{ … }}}}` \
+                expression"
+                ),
+            );
         }
         errors.extend(SpecError::Fields(Cause::Invalid, found).errors_under(pointer));
     }
@@ -360,8 +365,8 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
         if let Some((other, _)) = step.needs.iter().find(may_fail) {
             let other = &steps[*other].name;
             let detail = format!(
-                "if `{other}` fails, this step is skipped and the run still succeeds; to run it anyway, write `needs: \
-                 {{{other}: ran}}`"
+                "if `{other}` fails, this step is skipped and the run still succeeds; to run this step anyway, write \
+                 `needs: {{{other}: ran}}`"
             );
             warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));
         }

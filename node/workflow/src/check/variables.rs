@@ -82,7 +82,8 @@ impl Pass {
     fn string(&mut self, string: &str, path: &[&str]) -> Result<Option<Json>, String> {
         let in_step: &[&str] = match path {
             [VARS, ..] => {
-                return Err("a variable can't contain an expression; write the expression where the variable is used".to_owned());
+                return Err("a variable can't contain an expression; write the expression where the variable is used"
+                    .to_owned());
             }
             // Here, `${{` is plain text in a definition without variables.
             ["params" | "description", ..]
@@ -110,7 +111,9 @@ impl Pass {
         let Some(value) = self.filler.fill(string)? else { return Ok(None) };
         self.bytes += value.text().len();
         if self.bytes > FILLED_BYTES_MAX {
-            return Err("the workflow exceeds 2 MiB after its variables are expanded; move data into separate files".to_owned());
+            return Err(
+                "the workflow exceeds 2 MiB after its variables are expanded; move data into separate files".to_owned()
+            );
         }
         let is_text = WORKFLOW.at(path).is_some_and(|wanted| becomes_text(&value, wanted));
         Ok(Some(if is_text { value.text().into() } else { value }))

@@ -73,26 +73,32 @@ fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
     let renamed = || left_behind().find(|before| new.position(&before.step.name).is_err());
     let before = left_behind().find(|before| before.step.name == load.step.name).or_else(renamed)?;
 
-    let anew = "so the next run copies previously copied data again";
-    let keep_step = format!("keep the step's name `{}` until it has run once", before.step.name);
+    let anew = "so the next run will copy old data again";
+    let keep_step = format!("don't rename step `{}` until it has run once more", before.step.name);
     let column = |load: Load<'_>| load.copy.cursor.as_ref().map(|cursor| cursor.column.clone());
     let table =
         |load: Load<'_>| load.copy.source.table.rsplit('.').find(|name| !name.is_empty()).map(str::to_lowercase);
     let has_other_table = table(before).zip(table(load)).is_some_and(|(old, new)| old != new);
 
     match (before.copy.cursor_name(), load.copy.cursor_name()) {
-        (Some(name), _) => Some(format!("this edit abandons cursor `{name}`, {anew}; to keep the current position, \
-            keep that name")),
+        (Some(name), _) => Some(format!(
+            "after this edit, the step no longer uses cursor `{name}`, {anew}; to keep the current position, don't \
+             change the cursor's name"
+        )),
         _ if has_other_table || column(before) != column(load) => Some(format!(
             "changing the table or column resets the cursor, {anew}; to start from a later point, set `since.after`"
         )),
         (None, None) => {
             let line = new.cursor_line(load.step, load.copy, "");
             let also = if before.step.name == load.step.name { String::new() } else { format!(", and {keep_step}") };
-            Some(format!("this edit resets the cursor, {anew}; to keep the current position, add `{line}` before that run{also}"))
+            Some(format!(
+                "this edit resets the cursor, {anew}; to keep the current position, add `{line}` before the next run{also}"
+            ))
         }
         (None, Some(_)) if before.step.name == load.step.name || has_same_ends(before, load) => None,
-        (None, Some(_)) => Some(format!("this edit resets the cursor, {anew}; to keep the current position, {keep_step}")),
+        (None, Some(_)) => {
+            Some(format!("this edit resets the cursor, {anew}; to keep the current position, {keep_step}"))
+        }
     }
 }
 
@@ -101,12 +107,12 @@ fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
         None if has_same_ends(twin, load) => Some(format!(
             "this step will copy data that workflow `{workflow}` has already copied; if you are renaming that \
-             workflow, first add `{}` to it and run it once, then use the same line here",
+             workflow, first add `{}` to the old workflow and run it once, then add the same line here",
             other.cursor_line(twin.step, twin.copy, "")
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
-            "workflow `{workflow}` uses cursor `{name}` for a different source or destination, so each would skip data \
-             that the other has read; choose another name, unless this workflow replaces that one"
+            "workflow `{workflow}` uses cursor `{name}` for a different source or destination, so each workflow would \
+             skip data that the other has read; choose another cursor name, unless you are replacing that workflow"
         )),
         _ => None,
     })

@@ -176,12 +176,14 @@ fn explain_pending(
         _ if run.is_trial() => "this run is a trial".to_owned(),
         Some(missing) => {
             if load.named_merge().is_none() {
-                advice =
-                    format!(". If that step doesn't merge the data, {}", load.workflow.advise_named_merge(load.at, load.copy));
+                advice = format!(
+                    ". If that step doesn't merge the data, {}",
+                    load.workflow.advise_named_merge(load.at, load.copy)
+                );
             }
             missing
         }
-        None => "the cursor or its destination was changed after this step".to_owned(),
+        None => "the cursor or its destination was changed after this step ran".to_owned(),
     };
     Ok(Some(format!(
         "cursor `{}` didn't advance, because {why}; the next run will read this data again{advice}",

@@ -79,7 +79,7 @@ pub fn open(
     let user = User::of(source, versions, job, spec)?;
     if user.run.is_none() && spec.commit() == Commit::Run {
         return Err(
-            "`commit: run` is only valid in a workflow step; start that workflow, or remove `commit`".to_owned()
+            "`commit: run` is only valid in a workflow step; run the copy as part of a workflow, or remove `commit`".to_owned()
         );
     }
 
@@ -108,8 +108,8 @@ pub fn open(
     let moves_in_target = spec.load().is_some() && spec.commit() == Commit::Step && !spec.dry_run && !is_bypassed;
     if moves_in_target && user.leaves_cursors() && user.stored_cursor(&ledger)?.is_some() {
         return Err(format!(
-            "this trial would load the real table and move the cursor `{}`, so real runs would skip its rows; try it with \
-             another destination, or add --move-cursors",
+            "this trial would load rows into the real table and move the cursor `{}`, so real runs would skip those \
+             rows; use another destination for the trial, or add --move-cursors",
             opened.cursor.name
         ));
     }
@@ -140,7 +140,9 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
         // The database has the position, together with the rows.
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
-        return Err("its workflow was deleted, along with the cursor; apply the workflow again to copy everything".to_owned());
+        return Err(
+            "the workflow and its cursor were deleted; apply the workflow again to copy everything".to_owned()
+        );
     }
     Ok(())
 }
@@ -151,7 +153,7 @@ fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, St
     // A dispatcher of version 0.8 would only look in the first slot.
     if own_slot.is_some() && !Feature::Ownership.is_in(ledger.rules()) {
         return Err(format!(
-            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish the cluster's upgrade"
+            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish upgrading the cluster"
         ));
     }
 
@@ -165,10 +167,11 @@ fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, St
 /// Creates a cursor that stops its copy until somebody has set it.
 fn create_undecided(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Opened, String> {
     let fact =
-        format!("a cursor named `{name}` belongs to a copy in another queue, which may have delivered the same data");
+        format!("a cursor named `{name}` belongs to a copy in another queue, and that copy may already have delivered \
+            the same data");
     // A stored question would also stop the real runs.
     if user.is_trial() || user.spec.dry_run {
-        return Err(format!("{fact}; use that queue, or another cursor name"));
+        return Err(format!("{fact}; use that queue, or choose another cursor name"));
     }
 
     let queue = &user.job.spec.queue;
@@ -191,9 +194,9 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
         }
         Past::Shared(label) => {
             opened.cursor.problem = Some(format!(
-                "this copy may have shared cursor `{label}` across different values; check what the destination \
-                 contains, and run `relais cursors set {name} VALUE`, or `relais cursors reset {name}` to copy \
-                 everything"
+                "earlier runs of this copy may have used the same cursor, `{label}`, for different values; check what \
+                 the destination contains, and run `relais cursors set {name} VALUE`, or `relais cursors reset \
+                 {name}` to copy everything"
             ));
         }
         Past::At(earlier) => {

@@ -24,7 +24,7 @@ pub(super) fn look_up(ledger: &Ledger, name: &str, copy: &Cursor, has_own_target
     match (in_queue.pop(), moved) {
         (Some(own), Some(moved)) if own.definition != copy.definition => Err(format!(
             "this copy used the cursor `{name}` in queue `{}`, but queue `{}` already has a cursor with that name; \
-             delete the one that is no longer needed, or choose another name",
+             delete whichever cursor you no longer need, or choose another name",
             moved.queue, own.queue
         )),
         (Some(own), _) => Ok(Lookup::Found(Box::new(own))),

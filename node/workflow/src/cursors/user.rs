@@ -63,7 +63,7 @@ impl<'a> User<'a> {
             });
         };
 
-        let unknown = "its run can't be read, so Relais can't tell which data is new; start a new run";
+        let unknown = "the job's run can't be read, so Relais can't tell which data is new; start a new run";
         let run = source.ledger().job(step.run.id).ok_or(unknown)?;
         let workflow = versions.of(source, &run.spec)?;
         // Databases have this key, so its recipe must not change. The step's name and the version are no part of it.

@@ -23,8 +23,12 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
     record(vec![
         Field::new("workflow", name(), "The workflow's name."),
         Field::new("description", text(), "What the workflow is for."),
-        Field::new("vars", plain("object"), "Variables, available as `vars.NAME`. `relais apply` adds the variables \
-            from relais.yaml."),
+        Field::new(
+            "vars",
+            plain("object"),
+            "Variables, available as `vars.NAME`. `relais apply` adds the variables \
+            from relais.yaml.",
+        ),
         Field::new("params", by_name(like::<schema::ParamSpec>(), "_"), "The parameters that can be set for each run."),
         Field::new("on", starts(), "The triggers that start the workflow automatically."),
         documents::overlap(),
@@ -32,7 +36,8 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("timeout", duration(), "The time limit for each run."),
         Field::new("result", json(), "The value that a run returns to other workflows."),
         Field::new("keep_in", either(vec![text(), store]), "Where to store large artifacts."),
-        Field::new("defaults", defaults, "Default values for every step that supports the field."),
+        Field::new("defaults", defaults, "Default values for step fields. Each default applies to every step that \
+            supports that field."),
         Field::new("steps", by_name(step(), "_-"), "The steps, by name.").required(),
     ])
     .named("WorkflowSpec", "A workflow definition. See the documentation for details.")
@@ -91,21 +96,29 @@ fn step() -> Type {
     let mut fields = of_kinds();
     fields.extend([
         Field::new("description", text(), "What the step is for."),
-        Field::new("needs", either(vec![one_or_more(), map(need)]), "The steps that this step depends on, and the \
-            required outcome of each."),
+        Field::new(
+            "needs",
+            either(vec![one_or_more(), map(need)]),
+            "The steps that this step depends on, and the \
+            required outcome of each.",
+        ),
         Field::new("if", condition(), "An expression. If it is false, the step is skipped."),
         Field::new("for_each", items, "A list to iterate over. The step runs one job per `item`."),
         Field::new("parallel", integer(1..=MEMBERS_MAX), "The maximum number of items that run concurrently."),
         Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail; none by default."),
         Field::new("allow_failure", flag(), "Lets the run succeed even if this step fails."),
         Field::new("keep", one_or_more(), "The files, directories and patterns to pass to later steps as artifacts."),
-        Field::new("allowed_names", texts(), "The table and column names that the step's expressions can produce, such \
-            as `sales.*`."),
+        Field::new(
+            "allowed_names",
+            texts(),
+            "The table and column names that the step's expressions can produce, such \
+            as `sales.*`.",
+        ),
         shell(),
         Field::new(
             "without_approval",
             flag(),
-            "Confirms that the step should start even if an earlier approval isn't granted.",
+            "Confirms that the step is meant to start even if an earlier approval step isn't approved.",
         ),
     ]);
     fields.extend(job_fields(Context::Step));
@@ -121,14 +134,26 @@ fn starts() -> Type {
     let schedule = record([documents::timing(), vec![params()]].concat());
     let webhook = record(vec![
         Field::new("secret", or_secret(text()), "The secret that signs the requests."),
-        Field::new("if", condition(), "An expression that can read `body` and `headers`. If it is false, no run starts."),
+        Field::new(
+            "if",
+            condition(),
+            "An expression that can read `body` and `headers`. If it is false, no run starts.",
+        ),
         params(),
     ]);
     let followed = record(vec![
         Field::new("workflow", text(), "The workflow's name.").required(),
-        Field::new("shift", plain("string"), "Shifts which run to match. For example, `-1d` matches the previous day's run."),
-        Field::new("params", either(vec![json_object(), plain("string")]), "The parameters that the upstream run must \
-            have, or `any`."),
+        Field::new(
+            "shift",
+            plain("string"),
+            "A time offset that selects which upstream run to match. For example, `-1d` matches the previous day's run.",
+        ),
+        Field::new(
+            "params",
+            either(vec![json_object(), plain("string")]),
+            "The parameters that the upstream run must \
+            have, or `any`.",
+        ),
     ]);
     let workflows = either(vec![text(), list(either(vec![text(), followed]))]);
     let after = record(vec![Field::new("workflows", workflows.clone(), "The upstream workflows."), params()]);
@@ -144,8 +169,12 @@ fn starts() -> Type {
 fn watched_folder() -> Type {
     let deadlines = vec![
         Field::new("by", like::<schema::Cron>(), "The recurring deadline by which a new file must arrive."),
-        Field::new("within", duration(), "A new file must arrive within this long after the previous file, or within \
-            this long before the `by` deadline."),
+        Field::new(
+            "within",
+            duration(),
+            "The maximum time between new files. With `by`, the length of the window before the deadline in which a \
+             file must arrive.",
+        ),
     ];
     let expect = record([deadlines, documents::calendar()].concat());
 
@@ -154,8 +183,11 @@ fn watched_folder() -> Type {
         Field::new("path", text(), "The folder within the connection."),
         Field::new("recursive", flag(), "Whether to watch subfolders too; `true` by default."),
         Field::new("every", duration(), "The interval between scans; 1m by default."),
-        Field::new("quiet", duration(), "How long a file must stay unchanged before it starts a run: 30s by default, \
-            10m at most."),
+        Field::new(
+            "quiet",
+            duration(),
+            "How long a file must stay unchanged before it triggers a run: 30s by default, 10m at most.",
+        ),
         Field::new("expect", expect, "Raises an alert if no new file arrives in time."),
         Field::new("param", text(), "The parameter that receives the file's path; `file` by default."),
         params(),

@@ -35,7 +35,7 @@ impl Expectation {
     pub fn why_overdue(&self, history: &FileHistory) -> Option<String> {
         let FileHistory { defined_at, last_file_at, closed_at, scanned_at } = *history;
         let closed_at = closed_at.unwrap_or(UnixMs(0));
-        let last = last_file_at.map(|at| format!("; the last one arrived at {at}")).unwrap_or_default();
+        let last = last_file_at.map(|at| format!("; the last file arrived at {at}")).unwrap_or_default();
 
         let Some(deadlines) = &self.deadlines else {
             let within_ms = self.within_ms?;

@@ -43,7 +43,7 @@ pub(crate) enum Expressions {
 
 impl Expressions {
     pub(super) const NONE: Self = Self::Refused(
-        "can't contain an expression, because this field controls what runs, where, or with which permissions",
+        "can't contain an expression, because this field controls what runs, where it runs, or what permissions it has",
     );
     pub(super) const IN_SECRET: Self = Self::Refused("a secret reference can't contain an expression");
 

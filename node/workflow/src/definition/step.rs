@@ -224,8 +224,7 @@ impl Step {
             && let Ok(Payload::Copy(copy)) = Payload::parse(&valid.spec.payload)
             && copy.is_incremental()
         {
-            let why =
-                "an incremental copy must be a single job; remove `shards`, `array` or `placement`";
+            let why = "an incremental copy must be a single job; remove `shards`, `array` or `placement`";
             return Err(SpecError::field(Cause::Invalid, "/payload", why));
         }
         Ok(valid)

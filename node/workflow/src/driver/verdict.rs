@@ -28,10 +28,8 @@ impl OpenRun {
             && let Some(stopped) = unfinished.iter().find(is_by_cancel)
         {
             let timeout = duration_text(self.job.spec.fields.timeout().copied().unwrap_or_default());
-            let mut message = format!(
-                "timed out after {timeout}; step `{}` had not finished",
-                workflow.steps[*stopped].name
-            );
+            let mut message =
+                format!("timed out after {timeout}; step `{}` had not finished", workflow.steps[*stopped].name);
             message.extend(failed.first().map(|at| format!(", and `{}` failed", workflow.steps[**at].name)));
             let error = Some(failure::error(ErrorKind::Timeout, message));
             return Verdict { state: StateName::Failed, error, output_tail: Vec::new() };
@@ -60,8 +58,8 @@ impl OpenRun {
         let handler = workflow.position(&step.name).ok().and_then(|at| self.handled_failures.get(&at));
         let mut message = match state.progress {
             Progress::Succeeded if let Some(handler) = handler => format!(
-                "step `{}` succeeded, but its result arrived after `{}` had already treated it as failed; check what \
-                 that step did before you retry the run",
+                "step `{}` succeeded, but its result arrived after the failure handler `{}` had already started; \
+                 check what the handler did before you retry the run",
                 step.name, workflow.steps[*handler].name
             ),
             Progress::Skipped(_) if self.job.only_step().is_some() => {
@@ -70,11 +68,7 @@ impl OpenRun {
             Progress::Skipped(_) => {
                 format!("step `{}` should have run, but was skipped on one side of a cluster split", step.name)
             }
-            _ => format!(
-                "step `{}` failed{place}: {}",
-                step.name,
-                state.reason(job.as_ref()).unwrap_or_default()
-            ),
+            _ => format!("step `{}` failed{place}: {}", step.name, state.reason(job.as_ref()).unwrap_or_default()),
         };
         message.extend((failed.len() > 1).then(|| format!(" ({} steps failed in total)", failed.len())));
         let end = job.and_then(|mut job| job.attempts.pop()?.end);

@@ -21,7 +21,8 @@ impl Fuel {
     pub(crate) fn burn(&self, bytes: usize) -> Result<(), String> {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.unwrap_or(0));
-        left.map(drop).ok_or_else(|| "the expression needs too much time or memory; do this work in a step instead".to_owned())
+        left.map(drop)
+            .ok_or_else(|| "the expression needs too much time or memory; do this work in a step instead".to_owned())
     }
 
     /// Pays for copying a value.

@@ -28,8 +28,12 @@ pub(super) fn field(of: &Json, key: &Json) -> Result<Json, String> {
 pub(super) fn item(list: &Json, index: i64) -> Result<Json, String> {
     let count = list.count();
     let position = usize::try_from(if index < 0 { index + count as i64 } else { index }).ok();
-    position.and_then(|position| list.item(position)).ok_or_else(|| format!("a list of length {count} has no item at \
-        index {index}"))
+    position.and_then(|position| list.item(position)).ok_or_else(|| {
+        format!(
+            "a list of length {count} has no item at \
+        index {index}"
+        )
+    })
 }
 
 pub(super) fn apply(operator: Operator, left: &Json, right: &Json) -> Result<Json, String> {

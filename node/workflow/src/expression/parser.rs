@@ -75,7 +75,8 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
             }
             (ast::Expr::Var(name), []) if ["always", "failure", "success"].contains(&name.id) => {
                 return Err("status functions aren't supported; write `needs: {STEP: failed}`, or `finished` for any \
-                    outcome".to_owned());
+                    outcome"
+                    .to_owned());
             }
             _ => return Err("the only function is `range(n)`; use a filter, like `name | upper`".to_owned()),
         },
@@ -162,8 +163,15 @@ fn filter_named(name: &str) -> Result<&'static Function, String> {
 }
 
 fn call(function: &'static Function, first: Expr, given: &[CallArg<'_>], depth: usize) -> Result<Expr, String> {
-    let wrong = || format!("invalid arguments for `{}`; write \
-        `{}({})`", function.name, function.name, function.arguments.join(", "));
+    let wrong = || {
+        format!(
+            "invalid arguments for `{}`; write \
+        `{}({})`",
+            function.name,
+            function.name,
+            function.arguments.join(", ")
+        )
+    };
     let mut arguments: Vec<Option<Expr>> = function.arguments.iter().map(|_| None).collect();
     for (position, argument) in given.iter().enumerate() {
         let (position, value) = match argument {

@@ -195,7 +195,7 @@ impl Text {
         if matches!(self.place, Place::Url | Place::Path)
             && path.split(['/', '\\']).any(|part| part == ".." || part == ".")
         {
-            return Err(format!("`{text:.200}` contains `..` or `.`, which could escape its directory"));
+            return Err(format!("`{text:.200}` contains `..` or `.`, so the path could point outside the intended directory"));
         }
         Ok(text.into())
     }
@@ -238,10 +238,14 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
         Place::Text | Place::Json | Place::Table => Ok(value.to_owned()),
         Place::Sql => names::check_part(value).map_or_else(refused, |()| Ok(value.to_owned())),
         Place::Url => Ok(utf8_percent_encode(value, ENCODED).to_string()),
-        Place::Path if value.is_empty() => Err("its value is empty, so the path would point to the parent directory".to_owned()),
+        Place::Path if value.is_empty() => {
+            Err("its value is empty, so the path would point to the parent directory".to_owned())
+        }
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
-        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused("contains a placeholder that a \
-            copy would expand"),
+        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused(
+            "contains a placeholder that a \
+            copy would expand",
+        ),
         Place::Path => Ok(value.to_owned()),
         Place::PathPattern => escape(Place::Pattern, &escape(Place::Path, value)?),
         Place::Pattern if value.contains('\\') => refused("contains a backslash"),

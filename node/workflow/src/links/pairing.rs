@@ -45,8 +45,9 @@ pub(super) fn of_follower(years: &[Year]) -> Option<String> {
     if common.is_empty() {
         let names: Vec<String> = years.iter().map(|year| format!("`{}`", year.followed.name)).collect();
         return Some(format!(
-            "{} are never scheduled for the same date, so their scheduled runs will never trigger this workflow; match \
-             different dates with {{workflow: NAME, shift: -1d}}, or follow one workflow and `wait` for the other",
+            "{} are never scheduled for the same date, so their scheduled runs will never trigger this workflow; \
+             match different dates with {{workflow: NAME, shift: -1d}}, or trigger on one workflow and add a `wait` \
+             step for the other",
             names.join(" and ")
         ));
     }
@@ -71,8 +72,8 @@ pub(super) fn across_midnight(evening: &Year, morning: &Year) -> Option<String> 
     let hours = late.since(early) / HOUR_MS;
     let (evening, morning) = (&evening.followed.name, &morning.followed.name);
     Some(format!(
-        "`{morning}` is paired with the run of `{evening}` on the same date, which starts {hours} hours later; to use \
-         the previous evening's run, write {{workflow: {evening}, shift: -1d}}, or confirm the same date with `shift: \
-         0d`"
+        "each run of `{morning}` is paired with the `{evening}` run for the same date, which starts {hours} hours \
+         later; to use the previous evening's run, write {{workflow: {evening}, shift: -1d}}, or confirm the same \
+         date with `shift: 0d`"
     ))
 }

@@ -118,11 +118,14 @@ fn review_follower(catalog: Catalog<'_>, row: &ScheduleRow, log: &FiringLog, now
     let names: Vec<String> =
         overdue.iter().map(|missing| format!("`{}` for {}", missing.workflow, missing.time)).collect();
     // The first record ends trouble that was dismissed.
-    vec![condition(None), condition(Some(format!("it is still waiting for a successful run of {}", names.join(" and of "))))]
+    vec![
+        condition(None),
+        condition(Some(format!("it is still waiting for a successful run of {}", names.join(" and of ")))),
+    ]
 }
 
 /// A recovery would say that the follower has started.
 fn dismissal(alert: &AlertState) -> Record {
-    let note = "the workflow was paused, or can no longer be late because of an upstream workflow".to_owned();
+    let note = "the workflow was paused, or Relais no longer checks whether its upstream workflows are late".to_owned();
     Record::AlertsDismissed { ids: vec![alert.id()], by: String::new(), note }
 }

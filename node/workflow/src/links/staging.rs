@@ -39,7 +39,7 @@ pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String,
             other.steps.iter().filter(|twin| twin.queue == step.queue).filter_map(|twin| twin.copy.as_ref());
         theirs.any(|twin| twin.cursor_name() == Some(name) && twin.ends != copy.ends).then(|| {
             let detail = format!(
-                "the workflow `{}` also has a cursor named `{name}`, so each would miss rows; choose another name",
+                "the workflow `{}` also has a cursor named `{name}`, so both workflows would miss rows; choose another name",
                 other.name
             );
             (step.pointer("/payload/cursor/name"), detail)

@@ -34,8 +34,9 @@ pub fn next_round(
     match rounds::next(source, child, &old, &new, wish) {
         Ok(plan) => Ok((plan.add_to(fields), plan)),
         Err(PlanError::NothingToDo) => Err("it already succeeded".to_owned()),
-        Err(PlanError::CannotKeep(step)) => {
-            Err(format!("step `{step}` succeeded, but its result can't be reused in the latest version of `{}`", new.name))
-        }
+        Err(PlanError::CannotKeep(step)) => Err(format!(
+            "step `{step}` succeeded, but its result can't be reused in the latest version of `{}`",
+            new.name
+        )),
     }
 }

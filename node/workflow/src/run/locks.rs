@@ -180,8 +180,8 @@ impl LockTable {
             |caller: &Holder| caller.locks.common_modes(locks).any(|modes| modes == (Mode::ForCursor, Mode::ForCursor));
         if callers.any(shares_cursor) {
             return Admission::Rejected(
-                "the workflow that called this one stages data with the same cursor or destination; use a separate one \
-                 for each workflow",
+                "the parent workflow stages data with the same cursor or destination; give each workflow its own \
+                 cursor and destination",
             );
         }
 
@@ -189,7 +189,8 @@ impl LockTable {
         let keeps_staged_data = undisturbed_since(run) < run.rerun && own.has_exclusive();
         if keeps_staged_data && !is_undisturbed(ledger, &own, run) {
             return Admission::Rejected(
-                "another run used its table or cursor while this retry was waiting; retry it again to reload the data",
+                "another run used the same table or cursor while this retry was waiting; retry the run again to \
+                 reload the data",
             );
         }
 

@@ -15,8 +15,10 @@ use crate::run::state::Progress;
 pub fn check(step: &Step, progress: Progress, plan: &Plan) -> Result<(), String> {
     let name = &step.name;
     if step.kind == StepKind::Approval {
-        return Err(format!("`{name}` is an approval, so it can only be approved or rejected; retry the run to request \
-            approval again"));
+        return Err(format!(
+            "`{name}` is an approval, so it can only be approved or rejected; retry the run to request \
+            approval again"
+        ));
     }
 
     match progress {
@@ -45,8 +47,7 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
 
     let mut missing = Vec::new();
     if !has_result && let Some(reader) = later().find(|other| reads_result(other, name)) {
-        let what =
-            if step.has_items { "no results for the unsuccessful items of" } else { "null as the result of" };
+        let what = if step.has_items { "no results for the unsuccessful items of" } else { "null as the result of" };
         missing.push(format!("`{}` would receive {what} `{name}`", reader.name));
     }
     if step.keeps_files()

@@ -16,7 +16,7 @@ pub(crate) fn of(source: &impl Source, workflow: &Workflow, run: &Job) -> Result
         if workflow.result.is_null() { of_last_steps(source, workflow, run)? } else { render(source, workflow, run)? };
 
     if result.text().len() > BYTES_MAX {
-        return Err("it exceeds 512 KiB; use `result` to select only part of it".to_owned());
+        return Err("it exceeds 512 KiB; use `result` to return only the fields that you need".to_owned());
     }
     Ok(result)
 }

@@ -32,7 +32,9 @@ pub fn of_job(
         let check = ReceiptCheck { work: Some(hash_of_work(job, files, &[])?), ..ReceiptCheck::default() };
         return Ok((key_of(job.id), check));
     };
-    let run = ledger.job(step.run.id).ok_or("its run is no longer stored, so Relais can't tell whether it already committed")?;
+    let run = ledger
+        .job(step.run.id)
+        .ok_or("the run is no longer stored, so Relais can't tell whether this step already committed its changes")?;
     let rounds = run.receipt_of(&step.name);
 
     // The id of a child changes with its parameters and with the round that starts it. So the id of the call stands in for it.

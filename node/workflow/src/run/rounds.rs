@@ -62,8 +62,9 @@ impl fmt::Display for Reason {
         match self {
             Self::Asked => f.write_str("the retry starts here"),
             Self::Unfinished => f.write_str("it didn't succeed"),
-            Self::Outdated => f.write_str("its earlier success was invalidated by a deletion or by the merge after a \
-                cluster split"),
+            Self::Outdated => f.write_str(
+                "it succeeded earlier, but that result became invalid when a job was deleted or a split cluster was merged",
+            ),
             Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or files changed"),
@@ -348,7 +349,8 @@ fn dropped_failures(source: &impl Source, run: &Job, old: &Workflow, new: &Workf
     dropped
         .map(|step| {
             format!(
-                "`{}` didn't succeed and was removed in the latest version; the run can succeed without it",
+                "`{}` didn't succeed and was removed from the latest version of the workflow; the run can succeed \
+                 without that step",
                 step.name
             )
         })

@@ -144,7 +144,9 @@ impl StepState {
         let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
         match (self.progress, &self.group) {
             (Progress::Broken, _) if self.id().is_none() => Some("its job was deleted".to_owned()),
-            (Progress::Broken, _) => Some("the two sides of a cluster split gave it different work or inputs".to_owned()),
+            (Progress::Broken, _) => {
+                Some("its work or inputs differed between the two sides of a cluster split".to_owned())
+            }
             (Progress::Failed, Some(group)) => {
                 let mut text = format!("{} of {} items failed", failed_items(group), group.row.count);
                 if let Some(((index, item), why)) = job.and_then(item_of).zip(of_job) {
@@ -318,7 +320,7 @@ pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, 
             if bytes > RESULTS_BYTES_MAX {
                 let name = &step.name;
                 return Err(format!(
-                    "the results of `{name}` exceed 16 MiB; have its items store their data elsewhere"
+                    "the results of `{name}` exceed 16 MiB; have each item store its data elsewhere"
                 ));
             }
 

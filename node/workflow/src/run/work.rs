@@ -158,7 +158,9 @@ impl<S: Source> Decision<'_, S> {
 
         let paths = &self.step.keep;
         if paths.len() > FILES_MAX || Json::of(paths).text().len() > LIST_BYTES_MAX {
-            return Err(format!("keep: the list exceeds {FILES_MAX} paths or 256 KiB; list their parent directory instead"));
+            return Err(format!(
+                "keep: the list exceeds {FILES_MAX} paths or 256 KiB; list their parent directory instead"
+            ));
         }
         Ok(paths.clone())
     }
@@ -204,7 +206,8 @@ impl<S: Source> Decision<'_, S> {
             self.effort.set(self.effort.get() + value.text().len());
             bytes += value.text().len();
             if bytes > FUEL_BYTES {
-                return Err("the results that it reads exceed 96 MiB in total; have the earlier steps store their data elsewhere"
+                return Err("the results that this step reads exceed 96 MiB in total; have the earlier steps store \
+                    their data elsewhere"
                     .to_owned());
             }
             values.insert(wanted, value);
@@ -405,10 +408,8 @@ impl<S: Source> Decision<'_, S> {
             }
             items.lines.extend([&line, "\n"]);
             if items.lines.len() > INPUTS_BYTES_MAX {
-                return Err(
-                    "for_each: the items and their values exceed 2 MiB; use `| batch(100)`, or shorter items"
-                        .to_owned(),
-                );
+                return Err("for_each: the items and their values exceed 2 MiB; use `| batch(100)`, or shorter items"
+                    .to_owned());
             }
         }
         Ok(items)
@@ -436,10 +437,7 @@ impl<S: Source> Decision<'_, S> {
         let files = artifacts::joined(spec.files(), kept)?;
         let room = if is_group { ARRAY_PAYLOAD_BYTES_MAX.saturating_sub(spec.payload.len()) } else { LIST_BYTES_MAX };
         if list_bytes(&files) > room {
-            return Err(format!(
-                "its file list exceeds {} KiB; put the artifacts in an archive",
-                room >> 10
-            ));
+            return Err(format!("its file list exceeds {} KiB; put the artifacts in an archive", room >> 10));
         }
 
         let hash = xxh3_64(&codec::encode(codec::FORMAT, &files));
@@ -469,5 +467,7 @@ fn claim_cursor(taken: &mut BTreeSet<String>, payload: &str) -> Result<(), Strin
     if taken.insert(name.to_string()) {
         return Ok(());
     }
-    Err(format!("an earlier item already uses cursor {name:.100}; add a value that differs between items to `cursor.name`"))
+    Err(format!(
+        "an earlier item already uses cursor {name:.100}; make `cursor.name` different for each item"
+    ))
 }

@@ -90,11 +90,12 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
             let is_same = |real: &Step| target_of(real) == target_of(merge) && real.visibly_appends_to() == Some(table);
             if real_loads().any(|real| real.merges().into_iter().any(|at| is_same(&real.workflow.steps[at]))) {
                 let mut advice =
-                    "try it with another destination, make it an upsert, or apply the file and retry the real run"
+                    "use another destination for the trial, change the step to an upsert, or apply the file and retry \
+                     the real run"
                         .to_owned();
                 if merges.len() > 1 {
                     advice +=
-                        &format!(". If that step isn't the merge, {}", new.advise_named_merge(load.at, load.copy));
+                        &format!(". If that step doesn't merge the data, {}", new.advise_named_merge(load.at, load.copy));
                 }
                 return Err(format!("{cause}, so the next run would add them again; {advice}"));
             }

@@ -117,7 +117,7 @@ impl TrialPlan {
             self.warnings.push(format!("the data that run {} staged may be gone, because {cause}", run.id));
         } else if !run.is_trial() {
             self.warnings
-                .push(format!("the trial uses the staged data, so run {} must load it again if it is retried", run.id));
+                .push(format!("the trial uses the staged data, so retrying run {} will load that data again", run.id));
         }
         Ok(())
     }
@@ -144,7 +144,8 @@ impl TrialPlan {
 
             match repeated {
                 Some(repeated) if repeated.repeats_success => {
-                    self.warnings.push(format!("`{}` repeats work that already succeeded: {}", step.name, repeated.reason));
+                    self.warnings
+                        .push(format!("`{}` repeats work that already succeeded: {}", step.name, repeated.reason));
                 }
                 None if earlier.step(&step.name).is_some_and(|old| !old.does_the_same(step)) => changed.push(step),
                 _ => {}
@@ -153,7 +154,8 @@ impl TrialPlan {
 
         if !changed.is_empty() {
             let names = listed(&changed);
-            self.warnings.push(format!("these steps or their files have changed, but the steps won't run again: {names}"));
+            self.warnings
+                .push(format!("these steps or their files have changed, but the steps won't run again: {names}"));
         }
         Ok(())
     }

@@ -273,7 +273,9 @@ fn object_headers(root: &Field) -> Parsed<Vec<(&'static str, String)>> {
     let methods = ["AES256", "aws:kms", "aws:kms:dsse"].map(|name| (name, name));
     let encryption = root.optional("encryption", |f| f.choice(&methods))?;
     if root.has("kms_key_id") && encryption.is_none_or(|name| name == "AES256") {
-        return Err(root.get("kms_key_id").invalid("this key is only used with KMS encryption; set `encryption` to aws:kms"));
+        return Err(root
+            .get("kms_key_id")
+            .invalid("this key is only used with KMS encryption; set `encryption` to aws:kms"));
     }
     let headers = [
         ("x-amz-server-side-encryption", encryption.map(str::to_owned)),

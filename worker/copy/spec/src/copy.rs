@@ -187,7 +187,9 @@ impl End {
         field.only(&[known, &table::FIELDS, &["kept"]].concat())?;
         if let Some(url) = field.optional("url", |f| f.parsed(path::url))? {
             if field.has("connection") || field.has("path") {
-                return Err(field.get("url").invalid("`url` can't be combined with `connection` or `path`; use one or the other"));
+                return Err(field
+                    .get("url")
+                    .invalid("`url` can't be combined with `connection` or `path`; use one or the other"));
             }
             return Ok(Self::Url(url));
         }
@@ -251,16 +253,10 @@ impl CopySpec {
             cursor: root.optional("cursor", CursorSpec::parse)?,
         };
         if root.has("delete") && spec.mode != Mode::Sync {
-            return Err(Invalid::new(
-                "/delete",
-                "`delete` applies only in sync mode; remove it or change the mode",
-            ));
+            return Err(Invalid::new("/delete", "`delete` applies only in sync mode; remove it or change the mode"));
         }
         if spec.layout == Layout::Merge && (matches!(spec.mode, Mode::Sync | Mode::Move) || root.has("skip")) {
-            return Err(Invalid::new(
-                "/layout",
-                "a merge can't delete or skip files; use copy mode without `skip`",
-            ));
+            return Err(Invalid::new("/layout", "a merge can't delete or skip files; use copy mode without `skip`"));
         }
         if spec.layout == Layout::Flatten && spec.mode == Mode::Sync {
             return Err(Invalid::new(
@@ -287,11 +283,13 @@ impl CopySpec {
                 "this copy isn't incremental, so it can't use a cursor; add `since: {column: NAME}` to a database source, \
                  or `modified: {since: last_success}` to a file source"
             }
-            Some(_) if self.mode == Mode::Check => "check mode doesn't copy anything, so it can't advance a cursor; remove \
-                this field",
+            Some(_) if self.mode == Mode::Check => {
+                "check mode doesn't copy anything, so it can't advance a cursor; remove \
+                this field"
+            }
             Some(_) if self.shards > 1 => "a sharded copy can't advance a cursor; remove `shards`",
             Some(_) if self.mode == Mode::Move && self.commit() == Commit::Run => {
-                "move mode deletes the source files, so they couldn't be copied again after a failed run; use copy mode"
+                "move mode deletes the source files, so a failed run would be unable to copy them again; use copy mode"
             }
             _ => return Ok(()),
         };
@@ -337,13 +335,19 @@ impl CopySpec {
         }
 
         let (pointer, why) = if self.reads_kept_files() && self.delivers() {
-            ("/to", "the source and destination are both artifacts; specify a `connection` or an absolute path for one of them")
+            (
+                "/to",
+                "the source and destination are both artifacts; specify a `connection` or an absolute path for one of them",
+            )
         } else if self.mode == Mode::Move {
             ("/mode", "artifacts are deleted along with their run, so they can't be moved; use copy mode")
         } else if self.reads_kept_files() && self.filter.since.or(self.filter.until).is_some() {
             ("/from/modified", "artifacts have no modification times; remove this field")
         } else if self.delivers() && self.is_incremental() && self.layout == Layout::Merge {
-            ("/layout", "rerunning the step would overwrite the merged file; remove `layout`, or merge into a connection")
+            (
+                "/layout",
+                "rerunning the step would overwrite the merged file; remove `layout`, or write the merged file to a connection",
+            )
         } else {
             return Ok(());
         };

@@ -58,8 +58,7 @@ fn name(text: &str) -> Result<String, String> {
     check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
         return Err(
-            "this is the generated label of an unnamed cursor; choose a name of your own, and the cursor will keep its \
-             position".into()
+            "this is the generated label of an unnamed cursor; choose a different name (the cursor will keep its position)".into()
         );
     }
     Ok(text.to_owned())
@@ -80,7 +79,10 @@ impl Lookback {
             return Ok(Self::Values(count));
         }
         let seconds = parse_duration_ms(text)?.div_ceil(1_000);
-        seconds.try_into().map(Self::Seconds).map_err(|_| "this duration is too long; use a shorter one, like 10m".to_owned())
+        seconds
+            .try_into()
+            .map(Self::Seconds)
+            .map_err(|_| "this duration is too long; use a shorter one, like 10m".to_owned())
     }
 }
 

@@ -62,8 +62,10 @@ impl FilesSpec {
         }
         let Filter { since, until, .. } = Filter::parse(field)?;
         if since == Some(Moment::LastSuccess) {
-            return Err(field.get("modified").invalid("last_success is only supported in copies; use a timestamp, a date or \
-                an age"));
+            return Err(field.get("modified").invalid(
+                "last_success is only supported in copies; use a timestamp, a date or \
+                an age",
+            ));
         }
 
         let quiet_ms = field.optional("quiet", |f| f.parsed(parse_duration_ms))?.unwrap_or(QUIET_MS);

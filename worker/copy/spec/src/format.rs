@@ -145,7 +145,9 @@ impl Format {
         let delimiter = delimiter.or((extension(path) == "tsv").then_some(b'\t'));
         let null = field.optional("null", Field::text)?.unwrap_or_default();
         if null.contains(['"', '\r', '\n', char::from(delimiter.unwrap_or(b','))]) {
-            return Err(field.get("null").invalid("this value would have to be quoted in the file; use one like NULL or \\N"));
+            return Err(field
+                .get("null")
+                .invalid("this value would have to be quoted in the file; use a value like NULL or \\N"));
         }
         Ok(Self {
             kind,
@@ -207,8 +209,10 @@ fn check_workbook(field: &Field, writes: bool) -> Parsed<()> {
     }
     // Date cells become ISO 8601, which a pattern like `%Y-%d-%m` would misread.
     if field.optional("date", Field::text)?.is_some_and(|pattern| pattern.starts_with("%Y-")) {
-        return Err(field.get("date").invalid("in a workbook, dates like 2026-12-31 are always read as ISO 8601; remove \
-            this field"));
+        return Err(field.get("date").invalid(
+            "in a workbook, dates like 2026-12-31 are always read as ISO 8601; remove \
+            this field",
+        ));
     }
     Ok(())
 }
@@ -229,7 +233,9 @@ fn compression(field: &Field, kind: FileType, path: &str) -> Parsed<Compression>
     }
     let chosen = field.choice(&[("none", Compression::None), ("gzip", Gzip), ("zstd", Zstd)])?;
     if chosen != by_name && names_file(path) == Ok(true) {
-        return Err(field.invalid("the compression doesn't match the file extension; use .gz for gzip and .zst for zstd"));
+        return Err(
+            field.invalid("the compression doesn't match the file extension; use .gz for gzip and .zst for zstd")
+        );
     }
     Ok(chosen)
 }

@@ -76,8 +76,7 @@ impl<'a> Field<'a> {
     }
 
     pub(crate) fn required<T>(&self, name: &str, read: impl FnOnce(&Self) -> Parsed<T>) -> Parsed<T> {
-        self.optional(name, read)?
-            .ok_or_else(|| self.get(name).invalid(format!("the field `{name}` is required")))
+        self.optional(name, read)?.ok_or_else(|| self.get(name).invalid(format!("the field `{name}` is required")))
     }
 
     pub(crate) fn list<T>(&self, read: impl Fn(&Self) -> Parsed<T>) -> Parsed<Vec<T>> {
@@ -131,9 +130,9 @@ impl<'a> Field<'a> {
 
     pub(crate) fn number(&self, range: RangeInclusive<u32>) -> Parsed<u32> {
         let number = self.value.as_str().map_or_else(|| self.value.to_string().parse(), str::parse).ok();
-        number.filter(|number| range.contains(number)).ok_or_else(|| {
-            self.invalid(format!("expected a whole number from {} to {}", range.start(), range.end()))
-        })
+        number
+            .filter(|number| range.contains(number))
+            .ok_or_else(|| self.invalid(format!("expected a whole number from {} to {}", range.start(), range.end())))
     }
 
     pub(crate) fn flag(&self) -> Parsed<bool> {

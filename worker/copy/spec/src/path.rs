@@ -60,7 +60,9 @@ pub(crate) fn url(text: &str) -> Result<String, String> {
     let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if host.contains('@') {
-        return Err("the URL contains credentials; store them in a secret, and refer to it from a connection".to_owned());
+        return Err(
+            "the URL contains credentials; store them in a secret, and refer to it from a connection".to_owned()
+        );
     }
     let is_host = !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || "-._:[]".contains(c));
     if !is_host || text.contains(char::is_control) {
@@ -72,7 +74,9 @@ pub(crate) fn url(text: &str) -> Result<String, String> {
 /// Parses a URL that paths are appended to. It drops a slash at the end.
 pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     if text.contains(['?', '#']) {
-        return Err("an endpoint can't contain a query or fragment; remove the `?` or `#` and everything after it".to_owned());
+        return Err(
+            "an endpoint can't contain a query or fragment; remove the `?` or `#` and everything after it".to_owned()
+        );
     }
     url(text.trim_end_matches('/'))
 }

@@ -45,7 +45,8 @@ impl ScanSpec {
         let folder = |text: &str| match text.contains('{') {
             true => {
                 Err("the watched directory is fixed, so it can't contain a placeholder; watch its parent directory \
-                    instead".to_owned())
+                    instead"
+                    .to_owned())
             }
             false => path::relative(text),
         };

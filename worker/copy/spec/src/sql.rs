@@ -185,12 +185,14 @@ impl SqlSpec {
 
     fn check_batch(&self, batch: &Statement, later: &[Statement]) -> Result<(), &'static str> {
         if batch.loses_state_for(later) {
-            return Err("has parameters, so its temporary tables and any USE would be lost at the next GO; remove that GO");
+            return Err(
+                "has parameters, so its temporary tables and any USE would be lost at the next GO; remove that GO",
+            );
         }
         if self.expect.reads_changes() && batch.has(&["nocount on", "exec", "execute"]) {
             return Err(
-                "may hide its row counts with SET NOCOUNT ON, so `expect` can't check `changed`; select a count and check \
-                 that instead",
+                "may suppress row counts with SET NOCOUNT ON, so `expect` can't check `changed`; return the count \
+                 with a SELECT and check that value instead",
             );
         }
         Ok(())
@@ -211,7 +213,9 @@ impl SqlSpec {
             return Err("begins or ends a transaction; remove it, or set `transaction: false`");
         }
         if statement.begins_with(&["delimiter"]) {
-            return Err("works only in the mysql command-line client; remove it, and end each statement with a semicolon");
+            return Err(
+                "works only in the mysql command-line client; remove it, and end each statement with a semicolon",
+            );
         }
         if statement.begins_with(&["copy"]) && statement.has(&["stdin", "stdout"]) {
             return Err("requires a client-side file; use a copy instead");
@@ -224,7 +228,9 @@ impl SqlSpec {
             || statement.begins_with(&["pragma"])
                 && statement.text(|_| String::new()).to_lowercase().contains("_directory");
         if names_file || statement.begins_with(&["attach"]) {
-            return Err("would access a file other than the connection's database; use a copy between two connections instead");
+            return Err(
+                "would access a file other than the connection's database; use a copy between two connections instead",
+            );
         }
         if !statement.begins_with(&OF_SQLITE) {
             return Err("is not supported in SQLite jobs; check its first keyword");

@@ -298,8 +298,8 @@ fn check_lists(tokens: &[Token<'_>], params: &Map<String, Value>) -> Result<(), 
             if is_nested(value) && !is_expanded {
                 let Token { text, line, .. } = token;
                 return Err(format!(
-                    "`{text:.80}` on line {line} must be a list of plain values and the only item in its IN (…); move any \
-                     other items into the list"
+                    "`{text:.80}` on line {line} must be a list of plain values, and must be the only item inside IN \
+                     (…); move any other items into the list"
                 ));
             }
         }

@@ -26,14 +26,15 @@ pub struct Leftover {
 
 impl Leftover {
     /// The warning of a load that reads the rows again.
-    pub const RELOADED: &str = "rows from an earlier run were removed from the table before its later steps succeeded, so they were loaded again";
+    pub const RELOADED: &str = "an earlier run's rows were removed from the table before that run's remaining steps \
+        succeeded, so the rows were loaded again";
 
     /// Returns the warning of a load that finds rows in the table. They may belong to another load, so it can't be sure.
     #[must_use]
     pub fn warning_if_kept(&self) -> Option<&'static str> {
         (!self.run_succeeded).then_some(
-            "an earlier run loaded rows but didn't finish its later steps; the table isn't empty, so those rows were not \
-             loaded again, and you should check that they were merged exactly once",
+            "an earlier run loaded rows but didn't finish its remaining steps. The table isn't empty, so those rows \
+             were not loaded again; check that they were merged exactly once",
         )
     }
 }

@@ -69,9 +69,12 @@ struct Sent<'a> {
 
 impl Sent<'_> {
     async fn answer<T: DeserializeOwned>(&mut self) -> Result<T> {
-        serde_json::from_value(self.answers.recv().await.ok_or_else(lost)?.head?)
-            .map_err(|_| Kind::Fatal.because("the other node sent an invalid response; make sure that both nodes run the \
-                same version"))
+        serde_json::from_value(self.answers.recv().await.ok_or_else(lost)?.head?).map_err(|_| {
+            Kind::Fatal.because(
+                "the other node sent an invalid response; make sure that both nodes run the \
+                same version",
+            )
+        })
     }
 }
 

@@ -135,7 +135,8 @@ impl Server {
 
     /// Returns the answer, unless the call sends it by itself.
     async fn perform(&self, Frame { number, head, data }: Frame<Call>) -> Result<Option<Value>> {
-        let refused = || Kind::Fatal.because("the remote node rejected a request that is outside the scope of the job's payload");
+        let refused =
+            || Kind::Fatal.because("the remote node rejected a request that is outside the scope of the job's payload");
         if !self.grant.allows(&head) {
             return Err(refused());
         }

@@ -45,8 +45,10 @@ impl Login {
             ("scope", SCOPE),
         ];
         let broken = |error| -> Error {
-            Kind::Unreachable
-                .because(format!("{}; check that `login_endpoint` is correct and reachable from this node", error_text(error)))
+            Kind::Unreachable.because(format!(
+                "{}; check that `login_endpoint` is correct and reachable from this node",
+                error_text(error)
+            ))
         };
         let asked_at = Instant::now();
         let response = client.post(token_url).form(&form).timeout(self.timeout).send().await.map_err(broken)?;

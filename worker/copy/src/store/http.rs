@@ -133,7 +133,9 @@ impl Site {
         let once = || async {
             let mut response = self.web.open(&request).await?;
             if !index::is_page(request.url(), &response) {
-                return Err(Kind::Forbidden.because("the directory has no index page; enable directory listing on the server"));
+                return Err(
+                    Kind::Forbidden.because("the directory has no index page; enable directory listing on the server")
+                );
             }
             let page = self.web.document(&mut response).await?;
             Ok(index::names(response.url(), &page))
@@ -168,7 +170,8 @@ impl Source for Site {
         while let Some(folder) = open.pop() {
             if folder[top.len()..].matches('/').count() > DEPTH_MAX {
                 return Err(Kind::Fatal.because(format!(
-                    "\"{folder:.60}…\" is more than {DEPTH_MAX} directories deep; if its index pages link in a loop, exclude it"
+                    "\"{folder:.60}…\" is more than {DEPTH_MAX} directories deep; if the index pages link to each \
+                     other in a loop, exclude this directory"
                 )));
             }
             let names = match self.read_folder(&folder).await {

@@ -249,8 +249,9 @@ impl Source for Bucket {
                 return Ok(());
             }
             if page.next_continuation_token.is_empty() || page.next_continuation_token == token {
-                return Err(Kind::Fatal.because("the storage service didn't return the next page of the listing; it must \
-                    support ListObjectsV2"));
+                return Err(Kind::Fatal.because(
+                    "the storage service didn't return the next page of the listing; the service must support ListObjectsV2",
+                ));
             }
             token = page.next_continuation_token;
         }
@@ -373,9 +374,8 @@ impl Upload for Multipart<'_> {
             // This request can fail after the store has answered 200.
             match self.bucket.web.xml_once::<Problem>(&request).await?.code.as_str() {
                 "" => Ok(()),
-                code => {
-                    Err(Kind::Transient.because(format!("the multipart upload couldn't be completed ({code:.80}); retry the job")))
-                }
+                code => Err(Kind::Transient
+                    .because(format!("the multipart upload couldn't be completed ({code:.80}); retry the job"))),
             }
         };
         // The upload is also gone if it was completed and the answer was lost.

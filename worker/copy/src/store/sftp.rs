@@ -49,8 +49,9 @@ pub(crate) struct Remote {
 impl From<SftpError> for Error {
     fn from(error: SftpError) -> Self {
         let SftpError::Status(status) = error else {
-            return Kind::Transient
-                .because(format!("the SFTP session was interrupted ({error}); check the network, or increase `timeout`"));
+            return Kind::Transient.because(format!(
+                "the SFTP session was interrupted ({error}); check the network, or increase `timeout`"
+            ));
         };
         let (kind, next) = match status.status_code {
             StatusCode::Eof => return Self::changed(),
@@ -269,9 +270,9 @@ fn is_a_folder() -> Error {
 
 fn no_rename(error: Error) -> Error {
     match error.kind {
-        Kind::Forbidden | Kind::Failed => {
-            error.kind.because(error.message + ", or set the connection's `in_place` if its user isn't allowed to rename files")
-        }
+        Kind::Forbidden | Kind::Failed => error
+            .kind
+            .because(error.message + ", or set `in_place` on the connection if the user isn't allowed to rename files"),
         _ => error,
     }
 }

@@ -109,8 +109,10 @@ pub(super) async fn connect(server: &Sftp, settings: &Settings) -> Result<Sessio
 
 fn explain(complaint: &str) -> Error {
     if complaint.contains("Host key verification failed") {
-        Kind::Fatal.because("the server's host key doesn't match the connection's `host_key`; ask the server's \
-            administrator whether the key changed")
+        Kind::Fatal.because(
+            "the server's host key doesn't match the connection's `host_key`; ask the server's \
+            administrator whether the key changed",
+        )
     } else if complaint.contains("Permission denied (") {
         Kind::Fatal.because(
             "the server rejected the login; check `user` and the credentials, and make sure that any private key has no \
@@ -118,6 +120,7 @@ fn explain(complaint: &str) -> Error {
         )
     } else {
         let cause = complaint.trim().lines().last().unwrap_or("the server didn't respond");
-        Kind::Unreachable.because(format!("{cause:.300}; check `host` and `port`, and that this node can reach the server"))
+        Kind::Unreachable
+            .because(format!("{cause:.300}; check `host` and `port`, and that this node can reach the server"))
     }
 }

@@ -155,9 +155,11 @@ impl Web {
 
     pub(super) async fn xml_once<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let body = self.document(&mut self.open(request).await?).await?;
-        quick_xml::de::from_str(&String::from_utf8_lossy(&body))
-            .map_err(|_| Kind::Transient.because("the response is not the XML expected from this type of storage; check \
-                `endpoint`"))
+        quick_xml::de::from_str(&String::from_utf8_lossy(&body)).map_err(|_| {
+            Kind::Transient.because(
+                "the response is not in the XML format that this type of storage uses; check `endpoint`",
+            )
+        })
     }
 
     /// Reads an answer that is not the content of a file.
@@ -189,7 +191,9 @@ impl Web {
             if let Some(span) = &span
                 && !header(response.headers(), "content-range").starts_with(&format!("bytes {span}/"))
             {
-                return Err(Kind::Transient.because("the server ignored a range request; check any proxies in front of it"));
+                return Err(
+                    Kind::Transient.because("the server ignored a range request; check any proxies in front of the server")
+                );
             }
             let data = self.content(&mut response, length, throttle).await?;
             let mut is_right = data.len() == length;
@@ -290,8 +294,9 @@ impl Web {
 
     fn silent(&self) -> Error {
         let time = duration_text(self.timeout.as_millis() as u64);
-        Kind::Transient
-            .because(format!("the server didn't respond for {time}; check the server, or increase the connection's `timeout`"))
+        Kind::Transient.because(format!(
+            "the server didn't respond for {time}; check the server, or increase the connection's `timeout`"
+        ))
     }
 
     /// Explains an answer that is no success, and waits for as long as its `Retry-After` asks.
@@ -332,18 +337,22 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
         (_, "BadDigest" | "InvalidDigest" | "Md5Mismatch" | "IncompleteBody" | "RequestTimeout") => {
             (Kind::Transient, "the data was corrupted in transit; check the network")
         }
-        (_, "InvalidPart" | "InvalidBlockList") => (Kind::Damaged, "make sure that nothing else is writing to this file"),
+        (_, "InvalidPart" | "InvalidBlockList") => {
+            (Kind::Damaged, "make sure that nothing else is writing to this file")
+        }
         (_, "BlobArchived" | "BlobBeingRehydrated" | "InvalidObjectState") => {
             (Kind::Forbidden, "the file is in an archive tier; restore it")
         }
-        (_, "InvalidBlobOrBlock") => {
-            (Kind::Conflict, "another program left uncommitted blocks in this blob; upload an empty file with the same \
-                name to clear them")
-        }
-        (_, BLOB_OPERATION_NOT_SUPPORTED) => {
-            (Kind::Conflict, "another program is writing this file through the Data Lake API; stop that program, or delete \
-                the file")
-        }
+        (_, "InvalidBlobOrBlock") => (
+            Kind::Conflict,
+            "another program left uncommitted blocks in this blob; upload an empty file with the same \
+                name to clear them",
+        ),
+        (_, BLOB_OPERATION_NOT_SUPPORTED) => (
+            Kind::Conflict,
+            "another program is writing this file through the Data Lake API; stop that program, or delete \
+                the file",
+        ),
         (_, "LeaseIdMissing" | "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold") => {
             (Kind::Conflict, "the blob is leased or immutable; release it")
         }
@@ -351,7 +360,8 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
         (507, _) | (_, "QuotaExceeded") => (Kind::Full, "free some space and retry the job"),
         (403, _) => (Kind::Forbidden, "check the connection's credentials and their permissions"),
         (404 | 410, _) => (Kind::Missing, "check the path"),
-        (416, _) => (Kind::Changed, "the file shrank; copy it when nothing is writing to it"),
+        (416, _) => (Kind::Changed, "the file shrank during the copy; wait until the file is no longer being written, \
+            then retry"),
         (408 | 429 | 500 | 502.., _) => (Kind::Transient, "check the server, and retry the job"),
         _ => (Kind::Fatal, "check the connection, and look at the server's log"),
     }
@@ -412,10 +422,9 @@ pub(super) fn entry(name: &str, headers: &HeaderMap) -> Entry {
 /// Describes an object by the answer to `HEAD`.
 pub(super) fn object(name: &str, headers: &HeaderMap) -> Result<Entry> {
     if !headers.contains_key("content-length") {
-        return Err(
-            Kind::Fatal.because("the storage service didn't report the file's size; check `endpoint` and any proxies in \
-                front of it")
-        );
+        return Err(Kind::Fatal.because(
+            "the storage service didn't report the file's size; check `endpoint` and any proxies in front of the service",
+        ));
     }
     Ok(entry(name, headers))
 }

@@ -152,8 +152,8 @@ async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
     // The table may have lost the rows in those files, so they are not deleted.
     if export.after.is_none() && earlier.has_other_batches {
         return Err(Kind::Conflict.because(
-            "the directory contains files from earlier incremental runs, and this run would duplicate their rows; set \
-             `since.after` to the highest value in those files, or use an empty directory",
+            "the directory contains files from earlier incremental runs, and this run would export the same rows \
+             again; set `since.after` to the highest value in those files, or use an empty directory",
         ));
     }
     Ok(earlier)
@@ -179,7 +179,9 @@ async fn read(
             memory: memory as usize,
             tally: &tally,
             create: &scratch_file,
-            deliver: &|file| files.blocking_send(file).map_err(|_| tables::Error::Failed("the copy has already stopped".into())),
+            deliver: &|file| {
+                files.blocking_send(file).map_err(|_| tables::Error::Failed("the copy has already stopped".into()))
+            },
         };
         exporter.run()
     });

@@ -134,7 +134,8 @@ async fn create(
     }
     if !load_files::may_be_empty(attempt) {
         return Err(
-            Kind::Fatal.because("the files have no columns to create the table from; check that they are complete")
+            Kind::Fatal.because("the table can't be created because the files have no columns; check that the files \
+                are complete")
         );
     }
 

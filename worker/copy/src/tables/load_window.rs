@@ -79,7 +79,11 @@ impl<'a> Window<'a> {
 
         let ms = newest.plus(COMPLETE_AGE_MS).since(host::now()).min(QUIET_MS);
         // The copy goes on if nobody reads its output.
-        _ = writeln!(std::io::stderr(), "waiting {} s to make sure that recently modified files are complete", ms.div_ceil(1_000));
+        _ = writeln!(
+            std::io::stderr(),
+            "waiting {} s to make sure that recently modified files are complete",
+            ms.div_ceil(1_000)
+        );
         tokio::time::sleep(Duration::from_millis(ms)).await;
     }
 

@@ -152,9 +152,15 @@ impl<'a> NewFiles<'a> {
         }
 
         let (reason, warning) = if is_for_later {
-            ("too_young", "some files were modified too recently and were left for a later run; see the job's output for the list")
+            (
+                "too_young",
+                "some files were modified too recently and were left for a later run; see the job's output for the list",
+            )
         } else if is_single {
-            ("outside_window", "this run's file was skipped because its modification time is outside the `modified` window")
+            (
+                "outside_window",
+                "the file that triggered this run was skipped because its modification time is outside the `modified` window",
+            )
         } else {
             return Ok(false);
         };

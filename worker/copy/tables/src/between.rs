@@ -252,7 +252,7 @@ impl Between {
         match self.tally.rows() + self.tally.bad_rows() {
             arrived if arrived == read => Ok((Some(loader), self.range)),
             arrived => {
-                Err(Error::Failed(format!("{read} rows were read, but {arrived} arrived; check the node's disk")))
+                Err(Error::Failed(format!("{read} rows were read, but {arrived} reached the destination; check the node's disk")))
             }
         }
     }

@@ -50,8 +50,10 @@ impl Error {
 
     pub(crate) fn of_network(cause: &str) -> Self {
         if cause.contains("certificate") {
-            Self::Fatal(format!("{cause}; set `host` to a name in the certificate, and `ca` to the certificate of the CA \
-                that issued it"))
+            Self::Fatal(format!(
+                "{cause}; set `host` to a name in the certificate, and `ca` to the certificate of the CA \
+                that issued it"
+            ))
         } else {
             Self::Failed(format!("database connection failed: {cause}; check the address and your firewall rules"))
         }
@@ -60,8 +62,8 @@ impl Error {
     /// A success would hide that the job's work is not done, and a second commit could double the rows.
     pub(crate) fn other_work(delete_receipt: &str) -> Self {
         Self::Fatal(format!(
-            "an earlier attempt already committed, but the job has changed or an earlier step was rerun since then; check \
-             the data, then either mark the step as done, or run `{delete_receipt}` and retry to commit again"
+            "an earlier attempt already committed its changes, but since then the job was modified or an earlier step \
+             was rerun; check the data, then either mark the step as done, or run `{delete_receipt}` and retry to commit again"
         ))
     }
 
@@ -72,13 +74,15 @@ impl Error {
     /// Says that a bad row of an upsert has failed as an insert.
     pub(crate) fn of_new_key(self) -> Self {
         match self {
-            Self::BadRow(why) => Self::BadRow(format!("the row's key is new, and inserting it failed: {why}")),
+            Self::BadRow(why) => Self::BadRow(format!("no existing row has this key, and inserting the row failed: {why}")),
             other => other,
         }
     }
 
     pub(crate) fn no_tls() -> Self {
-        Self::Fatal("the server doesn't support TLS; enable TLS on the server, or set the connection's `tls` to off".to_owned())
+        Self::Fatal(
+            "the server doesn't support TLS; enable TLS on the server, or set the connection's `tls` to off".to_owned(),
+        )
     }
 }
 

@@ -17,7 +17,8 @@ use std::fs::File;
 use std::sync::OnceLock;
 
 const LOSES_OFFSET: &str =
-    "would lose its offset in Parquet (`allow_inexact` writes the instant in UTC, and a cast to varchar keeps both)";
+    "would lose its time zone offset in Parquet (set `allow_inexact` to write the time in UTC, or cast it to varchar \
+     to keep the offset)";
 /// A part reports its rows in steps, so that the threads don't compete for the counter.
 const TALLY_STEP: u64 = 1_024;
 
@@ -76,7 +77,9 @@ impl Exporter<'_> {
     pub(crate) fn run_with_columns(&self) -> Result<(RowRange, Vec<Column>)> {
         let mut first = self.login.connect()?;
         if matches!(self.export.relation, Relation::Query(_)) && first.ignored_zone().is_some() {
-            self.tally.warn("the query ran in UTC, but the server uses a different time zone; set the connection's `time_zone`");
+            self.tally.warn(
+                "the query ran in UTC, but the server uses a different time zone; set the connection's `time_zone`",
+            );
         }
         first.begin_reading(&self.export.relation)?;
         let relation = first.relation_of(self.export)?;

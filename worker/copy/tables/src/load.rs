@@ -102,8 +102,9 @@ impl Loader {
             session.check_key(table, &mapping.key)?;
         }
         if session.drops_duplicates(table)? {
-            tally
-                .warn("the table has an index with IGNORE_DUP_KEY, so duplicate rows are dropped but still counted as loaded");
+            tally.warn(
+                "the table has an index with IGNORE_DUP_KEY, so duplicate rows are dropped but still counted as loaded",
+            );
         }
         let receipt =
             writes.then(|| Receipt::prepare(&mut *session, table, &job.receipt, &job.receipt_check)).transpose()?;
@@ -128,7 +129,7 @@ impl Loader {
         let quoted_table = session.quote_table(table);
         if appends_again && session.has_rows(&quoted_table)? {
             tally.warn(
-                "an earlier run staged some of the same rows and the table isn't empty, so it may now hold them twice",
+                "an earlier run staged some of the same rows and the table isn't empty, so it may now contain duplicates",
             );
         }
         let is_staging = job.commit == Commit::Run || job.expects_no_rows;
@@ -242,7 +243,7 @@ impl Loader {
         self.insert(&mut origin, &rows, &lines)?;
 
         if name.is_some() && self.tally.rows() == good_before && self.tally.bad_rows() > bad_before {
-            self.tally.warn("every row in one of the files is bad; see the bad rows file to find out which");
+            self.tally.warn("every row in one of the files is bad; see the bad rows file to find out which file");
         }
         Ok(())
     }
@@ -329,8 +330,10 @@ impl Loader {
         match self.session.advance_sequences(&self.load.table, &self.filled) {
             Err(Error::Fatal(_) | Error::BadRow(_)) => {
                 self.session.savepoint(Savepoint::RollBack, "sequences")?;
-                self.tally.warn("one of the table's sequences could not be advanced, so later inserts may fail; grant \
-                    SELECT and UPDATE on the sequence");
+                self.tally.warn(
+                    "one of the table's sequences could not be advanced, so later inserts may fail; grant \
+                    SELECT and UPDATE on the sequence",
+                );
             }
             advanced => advanced?,
         }

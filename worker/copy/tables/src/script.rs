@@ -168,8 +168,10 @@ impl Script {
         session.end_script().map_err(|error| {
             let Error::Failed(why) = error else { return error };
             if has_receipt {
-                return Error::Failed(format!("the commit was not confirmed, but it is safe to retry because the changes \
-                    won't be applied twice: {why}"));
+                return Error::Failed(format!(
+                    "the commit was not confirmed, but it is safe to retry because the changes \
+                    won't be applied twice: {why}"
+                ));
             }
             Error::Fatal(format!("the commit was not confirmed, so check the data before you retry: {why}"))
         })?;
@@ -201,7 +203,8 @@ impl Script {
 
         if answer.has_replaced && self.spec.expect.reads_rows() {
             let why =
-                "several statements return rows, but `expect` would check only the last; give each check its own step";
+                "several statements return rows, but `expect` would check only the last result; put each check in a \
+                 separate step";
             return Err(self.after(&self.statements, Error::Fatal(why.to_owned())));
         }
         let rows = answer.into_rows().map_err(|error| self.after(&self.statements, error))?;
@@ -213,8 +216,10 @@ impl Script {
         if self.is_atomic(begun) {
             return error;
         }
-        Error::Fatal(format!("{error}. The statements didn't run as a single transaction, so earlier changes may have been \
-            committed"))
+        Error::Fatal(format!(
+            "{error}. The statements didn't run as a single transaction, so earlier changes may have been \
+            committed"
+        ))
     }
 
     /// Writes the receipt if the transaction needs one. Returns whether it has one now.

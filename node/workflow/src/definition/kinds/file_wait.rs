@@ -36,7 +36,7 @@ impl Kind for FileWait {
         let awaited = record(vec![
             Field::new("file", file, "The file to wait for.").required(),
             Field::new("every", duration(), "The polling interval. By default, it grows from 1s to 1m."),
-            Field::new("timeout", duration(), "The step fails after this time; 24h by default."),
+            Field::new("timeout", duration(), "How long to wait before the step fails; 24h by default."),
             Field::new(
                 "quiet",
                 duration(),

@@ -13,8 +13,14 @@ pub(super) struct Files(pub(super) FileAction);
 
 impl Kind for Files {
     fn field(&self) -> Field {
-        let window = ["since", "until"].map(|end| Field::new(end, plain("string"), "A timestamp, a date, or an age \
-            such as `24h`."));
+        let window = ["since", "until"].map(|end| {
+            Field::new(
+                end,
+                plain("string"),
+                "A timestamp, a date, or an age \
+            such as `24h`.",
+            )
+        });
         let files = record(vec![
             Field::new("connection", text(), "The storage connection.").required(),
             Field::new("path", text(), "A path or pattern.").required(),

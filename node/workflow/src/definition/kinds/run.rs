@@ -13,8 +13,11 @@ pub(super) struct Run;
 
 impl Kind for Run {
     fn field(&self) -> Field {
-        Field::new("run", text(), "A script, run by `shell` or by the interpreter in its `#!` line. Pass values to it \
-            through `env`.")
+        Field::new(
+            "run",
+            text(),
+            "A script, run by `shell` or by the interpreter in its `#!` line. Pass values to the script through `env`.",
+        )
     }
 
     fn work(&self) -> Work {
@@ -28,8 +31,8 @@ impl Kind for Run {
     fn expressions(&self, path: &[&str]) -> Expressions {
         match path {
             ["command", ..] => Expressions::Refused(
-                "a script can't contain an expression, because its value would run as code; put the expression in \
-                 `env` and use the variable in quotes",
+                "a script can't contain an expression, because the expression's value would run as code; put the \
+                 expression in `env` and use the variable in quotes",
             ),
             _ => Command.expressions(path),
         }

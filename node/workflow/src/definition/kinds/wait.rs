@@ -16,16 +16,24 @@ impl Kind for Wait {
             Field::new("duration", plain("string"), "How long to wait."),
             Field::new("until", plain("string"), "The time to wait until."),
             Field::new("workflow", text(), "The workflow that must succeed before the step continues."),
-            Field::new("time", plain("string"), "The scheduled time or date of the run to wait for; `run.time` by default."),
+            Field::new(
+                "time",
+                plain("string"),
+                "The scheduled time or date of the run to wait for; `run.time` by default.",
+            ),
             Field::new("shift", plain("string"), "An offset to apply to `time`, such as `-1d`."),
-            Field::new("params", either(vec![json_object(), plain("string")]), "The parameters that the awaited run \
-                must have, or `any`."),
-            Field::new("timeout", duration(), "The step fails after this time; 24h by default."),
+            Field::new(
+                "params",
+                either(vec![json_object(), plain("string")]),
+                "The parameters that the awaited run \
+                must have, or `any`.",
+            ),
+            Field::new("timeout", duration(), "How long to wait before the step fails; 24h by default."),
         ]);
         Field::new(
             "wait",
             either(vec![plain("string"), plain("number"), awaited]),
-            "Waits for a file, another workflow or a time, like a sensor. It doesn't use a slot.",
+            "Waits for a file, another workflow or a time, like an Airflow sensor. Waiting doesn't use a slot.",
         )
     }
 

@@ -169,7 +169,8 @@ impl<S: Source> OpenWait<'_, S> {
         let ledger = self.source.ledger();
         if !ledger.may_link(&self.run.spec, other) {
             return Err(format!(
-                "`{name}` uses a queue that the token used to apply `{}` can't access; apply it with another token",
+                "`{name}` uses a queue that this workflow (`{}`) can't access; apply this workflow again with a token \
+                 that has access to that queue",
                 self.workflow.name
             ));
         }
@@ -189,7 +190,9 @@ impl<S: Source> OpenWait<'_, S> {
         let workflow = self.versions.of(self.source, &other.spec)?;
         match outcome::of(self.source, &workflow, other) {
             Ok(result) => Ok(Look::success(self.wait, &result)),
-            Err(why) => Err(format!("run {} of `{}` succeeded, but its result is unavailable: {why}", other.id, workflow.name)),
+            Err(why) => {
+                Err(format!("run {} of `{}` succeeded, but its result is unavailable: {why}", other.id, workflow.name))
+            }
         }
     }
 
@@ -349,7 +352,8 @@ impl<S: Source> OpenWait<'_, S> {
     fn continue_child(&self, child: &Job) -> Result<Look, String> {
         let latest = self.run.spec.fields.latest().copied();
         let planned = children::next_round(self.source, self.versions, child, latest);
-        let (mut fields, _) = planned.map_err(|why| format!("sub-workflow run {} can't be retried: {why}", child.id))?;
+        let (mut fields, _) =
+            planned.map_err(|why| format!("sub-workflow run {} can't be retried: {why}", child.id))?;
 
         let spec = child.spec_in(&fields);
         self.authorize(&spec)?;

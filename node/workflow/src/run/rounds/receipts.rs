@@ -71,8 +71,8 @@ impl<'a> NextReceipts<'a> {
         let is_old = source.ledger().now().since(self.run.created_at) > SQL_RECEIPT_DAYS * DAY_MS;
         (needs_receipt && is_old).then(|| {
             format!(
-                "commit receipts are kept in the database for only {SQL_RECEIPT_DAYS} days; check that `{}` hasn't \
-                 already made its changes",
+                "commit receipts are kept in the database for only {SQL_RECEIPT_DAYS} days; make sure that `{}` \
+                 hasn't already committed its changes",
                 step.name
             )
         })

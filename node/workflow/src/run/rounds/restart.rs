@@ -108,15 +108,16 @@ impl<'a, S: Source> Restart<'a, S> {
         if let Some(cause) = &self.cause {
             warnings.extend(self.kept_step(plan).map(|kept| {
                 format!(
-                    "{cause}, so the remaining steps may see missing or unrelated rows, or that run may have merged them \
-                     already; check the destination, and if the rows are missing, retry the run with `--from {}`",
+                    "{cause}, so the remaining steps may see missing or unrelated rows, or another run may have \
+                     merged the rows already; check the destination, and if the rows are missing, retry the run with \
+                     `--from {}`",
                     kept.name
                 )
             }));
             warnings.extend(self.risky_repeat(plan).map(|step| {
                 format!(
-                    "{cause}, so the data is loaded again and `{}` runs a second time; if it only appends, that duplicates \
-                     rows. To keep its result, choose the first step to run with `--from`",
+                    "{cause}, so the data is loaded again and `{}` runs a second time; if that step only appends, \
+                     rows will be duplicated. To keep the step's earlier result, use `--from` to choose where the retry starts",
                     step.name
                 )
             }));
@@ -223,7 +224,7 @@ pub(crate) fn disturbance(
         return None;
     }
     if !locks::is_undisturbed(&source.ledger(), own, run) {
-        return Some("another run may have used its table or cursor in the meantime");
+        return Some("another run may have used the same table or cursor in the meantime");
     }
 
     // A parent retries its failed children together.
@@ -240,7 +241,7 @@ pub(crate) fn disturbance(
     let mut others = open.into_iter().filter_map(|id| source.ledger().job(id));
     let is_behind = claimed.is_some_and(|claimed| claimed.overlaps(own))
         || others.any(|other| Locks::of(source, &versions, workflow, &other).overlaps(own));
-    is_behind.then_some("another run will use its table or cursor first")
+    is_behind.then_some("another run will use the same table or cursor first")
 }
 
 /// Names a step that ran after a failure and could have emptied the table.

@@ -6,8 +6,7 @@ use crate::path;
 use jiff::tz::TimeZone;
 
 /// The reason to refuse `time_zone` for SQLite.
-pub(crate) const NO_ZONE_IN_SQLITE: &str =
-    "SQLite has no time zone setting: its functions use UTC, or the node's time zone with 'localtime'; remove `time_zone`";
+pub(crate) const NO_ZONE_IN_SQLITE: &str = "SQLite has no time zone setting: its functions use UTC, or the node's time zone with 'localtime'; remove `time_zone`";
 /// The same for SQL Server.
 pub(crate) const NO_ZONE_IN_SQL_SERVER: &str =
     "SQL Server sessions always use the server's time zone; remove `time_zone`, and convert times with AT TIME ZONE";

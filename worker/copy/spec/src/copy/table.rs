@@ -144,7 +144,8 @@ impl TableCopy {
         if !exports && !to.has("table") {
             let mut fields = FIELDS.iter().flat_map(|name| [from.get(name), to.get(name)]);
             return fields.find(|field| !field.value.is_null()).map_or(Ok(None), |field| {
-                Err(field.invalid("this field applies only to tables; specify a `table` or a `query`, or remove the field"))
+                Err(field
+                    .invalid("this field applies only to tables; specify a `table` or a `query`, or remove the field"))
             });
         }
         let is_between = exports && to.has("table");
@@ -160,7 +161,9 @@ impl TableCopy {
         let url = files.value["url"].as_str().and_then(|url| url.split(['?', '#']).next());
         let path = url.or(files.value["path"].as_str()).unwrap_or_default();
         if to.has("max_bad_rows") && !to.has("bad_rows") {
-            return Err(to.get("max_bad_rows").invalid("there is nowhere to store bad rows; set `bad_rows` to a directory"));
+            return Err(to
+                .get("max_bad_rows")
+                .invalid("there is nowhere to store bad rows; set `bad_rows` to a directory"));
         }
         let folder = |f: &Field| match files.optional("connection", Field::text)?.filter(|_| !is_between) {
             Some(name) => Ok(End::Connection { name, path: f.parsed(path::relative)? }),
@@ -208,7 +211,10 @@ impl TableCopy {
 }
 
 fn no_place_for_bad_rows() -> Invalid {
-    Invalid::new("/to/bad_rows", "bad rows can't be written to a web server; copy the file to a directory, and load it from there")
+    Invalid::new(
+        "/to/bad_rows",
+        "bad rows can't be written to a web server; copy the file to a directory, and load the file from there",
+    )
 }
 
 /// Checks that exactly the ends with a table or a query are databases.
@@ -229,7 +235,9 @@ pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: 
                 }
                 continue;
             }
-            (Service::Database(_), false) if is_source => "this connection is a database; specify a `table` or a `query`",
+            (Service::Database(_), false) if is_source => {
+                "this connection is a database; specify a `table` or a `query`"
+            }
             (Service::Database(_), false) => "this connection is a database; specify a `table` (--into)",
             (_, true) => "this connection is not a database; use a postgres, mysql, mssql or sqlite connection",
             (Service::Http(_), _) if table.is_some_and(|table| table.bad_rows.is_some()) => {
@@ -247,8 +255,10 @@ fn export_to_files(from: &Field, to: &Field, path: &str) -> Parsed<Export> {
     let is_one_file = format::names_file(path).map_err(|detail| to.get("path").invalid(detail))?;
     let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
     if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
-        return Err(field.invalid("this setting produces multiple files, but the destination is a single file; end the \
-            destination path with /"));
+        return Err(field.invalid(
+            "this setting produces multiple files, but the destination is a single file; end the \
+            destination path with /",
+        ));
     }
     export(from, is_one_file)
 }
@@ -331,7 +341,8 @@ fn table(field: &Field) -> Parsed<Vec<String>> {
         false => field.identifier()?.split('.').map(str::to_owned).collect(),
     };
     if !(1..=2).contains(&names.len()) || names.iter().any(String::is_empty) {
-        return Err(field.invalid("this is not a valid table name; use a name like orders, sales.orders or [\"sales\", \"a.b\"]"));
+        return Err(field
+            .invalid("this is not a valid table name; use a name like orders, sales.orders or [\"sales\", \"a.b\"]"));
     }
     Ok(names)
 }

@@ -50,7 +50,8 @@ fn globs(text: &str) -> Result<Vec<String>, String> {
     let start = if text.trim_end_matches('/').contains('/') { "" } else { "**/" };
     let ends: &[&str] = if text.ends_with('/') { &["/**"] } else { &["", "/**"] };
     let globs: Vec<String> = ends.iter().map(|end| [start, core, end].concat()).collect();
-    check_syntax(&globs[0]).map_err(|why| format!("{text:?} is not a valid pattern ({why}); use a pattern like **/*.csv"))?;
+    check_syntax(&globs[0])
+        .map_err(|why| format!("{text:?} is not a valid pattern ({why}); use a pattern like **/*.csv"))?;
     Ok(globs)
 }
 

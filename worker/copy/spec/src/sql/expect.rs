@@ -120,9 +120,12 @@ impl Expect {
         let has_column = |name: &str| {
             result.rows.first().is_some_and(|row| row.0.iter().any(|(key, _)| key.eq_ignore_ascii_case(name)))
         };
-        let unclear =
-            |name: &str| Err(format!("`{name}` is ambiguous because it is both a built-in count and a column name; rename \
-                the column"));
+        let unclear = |name: &str| {
+            Err(format!(
+                "`{name}` is ambiguous because it is both a built-in count and a column name; rename \
+                the column"
+            ))
+        };
 
         self.0.iter().try_for_each(|check| match check {
             Check::Rows(_) if has_column("rows") => unclear("rows"),

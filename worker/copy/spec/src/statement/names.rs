@@ -38,8 +38,8 @@ pub const POSTGRES_BYTES_MAX: usize = 63;
 #[must_use]
 pub fn too_long_for_postgres(name: &str) -> String {
     format!(
-        "PostgreSQL would truncate the name \"{name:.255}\" to {POSTGRES_BYTES_MAX} bytes, so it could refer to another \
-         table; use a shorter name"
+        "PostgreSQL would truncate the name \"{name:.255}\" to {POSTGRES_BYTES_MAX} bytes, and the truncated name \
+         could refer to another table; use a shorter name"
     )
 }
 

@@ -160,8 +160,10 @@ impl Session for Mysql {
         let query = "SELECT engine FROM information_schema.tables JOIN information_schema.engines USING (engine) \
             WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND transactions <> 'YES'";
         if let Some(engine) = self.about::<String>(table, query)?.first() {
-            return Err(Error::Fatal(format!("the table's storage engine, {engine}, doesn't support transactions; change it \
-                to InnoDB")));
+            return Err(Error::Fatal(format!(
+                "the table's storage engine, {engine}, doesn't support transactions; change it \
+                to InnoDB"
+            )));
         }
         let (all, definitions) = (self.all_of(table)?, self.definitions(table)?);
         let mut columns = self.describe(&format!("SELECT {all} FROM {}", self.quote_table(table)))?;
@@ -277,9 +279,9 @@ impl Session for Mysql {
             &format!(" ON DUPLICATE KEY UPDATE {first} = IF({is_same}, {first}, (SELECT NULL UNION ALL SELECT NULL))");
         sql.extend(target.updated.iter().map(|name| format!(", {name} = VALUES({name})")));
         match self.driver.run(self.connection.query_drop(sql)) {
-            Err(mysql_async::Error::Server(error)) if error.code == SUBQUERY_HAS_MANY_ROWS => {
-                Err(Error::BadRow("a unique value in this row is already used by a row with a different key".to_owned()))
-            }
+            Err(mysql_async::Error::Server(error)) if error.code == SUBQUERY_HAS_MANY_ROWS => Err(Error::BadRow(
+                "this row violates a unique index, because a row with a different key already has the same value".to_owned(),
+            )),
             Err(error) => Err(error.into()),
             Ok(()) => {
                 // MySQL 8 warns of `VALUES()`, but MariaDB has no other way to name the new row.

@@ -44,7 +44,9 @@ pub(super) fn authorities(server: &DatabaseServer) -> Result<Vec<CertificateDer<
     };
     all.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
     if all.is_empty() {
-        return Err(Error::Fatal("no valid CA certificate was found; set `ca` to the server's CA certificate".to_owned()));
+        return Err(Error::Fatal(
+            "no valid CA certificate was found; set `ca` to the server's CA certificate".to_owned(),
+        ));
     }
     Ok(all)
 }

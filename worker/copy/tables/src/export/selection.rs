@@ -66,7 +66,8 @@ impl Since<'_> {
             let why = "the column contains only dates, so a day's rows aren't copied until that day has ended in all time zones";
             return (highest >= open_day.as_str()).then_some((open_day, why));
         }
-        let why = "rows with a future timestamp aren't copied until that time; correct the timestamps if they are wrong";
+        let why =
+            "rows with a future timestamp aren't copied until that time arrives; correct the timestamps if they are wrong";
         self.is_future(highest).then_some((civil(self.now + AHEAD_MAX)?.to_string(), why))
     }
 }
@@ -171,9 +172,9 @@ impl Selection {
         if let Some(after) = after {
             if since.is_future(after) {
                 return Err(Error::Fatal(format!(
-                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; set it to the \
-                     highest valid value copied so far, using `relais cursors set` (or `since.after` if this is the first \
-                     run)"
+                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; set the mark \
+                     to the highest valid value copied so far, using `relais cursors set` (or `since.after` if this \
+                     is the first run)"
                 )));
             }
             let mark = literal(after)?;
@@ -269,13 +270,17 @@ impl Selection {
 /// Returns the value that lies so far below a mark. It is spelt like the mark, because SQLite compares times as text.
 fn look_back(mark: &str, lookback: Lookback) -> Result<String> {
     let (lower, advice) = match lookback {
-        Lookback::Seconds(seconds) => (earlier(mark, seconds), "not a date or timestamp; use a number of values, like 1000"),
+        Lookback::Seconds(seconds) => {
+            (earlier(mark, seconds), "not a date or timestamp; use a number of values, like 1000")
+        }
         Lookback::Values(count) => {
             let lower = mark.parse::<i128>().ok().map(|number| number.saturating_sub(count.into()).to_string());
             (lower, "not a whole number; for a timestamp column, use a duration like 10m")
         }
     };
-    lower.ok_or_else(|| Error::Fatal(format!("`lookback` doesn't match the column's type, because \"{mark:.60}\" is {advice}")))
+    lower.ok_or_else(|| {
+        Error::Fatal(format!("`lookback` doesn't match the column's type, because \"{mark:.60}\" is {advice}"))
+    })
 }
 
 fn earlier(time: &str, seconds: u32) -> Option<String> {

@@ -160,8 +160,11 @@ impl Reader for CsvReader {
             } else if found == expected + self.unnamed {
                 row.problem = Some(format!("the row has a value in field {filled}, which has no name in the header"));
             } else {
-                row.problem = Some(format!("the row has {found} fields separated by {:?}, but should have \
-                    {expected}", self.delimiter));
+                row.problem = Some(format!(
+                    "the row has {found} fields separated by {:?}, but should have \
+                    {expected}",
+                    self.delimiter
+                ));
             }
             return Ok(Some(line));
         }

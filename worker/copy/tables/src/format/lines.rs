@@ -34,7 +34,9 @@ pub(super) struct Lines {
 fn unreadable(error: io::Error) -> Error {
     match error.raw_os_error() {
         Some(_) => error.into(),
-        None => Error::Fatal(format!("the compressed file is corrupt or truncated ({error}); check that it is complete")),
+        None => {
+            Error::Fatal(format!("the compressed file is corrupt or truncated ({error}); check that it is complete"))
+        }
     }
 }
 
@@ -42,12 +44,14 @@ impl Lines {
     pub(super) fn open(file: File, format: &Format) -> Result<Self> {
         let label = format.encoding.as_deref().unwrap_or(UTF_8.name());
         let encoding = Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
-            Error::Fatal(format!("the encoding {label} is unknown; use one like windows-1252, shift_jis or utf-16le"))
+            Error::Fatal(format!("the encoding {label} is unknown; use an encoding like windows-1252, shift_jis or utf-16le"))
         })?;
         let (mut content, mut head) = (unpack(file)?, Vec::new());
         content.by_ref().take(5).read_to_end(&mut head).map_err(unreadable)?;
         let problem = match head[..] {
-            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => "is compressed twice; decompress it once before loading it",
+            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+                "is compressed twice; decompress it once before loading it"
+            }
             [b'B', b'Z', b'h', b'1'..=b'9', b'1'] | [0xfd, b'7', b'z', b'X', b'Z'] => {
                 "is compressed with bzip2 or xz; use gzip or zstd"
             }

@@ -16,12 +16,12 @@ use sheet::{Line, Sheet};
 use std::collections::BTreeSet;
 use std::fs::File;
 
-const MERGED_CELLS: &str = "the sheet contains merged cells, and only the first cell of each has a value; unmerge them and \
-    fill in the rest";
+const MERGED_CELLS: &str = "the sheet contains merged cells, and only the first cell in each merged range has a \
+    value; unmerge the cells and fill in the missing values";
 const TOTALS_LEFT_OUT: &str = "the totals row of an Excel table was skipped";
 const TOTALS_LOADED: &str = "a row that sums a column was loaded as data; remove it if it is a totals row";
 const TABLES_UNREADABLE: &str =
-    "the definitions of the workbook's tables can't be read, so a totals row may have been loaded as data";
+    "the workbook's table definitions can't be read, so a totals row may have been loaded as data";
 const PADDING_UNKNOWN: &str = "numbers with a conditional format were loaded without the leading zeros that Excel may show; \
     use a plain format like 00000, or store them as text";
 const ONLY_ZEROS: &str = "every formula has a saved result of 0, so the workbook may never have been calculated; open it \
@@ -220,7 +220,7 @@ impl Reader for XlsxReader {
 
         let stray = line.filled().find(|(position, _)| self.positions.binary_search(position).is_err());
         if let Some((position, _)) = stray {
-            let problem = "is in a column without a name (for a title above the header, set `format.skip_lines`)";
+            let problem = "is in a column without a name (if there is a title above the header, set `format.skip_lines`)";
             row.problem = Some(line.blame(position, problem));
         }
         Ok(Some(line.number))

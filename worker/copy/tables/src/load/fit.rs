@@ -15,8 +15,8 @@ type Fit = std::result::Result<bool, &'static str>;
 
 const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
 const NO_DATE: &str = "is not a date like 2026-12-31 (for other formats, set `format.date`)";
-const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a date; \
-    for a date like 20261231, set `format.date`; `allow_inexact` stores the number)";
+const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a \
+    date; for a date like 20261231, set `format.date`; to store the number as it is, set `allow_inexact`)";
 
 /// The years 1 to 9999.
 const JULIAN_DAYS: Range<f64> = 1_721_425.5..5_373_484.5;
@@ -55,7 +55,11 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             },
         };
         if !fit.map_err(|problem| Error::bad_value(name, text, problem))? && !spec.allow_inexact {
-            return Err(Error::bad_value(name, text, "can't be stored exactly (set `allow_inexact` to accept the loss)"));
+            return Err(Error::bad_value(
+                name,
+                text,
+                "can't be stored exactly (set `allow_inexact` to accept the loss)",
+            ));
         }
     }
     Ok(())
@@ -111,8 +115,10 @@ fn guarded(whole: &str, guard: &Guard, out: &mut Row) -> Fit {
         return if is_wrong { Err(NO_DATE) } else { Ok(true) };
     };
     match guard {
-        Guard::Choice(definition) if !definition.contains(&format!("'{text}'")) => Err("is not one of the column's allowed \
-            values"),
+        Guard::Choice(definition) if !definition.contains(&format!("'{text}'")) => {
+            Err("is not one of the column's allowed \
+            values")
+        }
         Guard::TextOrNumber => {
             let is_whole = whole.parse::<i64>().is_ok_and(|value| value.to_string() == whole);
             Ok(is_whole || whole.parse::<f64>().is_ok_and(|value| format!("{value:?}") == whole))

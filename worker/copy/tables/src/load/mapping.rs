@@ -75,7 +75,9 @@ impl Mapping {
             loaded.map(|column| Column { name: self.in_table(column).clone(), kind: column.kind.clone() }).collect();
         row::check_unique(&columns)?;
         if columns.is_empty() && !of_file.is_empty() {
-            return Err(Error::Fatal("all of the file's columns are excluded or generated; check `columns`".to_owned()));
+            return Err(Error::Fatal(
+                "all of the file's columns are excluded or generated; check `columns`".to_owned(),
+            ));
         }
         let is_missing = |name: &&String| !columns.is_empty() && columns.iter().all(|column| column.name != **name);
         if let Some(name) = self.key.iter().find(is_missing) {

@@ -19,8 +19,8 @@ pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, 
     match (session.execute(&statement), session.describe_target(&names)) {
         (_, Ok(_)) => Ok(table),
         (Err(Error::Fatal(why)), _) => Err(Error::Fatal(format!(
-            "loads require the bookkeeping table {name}, but it couldn't be created: {why}, or ask a database \
-             administrator to run: {statement}"
+            "the bookkeeping table {name} is required for loading data, but it couldn't be created: {why}, or ask a \
+             database administrator to run: {statement}"
         ))),
         (Err(error), _) | (_, Err(error)) => Err(error),
     }

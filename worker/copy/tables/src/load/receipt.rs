@@ -106,8 +106,10 @@ impl Receipt {
         match numbers[..] {
             [] => Ok(None),
             [Some(good), Some(bad)] => Ok(Some((good, bad))),
-            _ => Err(Error::Fatal(format!("the load record {job} can't be read; make sure that {table} has the columns \
-                {COLUMNS}"))),
+            _ => Err(Error::Fatal(format!(
+                "the load record {job} can't be read; make sure that {table} has the columns \
+                {COLUMNS}"
+            ))),
         }
     }
 

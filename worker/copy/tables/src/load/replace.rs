@@ -16,13 +16,14 @@ pub(super) fn check(session: &mut dyn Session, table: &[String], tally: &Tally) 
     match session.heirs(table)? {
         Heirs::None => {}
         Heirs::Separate => {
-            tally
-                .warn("other tables inherit from this one; their rows are kept, and still appear in queries without ONLY");
+            tally.warn(
+                "other tables inherit from this table; their rows are kept, and still appear in queries that don't use ONLY",
+            );
         }
         Heirs::BehindTrigger(trigger) => {
             return Err(Error::Fatal(format!(
-                "`replace` doesn't empty tables that inherit from this one, and the trigger {trigger} may add the new rows \
-                 to them; replace each of those tables separately, or empty them and load without `replace`"
+                "`replace` doesn't empty this table's child tables, and the trigger {trigger} may route the new rows \
+                 to those tables; replace each child table separately, or empty them and load without `replace`"
             )));
         }
     }

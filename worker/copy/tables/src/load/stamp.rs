@@ -55,13 +55,15 @@ impl StampCheck {
             let quoted_table = session.quote_table(table);
             let cause = match found {
                 Some(loads) if loads < expected.loads => {
-                    Some("this database is missing the cursor's latest loads, possibly after a restore")
+                    Some("this database doesn't contain the most recent loads (it may have been restored from a backup)")
                 }
-                None if expected.database != self.next.database => Some("the cursor was previously used with a different \
-                    database"),
+                None if expected.database != self.next.database => Some(
+                    "the cursor was previously used with a different \
+                    database",
+                ),
                 // At the same address, somebody has only pruned the receipts or recreated a staging database.
                 None if job.commit == Commit::Step && !session.has_rows(&quoted_table)? => {
-                    Some("this database is missing all of the cursor's earlier loads")
+                    Some("this database doesn't contain any of the earlier loads")
                 }
                 _ => None,
             };
@@ -82,9 +84,9 @@ impl StampCheck {
         };
         let name = &self.cursor_name;
         Error::Fatal(format!(
-            "the cursor `{name}` would skip data that this destination doesn't have, because {cause}. To load everything, \
-             run `relais cursors reset {name}`. To load only what is missing, run `relais cursors set {name} {value}. To \
-             load into both databases, give each its own cursor"
+            "the cursor `{name}` would skip data that this destination doesn't have, because {cause}. To load \
+             everything, run `relais cursors reset {name}`. To load only what is missing, run `relais cursors set \
+             {name} {value}. To load into both databases, give each database its own cursor"
         ))
     }
 }

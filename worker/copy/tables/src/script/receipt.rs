@@ -55,7 +55,8 @@ impl Receipt {
             let delete = format!("DELETE FROM {} WHERE job = '{key}'", self.table);
             let unreadable = |error: serde_json::Error| {
                 Error::Fatal(format!(
-                    "an earlier attempt already committed, but its result can't be read: {error}; to commit again, run `{delete}`"
+                    "an earlier attempt already committed its changes, but its result can't be read: {error}; to \
+                     commit again, run `{delete}`"
                 ))
             };
             let stored: Value = serde_json::from_str(&text).map_err(unreadable)?;

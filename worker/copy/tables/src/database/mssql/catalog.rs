@@ -28,7 +28,9 @@ impl Facts {
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<T> {
         let number = self.text(name).and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Error::Fatal(format!("the server didn't report a column's {name}; cast the column in a query")))
+        number.ok_or_else(|| {
+            Error::Fatal(format!("the server didn't report a column's {name}; cast the column in a query"))
+        })
     }
 
     fn definition(&self, position: usize) -> Result<Definition> {
@@ -82,7 +84,8 @@ pub(super) fn hidden_data(client: &mut Client, table: &str, columns: &[Definitio
     if columns.iter().any(|column| column.is_masked)
         && client.number::<u8>("SELECT HAS_PERMS_BY_NAME(QUOTENAME(DB_NAME()), 'DATABASE', 'UNMASK')")? == 0
     {
-        warnings.push("the table has masked columns, so the export may contain masked values; grant the UNMASK permission");
+        warnings
+            .push("the table has masked columns, so the export may contain masked values; grant the UNMASK permission");
     }
 
     let filters = "IF OBJECT_ID('sys.security_predicates') IS NOT NULL \

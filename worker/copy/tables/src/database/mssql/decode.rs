@@ -11,13 +11,14 @@ const DAYS_FROM_1900: i64 = 25_567;
 /// The driver turns `money` into a float. Below this amount, that float is nearer to the value than to its neighbours.
 const MONEY_EXACT_MAX: f64 = 2e11;
 
-pub(super) const ALTERED_TEXT: &str = "some text contains U+FFFD, which may replace half of a character that was cut off in \
-    the database, such as an emoji; cast the column to varbinary to get its exact bytes";
+pub(super) const ALTERED_TEXT: &str = "some text contains the replacement character U+FFFD, possibly because a \
+    character such as an emoji was truncated in the database; cast the column to varbinary to get its exact bytes";
 
 /// Names a column that has no name by its position, from 1.
 pub(super) fn column_name(sent: &str, position: usize) -> Result<String> {
     if sent.starts_with("JSON_F52E2B61-") || sent.starts_with("XML_F52E2B61-") {
-        let why = "the server splits FOR JSON and FOR XML output across multiple rows; use SELECT (… FOR JSON PATH) AS text";
+        let why =
+            "the server splits FOR JSON and FOR XML output across multiple rows; use SELECT (… FOR JSON PATH) AS text";
         return Err(Error::Fatal(why.to_owned()));
     }
     Ok(if sent.is_empty() { format!("column{position}") } else { sent.to_owned() })

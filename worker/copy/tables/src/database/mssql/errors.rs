@@ -53,9 +53,9 @@ fn described(error: &TokenError, first_line: Option<usize>) -> String {
 /// A query that works in another client can fail as a subquery.
 fn advice_for_export(number: u32) -> &'static str {
     match number {
-        1_033 => "; `since` and `split` make the query a subquery, so remove its ORDER BY",
+        1_033 => "; `since` and `split` wrap the query in a subquery, so remove the ORDER BY",
         3_952 => "; turn on ALLOW_SNAPSHOT_ISOLATION in every database that the query reads",
-        8_155 => "; `since` and `split` make the query a subquery, so name each column with AS",
+        8_155 => "; `since` and `split` wrap the query in a subquery, so name each column with AS",
         _ => "",
     }
 }
@@ -87,7 +87,8 @@ pub(super) fn of_login(error: DriverError) -> Error {
              Windows and Microsoft Entra logins are not supported"
         )),
         CANNOT_OPEN_DATABASE => Error::Failed(format!(
-            "{says}; retry if the database is starting, or else check the connection's `database` and the user's access to it"
+            "{says}; if the database is still starting up, retry; otherwise check the connection's `database` and the \
+             user's permissions"
         )),
         _ => Error::Failed(format!("{says}; check the server and retry the job")),
     }

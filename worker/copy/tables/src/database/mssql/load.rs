@@ -63,8 +63,12 @@ impl Field<'_> {
         // The key of a created table promises to keep different texts apart.
         let is_exact_key = self.is_key && collation.as_ref().is_some_and(|name| name.to_lowercase().ends_with("_bin2"));
         if is_exact_key && type_name == "nvarchar" && text.ends_with(' ') {
-            return Err(Error::bad_value(name, text, "ends in a space, so SQL Server would treat it as equal to the same \
-                key without the space"));
+            return Err(Error::bad_value(
+                name,
+                text,
+                "ends in a space, so SQL Server would treat it as equal to the same \
+                key without the space",
+            ));
         }
         encode::value(text, kind).and_then(|value| encode::sized(value, self.column.max_bytes)).ok_or_else(|| {
             Error::bad_value(name, text, &format!("is out of range or too long for the type {type_name}"))
@@ -117,8 +121,8 @@ pub(super) fn rows(
     // Without its transaction, the rest of the load would be committed row by row.
     match written {
         Err(Error::BadRow(why)) if client.number::<i8>("SELECT XACT_STATE()")? != 1 => Err(Error::Fatal(format!(
-            "{why}; this error aborted the transaction (as errors in triggers do), so the row can't be set aside and \
-             nothing was loaded; correct the row"
+            "{why}; this error aborted the transaction (as errors in triggers do), so the row can't be skipped as a \
+             bad row, and nothing was loaded; correct the row"
         ))),
         written => written,
     }
@@ -178,7 +182,8 @@ impl Batch<'_> {
 
         for (text, stored) in texts.zip(self.client.values(&query, &[])?) {
             if text != stored.as_deref() {
-                let problem = "contains a character that isn't in the column's code page (change the column to nvarchar)";
+                let problem =
+                    "contains a character that isn't in the column's code page (change the column to nvarchar)";
                 return Err(Error::bad_value(&field.column.name, text.unwrap_or_default(), problem));
             }
         }

@@ -16,7 +16,8 @@ use tiberius::{ColumnData, ColumnType, QueryItem, ToSql};
 const DEPTH: usize = 3;
 /// A request can have 2,100 parameters, and the driver uses two. Further values of a long list become literals.
 const PARAMETERS_MAX: usize = 2_098;
-const MAY_HAVE_COMMITTED: &str = "If a COMMIT ran in a loop or after a ROLLBACK, earlier changes may have been committed";
+const MAY_HAVE_COMMITTED: &str =
+    "If a COMMIT ran in a loop or after a ROLLBACK, earlier changes may have been committed";
 
 impl Statements for Mssql {
     fn interrupter(&self, _: &Login) -> Interrupt {

@@ -145,8 +145,8 @@ fn ask_browser(browser: SocketAddr, instance: &str) -> io::Result<u16> {
         }
     }
     Err(io::Error::other(format!(
-        "SQL Server Browser (UDP port {BROWSER_PORT}) didn't respond for the instance {instance}, so set `port` instead of \
-         `instance`"
+        "SQL Server Browser (UDP port {BROWSER_PORT}) didn't respond to a lookup of the instance {instance}, so set \
+         `port` instead of `instance`"
     )))
 }
 
@@ -208,9 +208,9 @@ fn encrypt(mut socket: TcpStream, server: &DatabaseServer) -> Result<StreamOwned
 
         let packet = next_packet(&mut socket).map_err(|error| {
             Error::Failed(format!(
-                "the server aborted the TLS handshake ({error}); it must support TLS 1.2 with ECDHE and AES-GCM, which \
-                 Windows Server 2012 R2 offers only with an ECDSA certificate. The self-signed certificate of SQL Server \
-                 2016 or older requires `tls=unverified`"
+                "the server aborted the TLS handshake ({error}); the server must support TLS 1.2 with ECDHE and \
+                 AES-GCM, which Windows Server 2012 R2 offers only with an ECDSA certificate. The self-signed \
+                 certificate of SQL Server 2016 or older requires `tls=unverified`"
             ))
         })?;
         let mut records = &packet[HEADER_BYTES..];

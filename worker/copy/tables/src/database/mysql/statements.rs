@@ -45,7 +45,9 @@ impl Statements for Mysql {
 
             let prepared = connection.prep(sql.as_str()).await?;
             if usize::from(prepared.num_params()) != statement.values.len() {
-                return Err(Error::Fatal("a parameter has no value; use the form :name for every parameter".to_owned()));
+                return Err(Error::Fatal(
+                    "a parameter has no value; use the form :name for every parameter".to_owned(),
+                ));
             }
             let values: Vec<Sent> = statement.values.iter().map(sent).collect();
             collect(connection.exec_iter(prepared, values).await?, zone, answer).await

@@ -108,8 +108,13 @@ pub(super) fn offset_of(local: &str, zone: Option<&TimeZone>) -> Option<String> 
     let Some(zone) = zone else { return Some("+00:00".to_owned()) };
     let readings = zone.to_ambiguous_timestamp(local.parse::<DateTime>().ok()?).offset();
     let AmbiguousOffset::Unambiguous { offset } = readings else {
-        messages::tell("warning", &format!("the local time {local} is ambiguous because of a clock change, so it is \
-            returned without an offset"));
+        messages::tell(
+            "warning",
+            &format!(
+                "the local time {local} is ambiguous because of a clock change, so it is \
+            returned without an offset"
+            ),
+        );
         return None;
     };
     let sign = if offset.is_negative() { '-' } else { '+' };

@@ -141,7 +141,9 @@ impl Postgres {
             let sql = statement.text(|_| String::new());
             let prepared = self.driver.run(self.client.prepare(&sql)).map_err(|error| refused(error, &sql))?;
             if !prepared.params().is_empty() {
-                return Err(Error::Fatal("a parameter has no value; use the form :name for every parameter".to_owned()));
+                return Err(Error::Fatal(
+                    "a parameter has no value; use the form :name for every parameter".to_owned(),
+                ));
             }
             return Ok((prepared, Vec::new()));
         }
@@ -178,7 +180,9 @@ impl Postgres {
 
     fn shown(&self, cells: &[(Option<Wire>, Type)]) -> Result<Vec<Value>> {
         if cells.iter().any(|(_, kind)| [Type::RECORD, Type::RECORD_ARRAY].contains(kind)) {
-            return Err(Error::Fatal("a column has the record type; select its fields individually, or use to_json()".to_owned()));
+            return Err(Error::Fatal(
+                "a column has the record type; select its fields individually, or use to_json()".to_owned(),
+            ));
         }
 
         let mut values = Vec::new();

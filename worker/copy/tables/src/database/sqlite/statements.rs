@@ -33,8 +33,11 @@ impl Statements for Sqlite {
         })?;
         // SQLite would take the others for NULL.
         if prepared.parameter_count() != statement.values.len() {
-            return Err(Error::Fatal("a parameter has no value; use the form :name, preceded by a space, for every \
-                parameter".to_owned()));
+            return Err(Error::Fatal(
+                "a parameter has no value; use the form :name, preceded by a space, for every \
+                parameter"
+                    .to_owned(),
+            ));
         }
         for (index, value) in statement.values.iter().enumerate() {
             prepared.raw_bind_parameter(index + 1, stored(value))?;

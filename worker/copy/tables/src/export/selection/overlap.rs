@@ -224,8 +224,8 @@ impl Planner<'_> {
             self.overlap.older.push(Slice::whole(self.selection.query(Some(&recent))));
         } else if may_hide_rows {
             self.overlap.warnings.push(
-                "too many source rows changed near the cursor to check them all, so rows that committed late may have been \
-                 missed; use a destination with `upsert` to copy them all"
+                "too many source rows changed near the cursor's position to check each row, so rows that were \
+                 committed late may have been missed; to copy every row, use a destination with `upsert`"
                     .to_owned(),
             );
         } else {
@@ -315,8 +315,8 @@ impl Planner<'_> {
             self.overlap.older.push(Slice { query, wanted: None, list });
         } else {
             self.overlap.warnings.push(format!(
-                "skipped {} with NULL in `{column}`, because Relais can't tell which of them earlier runs copied; if new \
-                 rows can contain NULL, use a query that gives them a value, such as `coalesce({column}, created_at)`",
+                "skipped {} with NULL in `{column}`, because Relais can't tell whether such rows were already copied; \
+                 if new rows can contain NULL, use a query that gives them a value, such as `coalesce({column}, created_at)`",
                 rows_in_words(count),
                 column = since.column,
             ));
@@ -363,8 +363,9 @@ impl Planner<'_> {
         let Self { window, mut overlap, mut boundary, left_out, .. } = self;
         if left_out > 0 {
             overlap.warnings.push(format!(
-                "skipped {} that the source added or changed without a newer value in `{}`, because copying them could \
-                 create duplicates; compare the source with the destination, or use `upsert` to have such rows copied",
+                "skipped {} that appeared or changed in the source without a newer value in `{}`, because copying \
+                 such rows could create duplicates; compare the source with the destination, or use `upsert` to \
+                 include these rows",
                 rows_in_words(left_out),
                 window.since.column
             ));

@@ -17,13 +17,15 @@ impl Selection {
         first_open: u64,
     ) -> Result<RowRange> {
         if since.lookback.is_some() {
-            return Err(Error::Fatal("a rowversion column never misses rows that commit late; remove `lookback`".to_owned()));
+            return Err(Error::Fatal(
+                "rows that are committed late are never missed when you use a rowversion column; remove `lookback`".to_owned(),
+            ));
         }
         let after = since.after.map(parse).transpose()?;
         if after.is_some_and(|after| after >= first_open) {
             return Err(Error::Fatal(
-                "the cursor is ahead of the database's row versions, so new rows would be missed; if the database was \
-                 restored or replaced, reset the cursor with `relais cursors reset`"
+                "the cursor is ahead of the database's latest row version, so new rows would be missed; if the \
+                 database was restored or replaced, reset the cursor with `relais cursors reset`"
                     .to_owned(),
             ));
         }
@@ -51,7 +53,8 @@ fn parse(mark: &str) -> Result<u64> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => mark.parse(),
     };
-    version.map_err(|_| Error::Fatal(format!("\"{mark:.60}\" is not a valid row version; use a value like 2001 or 0x7D1")))
+    version
+        .map_err(|_| Error::Fatal(format!("\"{mark:.60}\" is not a valid row version; use a value like 2001 or 0x7D1")))
 }
 
 /// Compared with a number, the column would be converted, and its index would not be used.
