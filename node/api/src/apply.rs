@@ -48,9 +48,9 @@ const DOCUMENTS_MAX: usize = 10_000;
 const CHANGES_MAX: usize = 1_000;
 const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
 const HIDDEN_OBJECTS: &str =
-    "the project also has objects in queues that the token can't access, and they aren't pruned";
-const ENVIRONMENT_NOT_NOTED: &str = "is not saved, because the project also has objects in queues that the token can't access; \
-    apply it once with a token that can access all of them";
+    "some of the project's objects won't be pruned, because they are in queues that the token can't access";
+const ENVIRONMENT_NOT_NOTED: &str = "was not saved, because some of the project's objects are in queues that the token can't \
+    access; apply the project once with a token that can access all of its queues";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -62,12 +62,12 @@ pub(crate) struct ApplyBody {
     /// environment.
     #[schema(value_type = Option<schema::DefinitionName>)]
     environment: Option<String>,
-    /// The queues of the team that owns the project, or an empty list for a cluster-wide project. Connections and channels without
-    /// `queues` inherit this list. If it contains a single queue, that is the project's default queue.
+    /// The queues of the team that owns the project, or an empty list for a cluster-wide project. Connections and channels
+    /// without `queues` inherit this list. If the list contains only one queue, that queue becomes the project's default.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
-    /// The documents to apply. Each has its name under one of the keys `workflow`, `service`, `schedule`, `queue`, `connection` or
-    /// `channel`. The other fields are the same as in a `PUT` request for that object.
+    /// The documents to apply. Each document has a `workflow`, `service`, `schedule`, `queue`, `connection` or `channel` key,
+    /// whose value is the object's name. The other fields are the same as in a `PUT` request for that object.
     #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
     documents: Vec<Box<RawValue>>,
     /// Delete the project's objects that aren't in `documents`.
@@ -82,7 +82,7 @@ pub(crate) struct ApplyBody {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Applied {
     objects: Vec<AppliedObject>,
-    /// Without `prune`: the project's existing objects that aren't in the request.
+    /// The project's existing objects that aren't in the request. Only reported if `prune` is not set.
     other_objects: Vec<OtherObject>,
     /// Warnings about possible mistakes.
     warnings: Vec<Warning>,
@@ -134,7 +134,8 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         _ => {}
     }
     if body.queues.is_some() && body.project.is_none() {
-        return Err(Problem::invalid_field("/queues", "requires a project, because it specifies who owns the project"));
+        return Err(Problem::invalid_field("/queues", "specifies a project's owner, so it can only be used together with \
+            `project`"));
     }
     let declared = body.queues.map(definitions::parse_queues).transpose()?;
     read::refresh(api, false).await.require_current()?;

@@ -194,7 +194,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
                 a voter, or use an admin token without --data-dir";
             return Err(Problem::new(ProblemKind::Forbidden, detail));
         }
-        tracing::warn!("the data directory's owner is managing tokens");
+        tracing::warn!("tokens are being managed by the user who owns the data directory");
         let mut owner = unnamed();
         owner.details.owns_data_dir = true;
         return Ok(owner);
@@ -238,7 +238,8 @@ pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
     (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
         format!(
             "node `{node}` is receiving requests through a proxy, but the cluster has no API token. Unless the proxy adds a \
-             header such as X-Forwarded-For, its clients can run commands. Run `relais token create --role admin`"
+             header such as X-Forwarded-For, anyone who can reach the proxy can run commands. Run `relais token create --role \
+             admin`"
         )
     })
 }

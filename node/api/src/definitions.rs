@@ -45,23 +45,23 @@ pub(crate) struct DefinitionView {
     name: String,
     /// Increases with every change.
     version: u64,
-    /// The queues whose jobs can use it. Empty means all queues.
+    /// The queues whose jobs can use this object. Empty means all queues.
     #[schema(value_type = Vec<schema::QueuePattern>)]
     queues: Vec<QueuePattern>,
-    /// The labels that a node must have to use it.
+    /// The labels that a node needs in order to use this object.
     #[schema(value_type = schema::Labels)]
     nodes: Labels,
     updated_at: Time,
     last_used_at: Option<Time>,
-    /// The last job that used it.
+    /// The last job that used this object.
     last_used_by: Option<Id>,
-    /// The objects that refer to it. Only included in responses to `GET`.
+    /// The other objects that refer to this object. Only included in responses to `GET`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     used_by: Vec<User>,
-    /// The secrets, connections and channels that it refers to but can't use.
+    /// The secrets, connections and channels that this object refers to but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacks: Vec<String>,
-    /// Warnings about restrictions that are less effective than they appear. Each ends with a suggested fix.
+    /// Warnings about restrictions that are less effective than they appear. Each warning ends with a suggested fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
@@ -271,8 +271,8 @@ pub(crate) fn plan(
 /// A file must not open a definition to everybody just by leaving a field out.
 pub(crate) fn must_name_limit(id: &DocumentId, field: &str, none: &str) -> Problem {
     let detail = format!(
-        "the existing {id} is restricted by `{field}`; specify that field, or write `{field}: {none}` to \
-        remove the restriction"
+        "the {id} currently has a `{field}` restriction; include `{field}` to keep it, or write `{field}: {none}` to remove the \
+         restriction"
     );
     Problem::invalid_field("", detail)
 }

@@ -28,10 +28,11 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
     if !ledger.settings().requires_isolation {
         return Some(match open_node {
             Some(node) => {
-                format!("{IS_ADMIN}: its jobs can read the keys on node {node}. {ISOLATE}, then run {REQUIRE}")
+                format!("{IS_ADMIN}: its jobs can read the private keys stored on node {node}. {ISOLATE}, then run {REQUIRE}")
             }
             None => format!(
-                "nothing stops this token's jobs from running on a node whose keys they can read. Run {REQUIRE}"
+                "isolation isn't enforced, so this token's jobs could run on a non-isolated node and read that node's private \
+                 keys. Run {REQUIRE}"
             ),
         });
     }
@@ -44,7 +45,7 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
     }
     if !working_nodes(ledger).any(NodeRow::is_isolated) {
         return Some(format!(
-            "this token's jobs can't start, because no node is isolated. {ISOLATE}, and check their logs"
+            "this token's jobs can't start, because no node is isolated. {ISOLATE}, and check the nodes' logs"
         ));
     }
 
@@ -56,8 +57,9 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
         |pattern: &&QueuePattern| pattern.queue().is_none_or(|queue| ledger.user_of_queue(&queue).is_none());
     let untied = patterns.iter().find(is_untied)?.as_str();
     Some(format!(
-        "through `{untied}`, this token's jobs can read the processes and files of every queue that has no dedicated user. List \
-         the token's queues by their full names, and assign each a user with `relais queues set QUEUE user=USER`"
+        "this token can use `{untied}`, which has no dedicated user, so its jobs can read the processes and files of every other \
+         queue without a dedicated user. List the token's queues by their full names, and assign a user to each queue with \
+         `relais queues set QUEUE user=USER`"
     ))
 }
 
@@ -86,7 +88,7 @@ pub(crate) fn warning_for_tie(ledger: &Ledger, queue: &QueueName, user: Option<&
     let node = &able.iter().find(|row| !row.is_isolated())?.name;
     Some(Warning::new(
         "/user",
-        format!("on node {node}, other jobs can bypass this restriction. {ISOLATE}, then run {REQUIRE}"),
+        format!("on node {node}, jobs from other queues can bypass this restriction. {ISOLATE}, then run {REQUIRE}"),
     ))
 }
 

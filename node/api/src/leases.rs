@@ -110,8 +110,8 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
     while api.backend.ledger().applied() < index {
         let current = timeout_at(deadline, api.backend.wait_until_current()).await;
         if current.is_err() {
-            let detail = "the leases were granted, but this node doesn't have the jobs yet. The jobs will be requeued when the \
-                leases expire. Request leases from another node";
+            let detail = "the leases were granted, but the jobs haven't been replicated to this node yet. The jobs will be \
+                requeued when the leases expire. Request leases from another node";
             return Err(Problem::new(ProblemKind::NotReady, detail));
         }
     }

@@ -54,7 +54,7 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
 
 fn add_ledger_metrics(api: &Api, page: &mut Page) {
     let is_outdated = crate::read::is_cut_off(api);
-    let help = "1 if this node has no contact with a dispatcher and therefore omits cluster-wide metrics, otherwise 0.";
+    let help = "1 if this node can't reach a dispatcher, otherwise 0. While it is 1, cluster-wide metrics are omitted.";
     page.gauge("relais_data_outdated", help, is_outdated.into());
 
     // Queries take the maximum over the nodes, so one old gauge would hide the current ones. An old counter does not.
@@ -96,7 +96,7 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
 
     let nodes_in_state = |standing| standings.iter().filter(|known| **known == standing).count() as f64;
     page.gauge("relais_nodes_online", "Nodes that can run jobs.", nodes_in_state(NodeState::Online));
-    page.gauge("relais_nodes_unfit", "Online nodes that report themselves as unfit.", unfit as f64);
+    page.gauge("relais_nodes_unfit", "Online nodes that report themselves as unfit to run jobs.", unfit as f64);
     page.gauge("relais_nodes_suspended", "Nodes that are suspended for at least one queue.", suspended as f64);
     page.gauges("relais_nodes", "Nodes by state.", |row| {
         for (standing, name) in NODE_STATES {
@@ -161,7 +161,8 @@ fn rows(queues: Vec<QueueView>) -> Vec<QueueMetrics> {
 
 fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
     let rows = rows(queues);
-    let help = "Unfinished jobs, by queue and state. Queues beyond the 100 largest are combined as `_other`.";
+    let help = "Unfinished jobs, by queue and state. The 100 largest queues are listed individually, and the rest are combined \
+        as `_other`.";
     page.gauges("relais_queue_jobs", help, |row| {
         for queue in &rows {
             for (state, count) in StateName::ALL.iter().zip(queue.counts).filter(|(state, _)| !state.is_terminal()) {
@@ -169,7 +170,7 @@ fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
             }
         }
     });
-    let help = "Waiting time of the oldest queued job, by queue; 0 if there is none.";
+    let help = "How long the oldest queued job has been waiting, by queue; 0 if no jobs are queued.";
     page.gauges("relais_queue_oldest_age_seconds", help, |row| {
         for queue in &rows {
             let ms = queue.oldest.map_or(0, |oldest| now.since(oldest));

@@ -32,8 +32,8 @@ pub(crate) struct NodeView {
     #[schema(value_type = schema::NodeStatus)]
     status: &'static str,
     reason: Option<String>,
-    /// The queues for which the node is suspended, because jobs fail on it but succeed elsewhere. It only receives occasional test
-    /// jobs from them.
+    /// The queues that the node is suspended from, because their jobs fail on this node but succeed elsewhere. The node receives
+    /// only an occasional job from these queues, to test whether it has recovered.
     suspended: Vec<SuspensionView>,
     version: String,
     machine: String,
@@ -75,15 +75,15 @@ pub(crate) struct NodeView {
     worker_only: bool,
     /// Whether the node joined with `--ephemeral`, which means that it is removed when it stops or is lost.
     ephemeral: bool,
-    /// Whether the node's join token reserves it for jobs that request it by name or label.
+    /// Whether the node only runs jobs that request it by name or label. This is set by the node's join token.
     reserved: bool,
-    /// The queues that the node's join token restricts it to. Null means all queues.
+    /// The queues that the node is restricted to by its join token. Null means all queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
     /// The round-trip time in ms to each voter that the node is known to reach, keyed by voter name.
     round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
-    /// For a draining node: when any attempts that are still running will be stopped.
+    /// For a draining node: the deadline after which any remaining attempts are stopped.
     drain_deadline: Option<schema::Time>,
     /// The node's actors and threads. Null in lists, or if the node isn't responding.
     actors: Option<Vec<ActorView>>,
@@ -142,7 +142,7 @@ struct ActorView {
     depth: u64,
     /// The time since the actor last ran. Null if it only runs on demand.
     idle_ms: Option<u64>,
-    /// How many times the actor has been restarted after a crash since the node started.
+    /// How many times the actor has crashed and been restarted since the node started.
     restarts: u64,
     /// The problem, if the actor is unhealthy.
     ailing: Option<String>,
@@ -164,7 +164,7 @@ struct StartedWith {
     labels: Labels,
 }
 
-/// The values that were set with PATCH. A null label is one that was removed.
+/// The values that were set with PATCH. A label with a null value was removed.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeSet)]
 struct SetView {
@@ -266,7 +266,7 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
         NodeState::Suspect => {
             ("suspect", reason("it is unreachable; its jobs are paused until it reconnects or they are reassigned"))
         }
-        NodeState::Online if live.suspect => ("suspect", reason("it isn't responding to gossip probes")),
+        NodeState::Online if live.suspect => ("suspect", reason("it isn't responding to health probes from other nodes")),
         NodeState::Online if row.draining => ("draining", reason("it was asked to stop accepting new jobs")),
         NodeState::Online => ("online", live.clock.clone()),
     }

@@ -109,8 +109,8 @@ pub(crate) fn check_workflow(ledger: &Ledger, caller: &Caller, name: &str) -> Re
     }
 
     let detail = format!(
-        "`workflow`: there is no workflow `{name}`, and no runs with that workflow name; GET /v1/workflows \
-        lists all workflows"
+        "`workflow`: there is no workflow `{name}`, and there are no runs with that workflow name; GET /v1/workflows lists all \
+         workflows"
     );
     Err(Problem::new(ProblemKind::InvalidRequest, detail))
 }
@@ -122,7 +122,7 @@ pub(crate) fn refused(caller: &Caller) -> Problem {
 /// The names of schedules, workflows, services, secrets, connections and channels are the same for all queues.
 pub(crate) fn name_is_taken(name: &str) -> Problem {
     let detail =
-        format!("the name `{name}` is already used in a queue that the token can't change; choose another name");
+        format!("the name `{name}` is already taken by an object in a queue that the token can't modify; choose another name");
     Problem::new(ProblemKind::Forbidden, detail)
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct QueueRow {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     per_share: Option<ShareLimitsView>,
-    /// The 20 shares with the most jobs.
+    /// The 20 shares (such as tenants) that have the most jobs in the queue.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shares: Vec<ShareRow>,
     retention: RetentionView,
@@ -61,7 +61,8 @@ pub(crate) struct QueueRow {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<AlertRuleView>,
-    /// The user that the queue's jobs run as. Only queues that are tied to this user can run jobs as that user.
+    /// The user that the queue's jobs run as. Jobs in other queues can't run as this user, unless their queue specifies the same
+    /// user.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
@@ -73,7 +74,7 @@ pub(crate) struct QueueRow {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     service_slots: Option<u32>,
-    /// The limits set by a cluster admin. Only included if the team admin has set lower ones.
+    /// The limits set by a cluster admin. Only included if the team admin has set lower limits.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     ceiling: Option<CeilingView>,
@@ -111,7 +112,7 @@ struct UnschedulableView {
 struct RateView {
     count: u32,
     per: Duration,
-    /// Jobs that started within the last period.
+    /// The number of jobs that started within the most recent rate limit period.
     started: u64,
 }
 

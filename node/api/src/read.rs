@@ -108,8 +108,8 @@ impl Freshness {
         }
         Problem::new(
             ProblemKind::NoDispatcher,
-            "this node has no such object, and there is no dispatcher to confirm that its data is current. Try again \
-             in a moment",
+            "the object wasn't found on this node, and there is no dispatcher to confirm that the node's data is up to date. Try \
+             again in a moment",
         )
     }
 }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 schemas! {
     pub(crate) enum:
-    State = one_of("The state of a job. The last four are final.", &StateName::ALL.map(StateName::as_str));
+    State = one_of("The state of a job. The last four values are final states.", &StateName::ALL.map(StateName::as_str));
     Outcome = one_of("How an attempt ended.", &[
         AttemptOutcome::Succeeded, AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Cancelled,
         AttemptOutcome::Lost,
@@ -28,8 +28,8 @@ schemas! {
         ErrorKind::WorkerFinal, ErrorKind::Rejected,
     ].map(ErrorKind::as_str));
     FiringOutcome = one_of("The outcome of a scheduled time.", &["fired", "skipped", "missed", "refused"]);
-    RunState = one_of("The state of a run, or why a scheduled time had no run. `unknown` means a deleted job from an \
-        earlier version.",
+    RunState = one_of("The state of a run, or the reason why no run started at a scheduled time. `unknown` means that the job \
+        was created by an earlier version of Relais and has since been deleted.",
         &[&StateName::ALL.map(StateName::as_str)[..], &["skipped", "missed", "refused", "unknown"]].concat());
     ScheduleStatus = one_of("A schedule's status. The documentation explains each value.", &Fares::ALL.map(Fares::as_str));
     ServiceStatus = one_of("A service's status. The documentation explains each value.",
@@ -62,9 +62,9 @@ schemas! {
         &[RotationStepName::Distribute, RotationStepName::Renew].map(RotationStepName::as_str));
     ClusterMode = one_of("The cluster's mode: a `single` node, a `pair`, a pair with a `witness`, or a `quorum`.", &["single", "pair", "witness", "quorum"]);
     OutputStream = one_of("The output stream.", &["stdout", "stderr"]);
-    TokenKind = one_of("`api` for access to this API, `join` for a new node that joins the cluster.", &["api", "join"]);
+    TokenKind = one_of("`api` for access to this API, `join` for adding a node to the cluster.", &["api", "join"]);
     TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run", "work"]);
-    TokenRoleWanted = one_of("The role of the new token. `join` is the same as the kind `join`.",
+    TokenRoleWanted = one_of("The role of the new token. Using `join` here is the same as setting `kind` to `join`.",
         &["read", "submit", "admin", "join", "run", "work"]);
     QueuePattern = text("A queue name, or a prefix followed by `*`.",
         "^([a-z0-9][a-z0-9._-]{0,63}\\*?|\\*)$", "etl-*");
@@ -122,7 +122,7 @@ schemas! {
                 "propertyNames": {"type": "string", "pattern": "^[a-z0-9][a-z0-9._/-]{0,62}$"},
                 "additionalProperties": {"type": ["string", "null"], "maxLength": 200},
                 "description": "Labels to change; null removes a label. A node may have at most 16 labels."}}});
-    StepState = one_of("The state of a step. An unanswered approval is `waiting`. The last four are final.",
+    StepState = one_of("The state of a step. An unanswered approval is `waiting`. The last four values are final states.",
         &["pending", "queued", "running", "retrying", "waiting", "succeeded", "failed", "cancelled", "skipped"]);
     CursorCommit = one_of("When a cursor moves: after its `step` succeeds, or after the whole `run` succeeds.", &["step", "run"]);
     CursorValue = json!({"type": ["string", "number"], "example": "2026-03-01 00:00:00",
@@ -218,12 +218,12 @@ fn setting(key: &str) -> (Value, &'static str) {
         "max_lease" => (
             duration(),
             "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). Before reassigning a \
-             long-running job, Relais waits for 5% of the time it has been running, up to this limit.",
+             long-running job, Relais waits for 5% of the job's running time so far, up to this limit.",
         ),
         "retry_elsewhere" => (
             duration(),
-            "How long a retry waits for a node where the job hasn't already failed (0s to 1d). Use 0s to \
-                turn this off.",
+            "When a job is retried, how long it waits for a node on which it hasn't failed yet (0s to 1d). Use 0s to turn this \
+             off.",
         ),
         "voters" => (
             json!({"type": "integer", "enum": [1, 3, 5, 7]}),
@@ -244,13 +244,13 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "retention_runs" => (
             json!({"type": "integer", "minimum": 0, "maximum": 100}),
-            "How many recent runs of each schedule and workflow, and recent crashes of each service, are kept regardless of \
-             `retention` and `retention_count`.",
+            "The number of recent runs to keep for each schedule and workflow, regardless of `retention` and `retention_count`. \
+             The same number of recent crashes is kept for each service.",
         ),
         "summary_retention" => (
             duration(),
-            "How long run summaries are kept (1s to 3650d). Also applies to the runs that \
-            `retention_runs` keeps.",
+            "How long run summaries are kept (1s to 3650d). Runs that are kept because of `retention_runs` are also deleted \
+             after this time.",
         ),
         "summary_retention_count" => (
             json!({"type": "integer", "minimum": 0, "maximum": 1_000_000}),
@@ -270,8 +270,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "backup_folder" => (
             json!({"type": "string", "pattern": "^(none|/.*)$"}),
-            "The absolute path of the directory for scheduled backups, or `none` to turn them off. One voter at a time \
-             writes to it.",
+            "The absolute path of the directory for scheduled backups, or `none` to turn them off. Only one voter writes to this \
+             directory at a time.",
         ),
         "backup_every" => (duration(), "The interval between scheduled backups (1s to 30d)."),
         "backup_keep" => (
@@ -289,17 +289,18 @@ fn setting(key: &str) -> (Value, &'static str) {
         "alert_to" => (
             json!({"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]*(,[A-Za-z0-9][A-Za-z0-9._-]*)*$"}),
             "The default alert channels, such as `ops,mail`, or `none`. They receive alerts about the cluster itself, and about \
-             any job, schedule, workflow or service that has no channels set.",
+             any job, schedule, workflow or service that doesn't specify its own channels.",
         ),
         "alert_late" => (
             json!({"type": "string", "pattern": "^(none|([0-9]+(d|h|m|s))+)$"}),
-            "The default deadline for jobs and runs (1s to 366d, or `none`). Relais sends an alert if a job or run hasn't \
-             succeeded this long after it was due. A `late` value in an alert rule overrides this.",
+            "The default deadline for jobs and runs (1s to 366d, or `none`). The deadline is measured from when the job or run \
+             was due, and Relais sends an alert if it hasn't succeeded by then. A `late` value in an alert rule overrides this \
+             setting.",
         ),
         "heartbeat_url" => (
             url(),
-            "A URL that the dispatcher calls every minute, so that an external monitor can tell that the \
-            cluster is up, or `none`.",
+            "A URL that the dispatcher calls every minute, so that an external monitor can tell that the cluster is up. Use \
+             `none` to turn this off.",
         ),
         "page_url" => {
             (url(), "The web UI address to use for links in alerts. With `none`, links point to the dispatcher.")
@@ -311,8 +312,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "isolation" => (
             json!({"type": "string", "enum": ["optional", "required"]}),
-            "With `required`, jobs in any queue that a queue-limited token can use only run on isolated nodes. With `optional`, \
-             they can run on any node.",
+            "Takes effect when a token is limited to certain queues. With `required`, all jobs in those queues must run on \
+             isolated nodes. With `optional`, they can run on any node.",
         ),
         "service_slots" => (
             json!({"type": "string", "pattern": "^(none|[0-9]{1,6}|1000000)$"}),
@@ -330,8 +331,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         _ => (
             duration(),
-            "Keeps low-priority jobs from waiting forever. For each priority point below 100, newer jobs can \
-            overtake a job for this much longer (1ms to 1d).",
+            "Keeps low-priority jobs from waiting forever. A waiting job can only be overtaken by jobs that are submitted within \
+             a certain window after it. The window's length is (100 - the job's priority) times this duration (1ms to 1d).",
         ),
     }
 }

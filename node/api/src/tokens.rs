@@ -64,7 +64,7 @@ pub(crate) struct TokenBody {
     /// Limits a token with the `submit` role to these job kinds.
     #[schema(min_items = 1, max_items = 64)]
     kinds: Option<Vec<String>>,
-    /// Several roles, each for its own queues. Use this instead of `role`, `queues` and `kinds`.
+    /// A list of roles, each with the queues that it applies to. Use this instead of `role`, `queues` and `kinds`.
     #[schema(min_items = 1, max_items = 64)]
     grants: Option<Vec<GrantSpec>>,
     /// Limits a join token to nodes that start with `--worker-only`.

@@ -22,7 +22,7 @@ pub(crate) struct WorkerPage<'a> {
     workers: Vec<WorkerView<'a>>,
 }
 
-/// An external worker. After a failover, a busy worker's capabilities are unknown until it next requests jobs.
+/// An external worker. After a failover, a busy worker's capabilities are unknown until its next request for jobs.
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = Worker)]
 struct WorkerView<'a> {

@@ -56,6 +56,6 @@ pub(super) fn check_exists(ledger: &Ledger, caller: &Caller, target: &Subject) -
         |meant| format!("did you mean the {} `{}`?", meant.kind(), near.unwrap_or_default()),
     );
 
-    let scope = if caller.is_limited() { " for this token" } else { "" };
+    let scope = if caller.is_limited() { " that this token can access" } else { "" };
     Err(Problem::new(ProblemKind::NotFound, format!("there is no {kind} `{name:.200}`{scope}; {advice}")))
 }

@@ -38,8 +38,9 @@ pub(super) fn plan(
             return Ok(of_admin);
         }
         let detail = format!(
-            "can't tell whether this should change the ceiling of `{queue}`. Declare the project's owner in relais.yaml: \
-             `queues: []` for a cluster admin's project, which sets ceilings, or `queues: [{queue}]` for a team's project"
+            "can't tell whether this document should change the ceiling (the limits set by a cluster admin) for the queue \
+             `{queue}`. Declare the project's owner in relais.yaml: `queues: []` for a cluster admin's project, which can change \
+             ceilings, or `queues: [{queue}]` for a team's project"
         );
         return Err(Problem::of_field(ProblemKind::Conflict, "/queue", detail));
     };
@@ -49,8 +50,8 @@ pub(super) fn plan(
     if author == Author::Team && caller.is_cluster_admin() {
         check_ceiling(ledger, &before, &config).map_err(|Excess { pointer, most }| {
             let detail = format!(
-                "exceeds the ceiling of {most}, which a team's project can't change; raise the ceiling first with `relais \
-                 queues set {queue}`"
+                "exceeds the limit of {most} set by a cluster admin. A team's project can't change that ceiling; raise it first \
+                 with `relais queues set {queue}`"
             );
             Problem::of_field(ProblemKind::Conflict, pointer, detail)
         })?;

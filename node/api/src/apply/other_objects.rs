@@ -14,8 +14,8 @@ use utoipa::ToSchema;
 pub(super) struct OtherObject {
     kind: &'static str,
     name: String,
-    /// Whether the object can still start work automatically. True for services, and for schedules and workflows with triggers unless
-    /// they are paused.
+    /// Whether the object can still start work automatically. Always true for services. For schedules, and for workflows that
+    /// have triggers, it is true unless they are paused.
     is_active: bool,
 }
 

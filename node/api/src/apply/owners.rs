@@ -160,7 +160,7 @@ fn require_queues(documents: &[Box<RawValue>], of_token: &QueueName) -> Result<(
     let lacks_queue = |text: &RawValue| default_queue::in_document(text.get(), of_token).is_some();
     let Some(index) = documents.iter().position(|text| lacks_queue(text)) else { return Ok(()) };
     let detail = format!(
-        "which queue should this run in? Add `queues: [{of_token}]` to relais.yaml, or specify a queue in this document"
+        "doesn't specify a queue. Add `queues: [{of_token}]` to relais.yaml, or specify a queue in this document"
     );
     Err(Problem::of_field(ProblemKind::Forbidden, format!("/documents/{index}"), detail))
 }

@@ -54,7 +54,7 @@ impl<'a> StoredProject<'a> {
     pub(super) fn check_name(&self) -> Result<(), Problem> {
         if (self.has_foreign_owner || self.has_foreign_objects()) && self.own == 0 {
             let detail = format!(
-                "`{}` is an existing project in queues that the token can't access; choose another name",
+                "a project named `{}` already exists, and uses queues that the token can't access; choose another name",
                 self.name
             );
             return Err(Problem::of_field(ProblemKind::Conflict, "/project", detail));

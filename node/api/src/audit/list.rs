@@ -45,7 +45,8 @@ struct AuditView {
     target: Option<String>,
     #[schema(value_type = schema::AuditResult)]
     result: &'static str,
-    /// The number of changes, such as cancelled jobs, or the number of requests rejected within one minute.
+    /// The number of changes that the request made, such as how many jobs it cancelled. For rejected requests, the number that
+    /// were rejected within one minute.
     count: u64,
 }
 

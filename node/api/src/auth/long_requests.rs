@@ -31,11 +31,11 @@ pub(crate) fn check(api: &Api, caller: &Caller) -> Result<(), Problem> {
     }
     let why = match caller.name.as_str() {
         "" => "the cluster's first API token was created",
-        _ if caller.details.person.is_some() => "the login ended or lost a grant",
+        _ if caller.details.person.is_some() => "your login ended or lost some of its permissions",
         _ => "the token was revoked or expired",
     };
     let detail = format!(
-        "{why} while this request was in progress. Any job that it already submitted is kept; use a valid token"
+        "{why} while this request was in progress. Any jobs that were already submitted are kept; use a valid token"
     );
     Err(Problem::new(ProblemKind::Unauthorized, detail))
 }

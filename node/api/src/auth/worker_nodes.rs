@@ -13,7 +13,7 @@ use relais_protocol::token::TokenRole;
 use std::sync::Arc;
 
 const CREATE_TOKEN: &str =
-    "create one on a voter with `relais token create --role admin`, or send the request to a voter";
+    "create a token on a voter with `relais token create --role admin`, or send the request to a voter";
 
 /// Replaces the caller that `worker` claims with the one that the request's token proves, and authorizes that caller.
 pub(crate) async fn authenticate(api: &Arc<Api>, worker: NodeId, request: &mut Request) -> Result<(), Problem> {

@@ -45,7 +45,7 @@ pub(crate) struct PlanView {
     journals: Vec<JournalView>,
     /// The node whose journal would be used.
     most_complete: Option<String>,
-    /// Why the recovery is rejected, if it is.
+    /// The reason for rejecting the recovery, if any.
     refused: Option<String>,
     /// The number of entries at the end of the chosen journal that may not have been committed. All of them are kept.
     uncommitted_entries: u64,

@@ -11,7 +11,7 @@ pub(crate) struct CursorPage {
     pub(super) cursors: Vec<CursorView>,
 }
 
-/// The position that an incremental copy has reached. The details describe the last copy that used the cursor.
+/// The position that an incremental copy has reached. The details come from the copy job that last used the cursor.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Cursor)]
 pub(crate) struct CursorView {
@@ -38,14 +38,14 @@ pub(crate) struct CursorView {
     moved_at: Option<Time>,
     /// The copy job that last moved the cursor.
     job: Option<Id>,
-    /// The token or person that set the cursor, unless a copy has moved it since. Empty if no token was used.
+    /// The token or person that manually set the cursor. Cleared when a copy next moves the cursor. Empty if no token was used.
     set_by: Option<String>,
     pending: Option<PendingCursor>,
     /// Why the cursor can't be used.
     problem: Option<String>,
 }
 
-/// A run that has read past the cursor, but hasn't moved it yet.
+/// A run that has read new data, but hasn't advanced the cursor yet.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PendingCursor {
     run: Id,

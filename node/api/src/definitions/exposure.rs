@@ -15,8 +15,8 @@ pub(super) fn open_store(ledger: &Ledger, caller: &Caller, id: &DocumentId, defi
 
     let teams = ledger.team_queues();
     let detail = format!(
-        "the {id} stores every team's large artifacts, and any team can copy them from it. Restrict it to a queue that no team \
-         uses; `keep_in` will keep working"
+        "the {id} stores every team's large artifacts, and any team can use it to read them. Restrict the connection to a queue \
+         that no team uses; `keep_in` will keep working"
     );
     (!teams.is_empty() && definition.is_visible_to(&teams)).then(|| Warning::new("/queues", detail))
 }

@@ -27,7 +27,7 @@ pub(crate) struct RawSecret {
     /// The queues whose jobs can use the secret. Empty means all queues. If omitted, an existing secret keeps its queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, max_items = 64)]
     queues: Option<Vec<String>>,
-    /// The labels that a node must have to receive the secret. If omitted, an existing secret keeps its labels.
+    /// The labels that a node needs in order to receive the secret. If omitted, an existing secret keeps its labels.
     #[schema(value_type = Option<schema::Labels>)]
     nodes: Option<Labels>,
 }
@@ -121,8 +121,7 @@ async fn shut_out(api: &Api, caller: &Caller, id: &DocumentId) -> Result<Vec<War
     }
 
     let detail = format!(
-        "this revokes access for {}; add the queues that need this secret, or use a different \
-        secret there",
+        "after this change, {} can no longer use this secret; add the queues that need it, or switch to a different secret",
         uses::in_words(&users)
     );
     Ok(vec![Warning::new("/queues", detail)])

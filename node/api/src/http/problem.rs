@@ -53,8 +53,8 @@ pub(crate) struct ProblemDocument<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<&'a str>,
-    /// The node's data directory, whose owner can manage tokens. Only included for token management requests from the node's own
-    /// machine, and only while there is no valid admin token.
+    /// The node's data directory. The user who owns this directory can manage tokens. Only included for token management requests
+    /// from the node's own machine, and only while there is no valid admin token.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<&'a str>,
@@ -323,8 +323,8 @@ impl From<ProposeFailed> for Problem {
             ProposeFailed::TooLong(bytes) => Self::new(
                 ProblemKind::TooLarge,
                 format!(
-                    "the request needs a journal record of {bytes} bytes; the limit is {RECORD_BYTES_MAX}. Nothing was changed. \
-                     Store the data elsewhere and pass its location to the job"
+                    "the request is too large to store: it needs {bytes} bytes in the journal, and the limit is \
+                     {RECORD_BYTES_MAX}. Nothing was changed. Store the data elsewhere and pass its location to the job"
                 ),
             ),
         }
@@ -371,7 +371,7 @@ impl From<Refusal> for Problem {
             Refusal::UniqueHeld(FOREIGN_JOB) => conflict(KEY_IS_FOREIGN.to_owned()),
             Refusal::KeyReused(FOREIGN_JOB) => Self::new(ProblemKind::KeyReused, KEY_IS_FOREIGN),
             Refusal::JobNeeded(FOREIGN_JOB) => {
-                conflict("a job in another queue prevents this; use a token that can access all queues".to_owned())
+                conflict("a job in another queue prevents this change; use a token that can access all queues".to_owned())
             }
             Refusal::NoSuchJob => Self::new(ProblemKind::NotFound, "there is no such job; GET /v1/jobs lists all jobs"),
             Refusal::NoSuchNode => {
@@ -402,8 +402,8 @@ impl From<Refusal> for Problem {
                 state.as_str()
             )),
             Refusal::JobNeeded(child) => {
-                conflict(format!("job {child} depends on this job and hasn't finished. Wait for it to finish before \
-                    deleting this job"))
+                conflict(format!("job {child} depends on this job and hasn't finished. Wait for that job to finish before \
+                    deleting this one"))
             }
             Refusal::UniqueHeld(job) => Self::of_field(
                 ProblemKind::Conflict,
@@ -455,7 +455,8 @@ impl From<Refusal> for Problem {
                 conflict("the cluster has reached the maximum number of schedules; delete some first".to_owned())
             }
             Refusal::Overlaps(job) => conflict(format!(
-                "this schedule's job {job} hasn't finished, and `overlap` is `forbid`. Wait for it to finish, or cancel it"
+                "job {job} from this schedule hasn't finished, and `overlap` is `forbid`. Wait for that job to finish, or cancel \
+                 it"
             )),
             Refusal::PartOfRun(run) => conflict(format!(
                 "the job is part of workflow run {run}; retry or delete the whole run instead"
@@ -466,7 +467,8 @@ impl From<Refusal> for Problem {
                 "the job is an instance of the service `{name}`, which manages its own jobs; see `relais services restart`"
             )),
             Refusal::RunChanged => {
-                conflict("the run has just changed; check its state, then send the request again".to_owned())
+                conflict("the run changed while the request was being processed; check its state, then send the request \
+                    again".to_owned())
             }
             Refusal::AccessEnded => Self::new(
                 ProblemKind::Unauthorized,
@@ -474,7 +476,8 @@ impl From<Refusal> for Problem {
                  already stored is kept; use a valid token",
             ),
             Refusal::PremiseChanged => {
-                conflict("the runs or permissions that this request depends on have just changed; send it again".to_owned())
+                conflict("the relevant runs or permissions changed while the request was being processed; send the request \
+                    again".to_owned())
             }
             of_group => Self::of_group(of_group),
         }

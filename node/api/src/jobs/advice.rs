@@ -90,8 +90,8 @@ impl<'a> Reviewer<'a> {
         };
         let enforces =
             |row: &NodeRow| row.label(limits::LABEL).is_some_and(|limited| limited.split(',').any(|r| r == "memory"));
-        let detail = "is reserved, but none of the nodes that can run this job enforces the limit, so the job can use more; see \
-            `relais doctor`";
+        let detail = "won't be enforced by any of the nodes that can run this job. The memory is reserved, but the job can use \
+            more; see `relais doctor`";
         (!self.ledger()?.nodes().filter(could_run).any(enforces)).then(|| Warning::new("/requires/memory", detail))
     }
 
@@ -145,7 +145,7 @@ fn unusual_times(options: &JobOptions, now: UnixMs) -> Option<Warning> {
             Some(Warning::new("/run_at", format!("is more than a year away: {at}")))
         }
         StartTime::After(ms) if ms > FAR_MS => {
-            Some(Warning::new("/delay", format!("is more than a year: the job starts at {}", now.plus(ms))))
+            Some(Warning::new("/delay", format!("is longer than a year, so the job won't start until {}", now.plus(ms))))
         }
         _ => {
             let past = options.expires_at.filter(|at| is_past(*at))?;

@@ -268,7 +268,7 @@ async fn submit_atomic(api: &Api, mut batch: Batch) -> HandlerResult {
     if bytes > BATCH_BYTES_MAX {
         return Err(Problem::new(
             ProblemKind::TooLarge,
-            "the batch does not fit into one journal entry; send a smaller batch",
+            "the batch is too large to store in one journal entry; send a smaller batch",
         ));
     }
     check_keys(&batch)?;

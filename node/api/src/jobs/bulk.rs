@@ -58,7 +58,7 @@ pub(crate) struct BulkOutcome {
     changed: usize,
     /// Jobs whose state no longer allowed the change.
     refused: usize,
-    /// Dependent jobs that were also retried, because they had been cancelled when the matching jobs didn't succeed. Omitted if there
+    /// Dependent jobs that were also retried. These had been cancelled because a matching job didn't succeed. Omitted if there
     /// are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "is_zero")]

@@ -33,7 +33,7 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     match job.role() {
         JobRole::Plain(_) | JobRole::Step(_) | JobRole::Scan(_) => {}
         JobRole::Run(_) | JobRole::Approval(_) | JobRole::Wait(..) => {
-            let detail = "a run, a wait or an approval can't be cloned; start a new run with `relais run`";
+            let detail = "workflow runs, wait steps and approval steps can't be cloned; start a new run with `relais run`";
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         JobRole::Instance(instance) => return Err(Refusal::PartOfService(instance.service.clone()).into()),
@@ -56,11 +56,11 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
 fn increments_warning(original: &JobSpec) -> Option<Warning> {
     let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
     let detail = "a clone of an incremental copy starts from the beginning, and copies everything that earlier runs already \
-        copied; to get only new data, trigger its schedule or workflow";
+        copied; to get only new data, trigger the original job's schedule or workflow";
     if is_incremental && Json::parse(&original.payload).ok()?.given("cursor").is_some() {
         return Some(Warning::new(
             "/payload/cursor",
-            "the clone moves this cursor, so later runs will skip the data that the clone copies",
+            "the cloned job will advance this cursor, so later runs will skip any data that it copies",
         ));
     }
     (is_incremental && original.run().is_some()).then(|| Warning::new("/payload", detail))

@@ -175,7 +175,7 @@ pub(crate) async fn result(api: &Api, request: &Request, text: &str) -> HandlerR
                 job.id
             )
         } else if state.is_terminal() {
-            "the job finished without returning one. To return a result, write JSON to the file named in RELAIS_RESULT_FILE"
+            "the job finished without returning a value. To return a result, write JSON to the file named in RELAIS_RESULT_FILE"
                 .to_owned()
         } else {
             format!("the job is {}; try again when it has finished", state.as_str())

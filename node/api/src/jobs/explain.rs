@@ -145,7 +145,7 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     let error = message(job).filter(|_| matches!(job.state, JobState::Failed | JobState::Cancelled))?;
     let unknown = if job.has_unknown_outcome() { job.id } else { api.backend.ledger().unknown_outcome_in(job.id)? };
     let whole = job.role().step().map_or(job.id, |step| step.run.id);
-    let advice = format!("check whether it did its work before running `relais retry {whole}`");
+    let advice = format!("before you run `relais retry {whole}`, check whether the work was already done");
 
     if unknown != job.id {
         return Some(format!("{error}; the outcome of job {unknown} is unknown, so {advice}"));
@@ -160,9 +160,9 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     Some(if job.state == JobState::Cancelled {
         format!("{error}; {attempt} was lost and its outcome is unknown, so {advice}")
     } else if is_reported {
-        format!("{error}; the last one was {attempt}; {advice}")
+        format!("{error}; {attempt} was the last to start; {advice}")
     } else {
-        format!("{error}; the last one was {attempt}, and its result will still be accepted if it arrives; {advice}")
+        format!("{error}; {attempt} was the last to start, and its result will still be accepted if it arrives; {advice}")
     })
 }
 
@@ -171,7 +171,8 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
     {
         return format!(
-            "it is waiting for run {earlier} in the same backfill, which was reopened when the split cluster merged"
+            "it is waiting for run {earlier} in the same backfill; that run was reopened when the cluster recovered from a \
+             network split"
         );
     }
     if let Some(explanation) = explanation_of_unknown_outcome(api, job, names) {
@@ -197,13 +198,13 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
             format!("it is running on the external worker `{}`{stop}", outside.map_or("", |outside| &outside.worker))
         }
         JobState::Running { node, .. } if job.cancel.is_some() => {
-            format!("it is running on {}, which was told to stop it but hasn't confirmed yet", names.name(node))
+            format!("it is running on {}; the node was told to stop the job, but hasn't confirmed yet", names.name(node))
         }
         JobState::Running { node, .. } => {
             let name = names.name(node);
             let ledger = api.backend.ledger();
             ledger.explain_silent_node(job).unwrap_or_else(|| match ledger.node(node).and_then(|row| row.why_unfit()) {
-                Some(reason) => format!("it is running on {name}, which is unfit: {reason}"),
+                Some(reason) => format!("it is running on {name}, which is unfit to run jobs: {reason}"),
                 None => format!("it is running on {name}"),
             })
         }
@@ -262,7 +263,7 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
         let last = job
             .attempts
             .last()
-            .map_or_else(String::new, |last| format!("; the last one was {}", attempt_name(last, names)));
+            .map_or_else(String::new, |last| format!("; {} was the last to start", attempt_name(last, names)));
         return format!("{}{last}; {again}", message(job).unwrap_or("it failed"));
     }
     let was_given_up = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_none());
@@ -277,7 +278,7 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
 fn how_it_was_cancelled(job: &Job) -> String {
     if let Some(other) = job.replaced_by {
         let key = if job.spec.fields.debounce().is_some() { "debounce" } else { "unique" };
-        return format!("job {other} replaced it, because both have the same {key} key");
+        return format!("it was replaced by job {other}, which has the same {key} key");
     }
     match &job.cancel {
         Some(cancel) if cancel.reason.is_empty() => format!("it was cancelled at {}", cancel.at),

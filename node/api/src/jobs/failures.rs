@@ -62,18 +62,20 @@ pub(crate) struct FailurePage {
     groups: Vec<FailureGroup>,
     /// The number of smaller groups that were omitted because of `limit`.
     more_groups: usize,
-    /// The number of matching runs, steps, instances and scans. They aren't grouped, because a bulk retry skips them.
+    /// The number of matching jobs that are workflow runs, steps, service instances or file scans. They aren't grouped, because a
+    /// bulk retry skips them.
     left_out: usize,
     /// Whether the search reached its limit, in which case older jobs aren't counted.
     truncated: bool,
 }
 
-/// Failed jobs with the same queue and the same task or name, whose errors differ only in ids and numbers.
+/// A group of failed jobs that have the same queue and the same task or name. Their errors are identical apart from ids and
+/// numbers.
 #[derive(Serialize, ToSchema)]
 struct FailureGroup {
     /// `POST /v1/jobs:retry?failure=ID` retries the group.
     id: String,
-    /// The jobs' task, name or schedule. If they have none, the newest job's command, URL or kind.
+    /// The jobs' task, name or schedule. Falls back to the newest job's command, URL or kind.
     name: String,
     queue: String,
     /// The newest job's error.

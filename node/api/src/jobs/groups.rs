@@ -54,7 +54,7 @@ pub(crate) struct GroupDetails<'a> {
     state: &'static str,
     /// Why the remaining jobs won't run, if the group was stopped.
     reason: Option<&'a str>,
-    /// When the group was cancelled, by a user or because of too many failures.
+    /// When the group was cancelled, either by a user or because too many of its jobs failed.
     halted_at: Option<Time>,
     total: u32,
     #[schema(value_type = BTreeMap<String, u64>)]
@@ -79,7 +79,7 @@ pub(crate) struct GroupDetails<'a> {
     nodes: Vec<NodeOutcomeView>,
 }
 
-/// The outcome on one node of a job that runs on every node.
+/// One node's outcome for a job that runs on every node.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NodeOutcome)]
 struct NodeOutcomeView {

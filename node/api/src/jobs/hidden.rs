@@ -70,7 +70,8 @@ impl Reuse {
             },
         };
         let detail =
-            format!("contains a hidden value that only a cluster admin can reuse, because {why}; send the real value");
+            format!("contains a hidden value. Because {why}, only a cluster admin can reuse that value; send the real value \
+                instead");
         Err(Problem::of_field(ProblemKind::Forbidden, format!("/{path}"), detail))
     }
 }

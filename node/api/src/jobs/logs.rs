@@ -167,7 +167,7 @@ fn wants_events(request: &Request, follows: bool) -> Result<bool, Problem> {
         None => return Ok(follows),
         Some("events") => return Ok(true),
         Some("text") if !follows => return Ok(false),
-        Some("text") => "`follow` sends events; omit `format=text`".to_owned(),
+        Some("text") => "`follow` streams events, so it can't be combined with `format=text`".to_owned(),
         Some(other) => format!("`format` is `{other}`, but must be text or events"),
     };
     Err(Problem::new(ProblemKind::InvalidRequest, detail))
@@ -196,7 +196,7 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     if matches!(job.role(), JobRole::Run(_)) {
-        let detail = format!("a run has no output itself; GET /v1/runs/{} lists the job for each step", job.id);
+        let detail = format!("a run has no output, but its steps do; GET /v1/runs/{} lists the job for each step", job.id);
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let source = source(&job, output_request.attempt)?.filter(|source| source.external_worker.is_none());

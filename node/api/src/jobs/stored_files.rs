@@ -48,7 +48,7 @@ pub(crate) struct MissingFilesBody {
     /// The hex-encoded SHA-256 of each file.
     #[schema(value_type = Option<Vec<String>>)]
     files: Option<BTreeSet<FileHash>>,
-    /// The SHA-256 of each file set's listing.
+    /// The SHA-256 hash of each file set's listing.
     #[schema(value_type = Option<Vec<String>>)]
     sets: Option<BTreeSet<FileHash>>,
 }
@@ -203,8 +203,8 @@ async fn missing_in_sets(api: &Api, sets: BTreeSet<FileHash>) -> Result<BTreeSet
 }
 
 fn too_many_sets() -> Problem {
-    let detail = "the file sets contain too many files in total; use the same exclusions wherever jobs share a directory, or \
-        send some of the jobs first";
+    let detail = "the file sets contain too many files in total; submit fewer jobs at a time, or use the same exclusions for all \
+        jobs that upload the same directory";
     Problem::new(ProblemKind::TooLarge, detail)
 }
 

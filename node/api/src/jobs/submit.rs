@@ -36,7 +36,7 @@ struct SubmitOutcome {
     index: Index,
 }
 
-/// The short form of a job, used with `Prefer: return=minimal` or if this node does not have the job yet.
+/// The short form of a job. Returned with `Prefer: return=minimal`, or if the job hasn't been replicated to this node yet.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobBrief)]
 pub(crate) struct JobSummary {

@@ -79,7 +79,7 @@ pub(crate) struct JobView<'a> {
     array: Option<ArrayView<'a>>,
     #[schema(no_recursion, value_type = Option<Box<JobTemplateView>>)]
     on_complete: Option<Box<JobTemplateView<'a>>>,
-    /// The job or group that this job follows, if it is an `on_complete` job.
+    /// For an `on_complete` job: the job or group whose completion triggered it.
     completes: Option<CompletesView>,
     #[schema(value_type = schema::State)]
     state: &'static str,
@@ -111,11 +111,13 @@ pub(crate) struct JobView<'a> {
     durability: &'static str,
     submitted_by: Option<&'a str>,
     attempts: Vec<AttemptView<'a>>,
-    /// The number of attempts that finished the job after it had already finished. This only happens when a split cluster merges.
+    /// The number of extra attempts that completed a job that had already finished. This can only happen if the job ran on both
+    /// sides of a network split.
     duplicate_executions: u32,
-    /// The job's other outcomes: those from before a retry, and those from the other side of a split cluster.
+    /// The job's other outcomes, either from before it was retried or from the other side of a network split.
     endings: Vec<EndingView<'a>>,
-    /// The job with the same idempotency key that the other side of a split cluster had accepted earlier.
+    /// The job that this job duplicates. Set if both sides of a network split accepted a job with the same idempotency key, and
+    /// the other job was accepted first.
     alias_of: Option<Id>,
     /// The job's completion webhook and its delivery status.
     notify: Option<NotifyView<'a>>,
@@ -124,7 +126,7 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     deduplicated: Option<bool>,
-    /// After a retry: the number of dependent jobs that were also retried, because they had been cancelled when this job didn't
+    /// After a retry: the number of dependent jobs that were also retried. These had been cancelled because this job didn't
     /// succeed.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,7 +153,7 @@ impl<'a> ArrayView<'a> {
     }
 }
 
-/// A record that someone manually marked a step as done. Relais didn't see the step succeed.
+/// A record that someone manually marked a step as done. The step itself didn't report success.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct MarkedDone {
     /// The name of the token that marked the step.

@@ -27,7 +27,7 @@ pub(crate) struct RawBatch {
     /// Reports on existing leases. Heartbeats are processed first.
     #[schema(value_type = Option<Vec<RawReport>>, max_items = 200)]
     reports: Option<Vec<Object<RawReport>>>,
-    /// A request for new leases. If the batch also contains reports, it doesn't wait for jobs to become available.
+    /// A request for new leases. If the batch also contains reports, the request doesn't wait for jobs to become available.
     #[schema(value_type = Option<RawLeaseRequest>)]
     lease: Option<Object<RawLeaseRequest>>,
 }
@@ -39,7 +39,7 @@ struct RawReport {
     lease_id: String,
     #[schema(inline)]
     action: LeaseAction,
-    /// The same request body as for this action's own route.
+    /// The request body that you would send to perform this action separately.
     #[schema(value_type = Option<serde_json::Value>)]
     body: Option<Box<RawValue>>,
 }
@@ -50,11 +50,12 @@ pub(crate) struct BatchAnswer<'a> {
     /// One result for each report, in the same order.
     results: &'a [ReportResult],
     leases: Vec<LeaseView<'a>>,
-    /// How long the request waited for the leases. The leases started this long after the request was sent.
+    /// How long the request waited for the leases. Add this to the time when the request was sent to find out when the leases
+    /// started.
     waited_ms: u64,
 }
 
-/// The response that the action's own route would have returned.
+/// The response that the action would have received as a separate request.
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = LeaseReportResult)]
 struct ReportResult {

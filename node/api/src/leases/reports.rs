@@ -43,7 +43,7 @@ pub(crate) enum LeaseAction {
     Complete,
     /// The job failed.
     Fail,
-    /// The worker returns the job, so that another worker can run it.
+    /// The worker gives up the job, so that another worker can run it.
     Release,
 }
 
@@ -76,8 +76,8 @@ fn check_fence(given: Option<u64>, fence: Fence) -> Result<(), Problem> {
         Some(given) if given != fence.0 => Err(Problem::new(
             ProblemKind::Conflict,
             format!(
-                "the body has the fencing token {given}, but the lease has {fence}. Stop working on this job: the request \
-                 refers to a different attempt"
+                "the fencing token in the request body is {given}, but the lease's token is {fence}. Stop working on this job: \
+                 the request refers to a different attempt"
             ),
         )),
         _ => Ok(()),

@@ -32,7 +32,8 @@ pub(crate) struct RawLeaseRequest {
     queues: Option<Vec<String>>,
     #[schema(min_items = 1, max_items = 64)]
     kinds: Option<Vec<String>>,
-    /// The tasks that the worker can run. If this is set, the worker only receives jobs without a task if it also specifies `kinds`.
+    /// The tasks that the worker can run. If this is set, the worker receives only these tasks. To also receive jobs that have no
+    /// task, specify `kinds` as well.
     #[schema(min_items = 1, max_items = 1000)]
     tasks: Option<Vec<String>>,
     #[schema(value_type = Option<schema::Labels>)]
@@ -169,7 +170,7 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
     };
     for (index, kind) in names.iter().enumerate() {
         if kind.starts_with(TASK_PREFIX) {
-            push(errors, &format!("/kinds/{index}"), "is not a kind; list tasks in `tasks` instead");
+            push(errors, &format!("/kinds/{index}"), "is not a job kind; list tasks in `tasks` instead");
         }
         if JobKind::named(kind).is_built_in() {
             push(

@@ -28,7 +28,7 @@ pub(super) fn add(api: &Api, page: &mut Page, is_outdated: bool) {
     page.gauges("relais_service_status", "Always 1; the label gives the service's status.", |add| {
         rows.iter().for_each(|row| add(&[("service", &row.name), ("status", row.status)], 1.0));
     });
-    page.gauges("relais_service_healthy_instances", "The instances that are known to be healthy.", |add| {
+    page.gauges("relais_service_healthy_instances", "The number of instances that are known to be healthy.", |add| {
         rows.iter().for_each(|row| add(&[("service", &row.name)], row.healthy));
     });
 }

@@ -15,7 +15,7 @@ use relais_spec::number::{number, text};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The limits that apply to each share.
+/// The limits that apply separately to each share (such as a tenant) within the queue.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ShareLimits)]
 pub(super) struct ShareLimitsView {
@@ -96,7 +96,8 @@ pub(crate) struct RawQueue {
     retention: Option<Object<RawRetention>>,
     #[schema(value_type = Option<RawAlert>)]
     alert: Option<Object<RawAlert>>,
-    /// The user that the queue's jobs run as. Only queues that are tied to this user can run jobs as that user.
+    /// The user that the queue's jobs run as. Jobs in other queues can't run as this user, unless their queue specifies the same
+    /// user.
     user: Option<String>,
     /// Allows the queue's jobs to run on nodes without isolation, even with `isolation=required`.
     trusted: Option<bool>,
@@ -133,7 +134,7 @@ struct RawRetention {
     count: Option<i64>,
 }
 
-/// The limits that apply to each share.
+/// The limits that apply separately to each share (such as a tenant) within the queue.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ShareLimitsSpec)]

@@ -91,8 +91,9 @@ fn removal(method: &'static str, path: &'static str, id: &'static str) -> Operat
         .local()
         .counted_as("/v1/nodes/{name}:remove")
         .details(
-            "The node's name becomes available again, and all nodes reject its certificate. An online node must be drained \
-             first. If the request is sent to the node itself, it leaves the cluster and its process exits.",
+            "The node's name becomes available again, and its certificate is no longer accepted. An online node must be drained \
+             first. If the request is sent to the node that is being removed, that node leaves the cluster and its process \
+             exits.",
         )
         .query(&REMOVE)
         .response(200, json(schema_of::<NodeRemoved<'_>>()), "The node was removed.")
@@ -103,7 +104,7 @@ fn cluster() -> Vec<Operation> {
     let settings = || json(schema_of::<schema::Settings>());
     vec![
         operation("GET", "/v1/cluster", "showCluster", "Show the cluster's status").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(cluster::show(api, request)).boxed())
-            .details("Never waits for a dispatcher. The response shows whether there is one.")
+            .details("Responds even if the cluster has no dispatcher. The response shows whether a dispatcher is available.")
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<ClusterView>()), "The cluster."),
         operation("GET", "/v1/cluster/ca", "showAuthority", "Show the cluster's CA certificate").served(Permission::None, QueueAccess::NoJobs, |api, _| ready(cluster::authority(api)).boxed()).local()
@@ -134,8 +135,9 @@ fn cluster() -> Vec<Operation> {
             .response(200, json(schema_of::<CertificatesView>()), "The CA, and each node's certificate expiry."),
         operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Rotate the CA").served(Permission::Admin, QueueAccess::Refused, |api, _| certificates::rotate(api).boxed()).local()
             .details(
-                "The nodes first start trusting the new CA, then receive certificates signed by it, and finally stop trusting \
-                 the old CA. Every node has to take part. Has no effect if a rotation is already in progress.",
+                "The nodes first start trusting the new CA alongside the old one, then receive certificates signed by the new \
+                 CA, and finally stop trusting the old CA. Every node has to take part. Has no effect if a rotation is already \
+                 in progress.",
             )
             .response(200, json(schema_of::<CertificatesView>()), "The rotation has started.")
             .problems(&[409]),
@@ -250,10 +252,10 @@ fn tokens() -> Vec<Operation> {
 
 fn probes() -> Vec<Operation> {
     vec![
-        operation("GET", "/livez", "live", "Check that the process responds")
+        operation("GET", "/livez", "live", "Check that the process is responding")
             .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(probes::live()).boxed())
             .local()
-            .response(200, Content::Text, "The process responds."),
+            .response(200, Content::Text, "The process is responding."),
         operation("GET", "/readyz", "ready", "Check that the node can serve requests")
             .served(Permission::None, QueueAccess::NoJobs, |api, request| ready(probes::ready(api, request)).boxed())
             .local()
@@ -300,7 +302,7 @@ fn documents() -> Vec<Operation> {
             .response(
                 200,
                 Content::Html,
-                "The reference of problem types. `/v1/problems#SLUG` explains the type `urn:relais:problem:SLUG`.",
+                "A reference page that lists all problem types. `/v1/problems#SLUG` explains the type `urn:relais:problem:SLUG`.",
             ),
     ]
 }

@@ -28,14 +28,15 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("POST", "/v1/cursors/{name}:set", "setCursor", "Set a cursor's value")
             .served(Permission::Submit, CHECKED, |api, request| cursors::set(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .details("The next copy reads rows with a greater value, or files from that time onwards.")
+            .details("The next copy reads only rows with a greater value. For files, the value is a timestamp, and the next copy \
+                reads files from that time onwards.")
             .request_body(schema_of::<SetCursorBody>())
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),
         operation("POST", "/v1/cursors/{name}:reset", "resetCursor", "Reset a cursor to the beginning")
             .served(Permission::Submit, CHECKED, |api, request| cursors::reset(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .details("The next copy reads everything again. Its destination is not emptied.")
+            .details("The next copy reads everything again. The destination is not emptied first.")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),

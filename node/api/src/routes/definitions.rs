@@ -41,7 +41,7 @@ fn for_jobs() -> Vec<Operation> {
             .response(
                 200,
                 Json(schema_of::<DefinitionView>()),
-                "The secret was updated. New attempts can only use it from these queues.",
+                "The secret was updated. From now on, only attempts in these queues can use it.",
             )
             .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
@@ -101,8 +101,8 @@ fn for_alerts() -> Vec<Operation> {
                 channels::set(api, request, &request.object).boxed()
             })
             .details(
-                "Only work in the channel's `queues` can use it. If `queues` is omitted, an existing channel keeps its \
-                current value. Use `[]` to allow all queues.",
+                "The channel can only be used from the queues listed in `queues`. If `queues` is omitted, an existing channel \
+                 keeps its current value. Use `[]` to allow all queues.",
             )
             .request_body(schema_of::<ChannelSpec>())
             .response(201, Json(schema_of::<Channel>()), "The channel was created.")

@@ -192,7 +192,7 @@ fn changes() -> Vec<Operation> {
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, job(), "The job was cancelled.")
-            .response(202, job(), "The job is running; its worker will stop it.")
+            .response(202, job(), "The job is still running, and will be stopped by its worker.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry a finished job")
             .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())

@@ -82,8 +82,8 @@ pub(crate) const FILTER: [Parameter; 13] = [
     parameter("task", "Tasks with exactly this name.", any_text),
     parameter(
         "search",
-        "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL, label (`KEY=VALUE`), task, \
-         arguments or error contains it. Case-insensitive.",
+        "Jobs that contain this text in their name, command, URL, labels (`KEY=VALUE`), task, arguments or error. Also matches \
+         the start of a job id (at least 4 digits). Case-insensitive.",
         any_text,
     ),
 ];
@@ -116,8 +116,8 @@ pub(crate) const CURSOR_QUEUE: Parameter = parameter(
 );
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
-    "The maximum number of queues to return. Queues with a job that no node can run come first, followed by those with \
-     the most jobs.",
+    "The maximum number of queues to return. Queues are listed first if they contain a job that no node can run. The rest are \
+     sorted by job count, highest first.",
     || number(1, 10_000),
 );
 pub(crate) const QUEUE_NAME: Parameter = parameter("name", "Queues whose name contains this text.", any_text);
@@ -147,10 +147,11 @@ pub(crate) const RUN_FILTER: [Parameter; 7] = [
     parameter("state", "Only runs in these states, separated by commas.", any_text),
     parameter(
         "since",
-        "Only runs whose `time` is at or after this. A date means the start of that day in the workflow's time zone.",
+        "Only runs whose `time` is at or after this date or timestamp. A date means the start of that day in the workflow's time \
+         zone.",
         any_text,
     ),
-    parameter("until", "Only runs whose `time` is before this.", any_text),
+    parameter("until", "Only runs whose `time` is before this date or timestamp.", any_text),
     parameter(
         "param",
         "Only runs with this parameter, as `NAME=VALUE`. Repeat it to require several parameters.",
@@ -165,7 +166,7 @@ pub(crate) const HISTORY_PAGE: [Parameter; 4] = [
     parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 1_000)),
     SCHEDULE_CURSOR,
     parameter("without_steps", "Omit the steps.", switch),
-    parameter("with_trials", "Include trials.", switch),
+    parameter("with_trials", "Include trial runs.", switch),
 ];
 pub(crate) const WITHOUT_RESULTS: Parameter = parameter("without_results", "Omit the steps' results.", switch);
 pub(crate) const VERSION: Parameter =
@@ -193,7 +194,8 @@ pub(crate) const SIGNATURE: [Parameter; 3] = [
 pub(crate) const ALL: Parameter =
     parameter("all", "Confirms that a request without a filter should change all jobs.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
-    parameter("force", "Remove the node even if it is online and not drained. Its jobs count as lost.", switch),
+    parameter("force", "Remove the node even if it is online and not drained. Any jobs running on it are treated as \
+        lost.", switch),
     parameter("purge", "Delete the node's data. The request must be sent to that node.", switch),
     parameter("dry_run", "Check whether the node can be removed, but change nothing.", switch),
 ];
@@ -299,14 +301,14 @@ pub(crate) const LEASE_KEY: Parameter = parameter(
 );
 pub(crate) const PREFER: Parameter = parameter(
     "Prefer",
-    "`return=minimal` returns only the job's id and state. For a single job or array, `alert=delayed` delays the failure \
-     message by ten seconds, so that a client can dismiss the alert if the user has already seen the failure.",
+    "`return=minimal` returns only the job's id and state. For a single job or array, `alert=delayed` delays any failure alert \
+     by ten seconds. This gives the client time to dismiss the alert if the user has already seen the failure.",
     || one_of(&["return=minimal", "alert=delayed"]),
 );
 pub(crate) const TRACEPARENT: Parameter = parameter(
     "traceparent",
-    "W3C trace context. It is stored in each job's `metadata.traceparent`, unless the job sets its own, and passed to attempts \
-     as `TRACEPARENT`. An invalid value is ignored.",
+    "W3C trace context. It is stored in each job's `metadata.traceparent`, unless the job already has that field, and is passed \
+     to attempts as `TRACEPARENT`. An invalid value is ignored.",
     any_text,
 );
 pub(crate) const TRACESTATE: Parameter =
@@ -398,7 +400,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         ("Relais-Output-Total", header("The total length of the output in bytes.", count())),
         (
             "Relais-Output-Dropped",
-            header("The number of requested bytes that are no longer stored. Omitted if it is unknown.", count()),
+            header("The number of requested bytes that are no longer stored. Omitted if unknown.", count()),
         ),
         (
             "Relais-Output-Truncated",

@@ -187,12 +187,13 @@ fn schedules() -> Vec<Operation> {
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, schedule(), "The schedule.")
             .problems(&[409]),
-        operation("GET", "/v1/schedules/{name}/firings", "listFirings", "List a schedule's recent firings")
+        operation("GET", "/v1/schedules/{name}/firings", "listFirings", "List a schedule's recent scheduled times and their \
+            outcomes")
             .served(Permission::Read, QueueAccess::Schedule, |api, request| {
                 schedules::firings(api, request, &request.object).boxed()
             })
             .query(&[CONSISTENCY])
-            .response(200, json(schema_of::<FiringsView<'_>>()), "The firings, newest first.")
+            .response(200, json(schema_of::<FiringsView<'_>>()), "The scheduled times, newest first.")
             .problems(&[409]),
     ]
 }
@@ -205,15 +206,15 @@ fn leases() -> Vec<Operation> {
             .not_audited()
             .waits(Waits::InHandler)
             .details(
-                "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. With \
-                 `Prefer: lease=brief`, here or in a batch, `job` contains only the fields that a worker needs.",
+                "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. Send \
+                 `Prefer: lease=brief` to limit `job` to the fields that a worker needs. This also works for batch requests.",
             )
             .header(&[LEASE_KEY])
             .optional_request_body(schema_of::<RawLeaseRequest>())
             .response(
                 200,
                 Content::List(schema_of::<LeaseView<'_>>()),
-                "The leases; an empty array if no job was available in time.",
+                "The leases; an empty array if no job became available before the wait timed out.",
             ),
         operation("POST", "/v1/leases:batch", "batchLeases", "Renew, end and request leases in one batch")
             .served(Permission::Work, QueueAccess::Filtered, |api, request| batch::batch(api, request).boxed())
@@ -228,7 +229,7 @@ fn leases() -> Vec<Operation> {
             .response(
                 200,
                 json(schema_of::<WorkerPage<'_>>()),
-                "The workers that are running a job, or have requested one in the last 15 seconds.",
+                "The workers that are running a job, or have requested work in the last 15 seconds.",
             )
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:heartbeat", "beatLease", "Renew a lease")

@@ -44,7 +44,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/runs:retry", "continueRuns", "Retry several runs")
             .served(Permission::Run, QueueAccess::Filtered, |api, request| retry_many::go_on(api, request).boxed())
-            .details("A filter without `state` selects failed runs.")
+            .details("If the filter doesn't specify `state`, only failed runs are selected.")
             .query(&RUN_FILTER)
             .query(&[ONLY_CHECK])
             .optional_request_body(schema_of::<ContinueManyBody>())

@@ -26,7 +26,7 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("POST", path, id, summary)
             .served(Permission::Submit, CHECKED, handler)
             .optional_request_body(schema_of::<EmptyBody>())
-            .response(200, service(), "The service. The change reaches its instances shortly afterwards.")
+            .response(200, service(), "The service. The change is applied to its instances shortly afterwards.")
     };
     vec![
         operation("GET", "/v1/services", "listServices", "List all services")

@@ -56,7 +56,7 @@ fn of_workflows() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/workflows/{name}", "removeWorkflow", "Delete a workflow")
             .served(Permission::Submit, CHECKED, |api, request| workflows::remove(api, request).boxed())
-            .no_content("The workflow was deleted. Its runs are kept, and any that have already started continue."),
+            .no_content("The workflow was deleted. Its runs are kept, and runs that are in progress will continue."),
         operation("POST", "/v1/workflows/{name}:pause", "pauseWorkflow", "Pause a workflow's schedule and webhook")
             .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
             .idempotent()
@@ -165,7 +165,7 @@ fn of_runs() -> Vec<Operation> {
             .response(200, run(), "The run was cancelled before it started.")
             .response(202, run(), "The run's steps are being stopped.")
             .problems(&[409]),
-        operation("POST", "/v1/runs/{id}:retry", "continueRun", "Retry a run from its failed steps")
+        operation("POST", "/v1/runs/{id}:retry", "continueRun", "Retry a run, starting at its failed steps")
             .served(Permission::Run, CHECKED, |api, request| runs::retry::go_on(api, request).boxed())
             .optional_request_body(schema_of::<ContinueBody>())
             .response(200, run(), "The run.")

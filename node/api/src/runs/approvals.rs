@@ -133,8 +133,8 @@ pub(super) fn check_repetitions(
         if let Some((id, approval)) = staying.map(|step| (run.id, step.name.clone())).or_else(|| given_above(api, run))
         {
             let detail = format!(
-                "`{}` already ran once after the approval `{approval}`; to request approval again, use `relais retry {id} \
-                 --from {approval}`",
+                "`{}` already ran after `{approval}` was approved, so running it again requires a new approval; to request one, \
+                 use `relais retry {id} --from {approval}`",
                 step.name
             );
             return Err(Problem::new(ProblemKind::Forbidden, detail));

@@ -28,7 +28,7 @@ pub(crate) struct MarkBody {
     /// The steps to mark as done. Each must have failed or been cancelled.
     #[schema(min_items = 1, max_items = 50)]
     steps: Vec<String>,
-    /// A note explaining what was done instead.
+    /// A note explaining what was done instead of running the steps.
     #[schema(min_length = 1, max_length = 500)]
     note: String,
     /// The results to pass to later steps, keyed by the name of the marked step.
@@ -50,7 +50,8 @@ impl MarkBody {
     /// Checks the body, and returns the positions of its steps.
     fn positions(&self, workflow: &Workflow) -> Result<Vec<usize>, Problem> {
         if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
-            return Err(Problem::invalid_field("/note", "must explain what was done instead, in 1 to 500 characters"));
+            return Err(Problem::invalid_field("/note", "must explain what was done instead of running the steps, in 1 to 500 \
+                characters"));
         }
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {
             return Err(Problem::invalid_field("/steps", "must list 1 to 50 steps"));
@@ -63,8 +64,8 @@ impl MarkBody {
             let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
             if step.is_none_or(|step| step.has_items) {
                 let why = format!(
-                    "contains `{name}`, but a result can only be given for a step that is being marked and \
-                    has no items"
+                    "contains `{name}`, but you can only provide results for steps that you are marking as done, and not for \
+                     steps with `for_each` items"
                 );
                 return Err(Problem::invalid_field("/results", why));
             }

@@ -49,7 +49,7 @@ pub(crate) struct RetryPreview {
     version: String,
     /// The workflow's currently stored version, if it is different.
     newer_version: Option<String>,
-    /// The sub-workflows whose runs keep their version even though a newer one is stored.
+    /// The sub-workflows whose child runs would keep using their original version, even though a newer version is stored.
     outdated_children: Vec<String>,
     /// The steps that would run. Steps in child runs are named `STEP.STEP_OF_CHILD`.
     steps: Vec<RepeatedStep>,
@@ -60,9 +60,9 @@ pub(crate) struct RetryPreview {
 #[derive(Serialize, ToSchema)]
 struct RepeatedStep {
     name: String,
-    /// Why the step would run, and which of its items.
+    /// Why the step would run, and which of its items would be included.
     reason: String,
-    /// Whether this repeats work that already succeeded.
+    /// Whether rerunning the step repeats work that already succeeded.
     repeats_success: bool,
 }
 
@@ -73,7 +73,7 @@ impl RepeatedStep {
             reason += &format!("; items that already succeeded are kept ({})", repeated.kept_items);
         }
         if repeated.is_conditional {
-            reason += "; it only runs if its conditions are met";
+            reason += "; the step only runs if its conditions are met";
         }
         Self { name: repeated.step, reason, repeats_success: repeated.repeats_success }
     }
@@ -102,7 +102,7 @@ impl NextRound {
         }
         if let Some(parent) = self.run.parent() {
             warnings
-                .push(format!("this is a child run, and retrying it doesn't resume its parent, run {}", parent.run));
+                .push(format!("this is a child run, and retrying it won't resume the parent run {}", parent.run));
         }
         warnings
     }
@@ -171,7 +171,7 @@ fn check_trial(api: &Api, run: &Job, body: &ContinueBody) -> Result<(), Problem>
     let again = format!("relais run FILE --continue {}", run.id);
     if run.is_trial() && body.latest == Some(true) {
         return Err(conflict(format!(
-            "a trial can't switch to a stored version; to retry it with your local files, use `{again}`"
+            "a trial run can't be retried with a stored version of the workflow; to retry it with your local files, use `{again}`"
         )));
     }
     if let Some(step) = run.only_step() {
@@ -236,11 +236,12 @@ pub(super) fn plan(
             Ok(NextRound { run, plan, outdated_children: children.outdated, version, fields })
         }
         Err(PlanError::NothingToDo) => {
-            Err(conflict("the run already succeeded; to rerun some of its steps, specify the first one in `from`"))
+            Err(conflict("the run already succeeded; to rerun some of its steps, set `from` to the first step that you want to \
+                rerun"))
         }
         Err(PlanError::CannotKeep(step)) => Err(conflict(format!(
-            "`{step}` succeeded but can't be kept, because in the latest version it has different items or depends on a step \
-             that hasn't run yet; retry from that step to rerun it, or keep the old version"
+            "`{step}` succeeded, but its result can't be reused: in the latest version, it has different items or depends on a \
+             step that hasn't run yet. Retry from `{step}` to rerun it, or keep the old version"
         ))),
     }
 }

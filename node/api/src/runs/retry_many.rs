@@ -44,7 +44,7 @@ pub(crate) struct ContinueManyBody {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ContinuedRuns {
     runs: Vec<ContinuedRun>,
-    /// The number of runs that were retried or, in a dry run, would be.
+    /// The number of runs that were retried. In a dry run, the number that would be retried.
     continued: usize,
     refused: usize,
     dry_run: bool,
@@ -54,7 +54,7 @@ pub(crate) struct ContinuedRuns {
 struct ContinuedRun {
     id: Id,
     time: Option<Time>,
-    /// The number of steps that are re-evaluated.
+    /// The number of steps included in the retry.
     steps: usize,
     /// The steps that repeat work that already succeeded.
     repeated_successes: Vec<String>,

@@ -59,7 +59,7 @@ pub(crate) struct WorkflowRun {
     parent_step: Option<String>,
     /// The successful upstream runs that triggered this run through `on.after`.
     after: Vec<Id>,
-    /// The queues that a token must have access to for this run.
+    /// The queues that this run uses. A token needs access to all of them.
     queues: BTreeSet<String>,
     created_at: Time,
     /// When the run's first step started.
@@ -67,7 +67,7 @@ pub(crate) struct WorkflowRun {
     finished_at: Option<Time>,
     /// The total time during which at least one step was running.
     duration_ms: Option<u64>,
-    /// The time between the run's creation and completion during which no step was running.
+    /// The total time during which no step was running, from the run's creation until it finished.
     waited_ms: Option<u64>,
     /// Whether cancellation was requested.
     cancel_requested: bool,
@@ -98,9 +98,9 @@ pub(super) struct RunStep {
     needs: BTreeMap<String, &'static str>,
     #[schema(value_type = schema::StepState)]
     state: &'static str,
-    /// The step's job. For a step with items, this is one of the failed jobs.
+    /// The step's job. For a step with items, this is the job for one of the failed items.
     job: Option<Id>,
-    /// The job group for the step's items in its most recent round.
+    /// The job group that most recently ran the step's items.
     group: Option<Id>,
     /// The child run that the step's `job` started.
     child: Option<Id>,
@@ -113,7 +113,8 @@ pub(super) struct RunStep {
     finished_at: Option<Time>,
     /// When the step's dependencies finished.
     ready_at: Option<Time>,
-    /// The attempts in the step's most recent round. For a step with items, all items count as one attempt.
+    /// The step's attempts. If a retry of the run repeated the step, earlier attempts are omitted. For a step with items, all
+    /// items count as one attempt.
     executions: Vec<Execution>,
     /// The step's total number of attempts, across all retries of the run.
     attempts: u32,
@@ -125,7 +126,7 @@ pub(super) struct RunStep {
     marked_done: Option<MarkedDone>,
     #[schema(value_type = Value)]
     result: Option<Box<RawValue>>,
-    /// The results of the step's items, once the step has finished, unless they exceed 16 MiB.
+    /// The results of the step's items. Only included once the step has finished, and only if they total at most 16 MiB.
     #[schema(value_type = Option<Vec<Value>>)]
     results: Option<Json>,
     /// Why the step failed, or was cancelled, skipped or marked as done. For a retrying step, why and when it will be retried. For a

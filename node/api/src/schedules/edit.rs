@@ -157,11 +157,11 @@ pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Wa
     let anew = "so the next run starts from the beginning and copies everything again";
     let detail = match (name_in(before), name_in(after)) {
         (None, None) if has_other_ends => format!(
-            "this incremental copy's source or destination changed, {anew}; to keep its position, add `cursor: {{name: NAME}}` \
-             (--cursor) before that run"
+            "this incremental copy's source or destination changed, {anew}; to continue where the copy left off, add `cursor: \
+             {{name: NAME}}` (--cursor) before the next run starts"
         ),
         (Some(old), new) if new.as_ref() != Some(&old) => {
-            format!("the copy no longer uses the cursor {old}, {anew}; keep the old name to avoid this")
+            format!("the copy no longer uses the cursor {old}, {anew}; to avoid this, keep the old cursor name")
         }
         _ => return None,
     };

@@ -149,7 +149,8 @@ pub(crate) struct ScheduleView<'a> {
     every: Option<Duration>,
     time_zone: &'a str,
     skip_dates: &'a [String],
-    /// Whether a run on a skipped date moves to the working day `before` or `after` it, or `never` moves.
+    /// What happens to a run that falls on a skipped date. `before` moves it to the previous working day, `after` moves it to the
+    /// next working day, and `never` doesn't move it.
     move_skipped: Option<&'static str>,
     /// The schedule in plain English.
     pub(crate) description: String,
@@ -166,7 +167,8 @@ pub(crate) struct ScheduleView<'a> {
     start_deadline: Option<Duration>,
     random_delay: Option<Duration>,
     alert: Option<AlertRuleView>,
-    /// The channels that receive the schedule's alerts, according to its own rule or the rule of its job, queue or cluster.
+    /// The channels that receive the schedule's alerts, as set by the alert rule on the schedule, its job, its queue or the
+    /// cluster.
     pub(crate) channels: &'a [String],
     pub(crate) paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
@@ -224,7 +226,7 @@ struct Counts {
     refused: u64,
 }
 
-/// The latest firings, newest first.
+/// The most recent scheduled times and their outcomes, newest first.
 #[derive(Serialize, ToSchema)]
 #[schema(as = FiringPage)]
 pub(crate) struct FiringsView<'a> {
@@ -256,7 +258,7 @@ struct FiringView<'a> {
     /// `true` if the scheduled time was skipped because another job held the unique key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     key_held: bool,
-    /// The number of scheduled times that were missed. This entry is the latest of them.
+    /// The number of scheduled times that were missed. This entry represents the most recent missed time.
     missed: Option<u64>,
     /// `true` if a user triggered the schedule; `triggered_by` is the name of the user's token.
     triggered: bool,
@@ -359,7 +361,8 @@ pub(crate) fn warnings_of(schedule: &Schedule, now: UnixMs) -> Vec<Warning> {
 
 /// The runs for missed times are created at once, so they overlap each other.
 fn lost_catch_up(schedule: &Schedule) -> Option<FieldError> {
-    let detail = "with `missed: all`, only one of the missed runs would be kept; use `overlap: queue` to run them one after another";
+    let detail = "with this setting, only one missed run would be kept, despite `missed: all`; use `overlap: queue` to run them \
+        all, one after another";
     (schedule.missed == Missed::All && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace))
         .then(|| FieldError { pointer: "/overlap".to_owned(), detail: detail.to_owned() })
 }

@@ -92,7 +92,7 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
     edit::check_with(&api.backend.ledger(), &[(name.to_string(), restored.definition().service().cloned())].into())?;
     let lacks = uses::lacks_of(&api.backend.ledger(), &restored);
     if !lacks.is_empty() {
-        return Err(refused(format!("deploy {number} would now be missing {}", lacks.join(", "))));
+        return Err(refused(format!("can't roll back to deploy {number}, because it needs {}", lacks.join(", "))));
     }
 
     commit_and_wait(api, Record::ServiceRolledBack(name.clone(), number)).await?;

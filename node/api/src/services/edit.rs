@@ -62,13 +62,13 @@ pub(crate) fn check_with(ledger: &Ledger, changes: &Changes) -> Result<(), Probl
             Some(None) => continue,
             Some(Some(third)) => {
                 format!(
-                    "`{name}` runs with `{other}`, which itself runs with `{third}`; set both to run with `{third}`"
+                    "`{name}` has `with: {other}`, but `{other}` itself has `with: {third}`; set `with: {third}` on both services"
                 )
             }
             None if changes.contains_key(other) => {
-                format!("the service `{name}` runs with `{other}`; change or delete it first")
+                format!("the service `{name}` is set to run alongside `{other}`; change or delete `{name}` first")
             }
-            None => format!("`{name}` runs with `{other}`, but there is no such service"),
+            None => format!("`{name}` is set to run alongside `{other}`, but there is no such service"),
         };
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }

@@ -38,7 +38,7 @@ pub(crate) struct ServiceView {
     pub(super) instances: Vec<InstanceView>,
     /// The service's latest deploy.
     pub(super) deploy: Option<DeployView>,
-    /// The deploy that failed, if the latest deploy is its automatic rollback.
+    /// If the latest deploy is an automatic rollback: the failed deploy that caused it.
     pub(super) rolled_back: Option<DeployView>,
     /// The channels that receive the service's alerts.
     pub(super) channels: Vec<String>,
@@ -70,7 +70,7 @@ pub(crate) struct InstanceView {
     reason: Option<String>,
     job: Id,
     node: Option<String>,
-    /// The instance's address: the host that other nodes use to reach its node, and the service's port.
+    /// The instance's address. It consists of the node's host, as used by other nodes, and the service's port.
     address: Option<String>,
     /// The fencing token, which increases with every start.
     fence: Option<u64>,
@@ -79,9 +79,9 @@ pub(crate) struct InstanceView {
     outdated: bool,
     /// Whether the instance has stayed healthy for `healthy_for`.
     proven: bool,
-    /// The secrets that changed after the instance started. It keeps the old values until it is restarted.
+    /// The secrets that changed after the instance started. The instance keeps the old values until it is restarted.
     outdated_secrets: Vec<String>,
-    /// The number of consecutive jobs that failed before this one.
+    /// How many of the instance's jobs failed in a row before the current job.
     failures: u32,
     error: Option<String>,
 }

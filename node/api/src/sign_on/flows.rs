@@ -44,7 +44,7 @@ pub(crate) struct LoginStart {
 pub(crate) struct StartedLogin {
     /// The URL to open in the browser.
     url: String,
-    /// A secret that the browser keeps until it returns from the provider.
+    /// A secret that the browser must keep until the provider redirects it back.
     verifier: String,
     /// Where the provider redirects the browser. Send the same value in the final request.
     redirect_uri: String,
@@ -118,9 +118,9 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
     let verifier =
         Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == terminal::split(&body.state).0);
     let verifier = verifier
-        .ok_or_else(|| refused("the state doesn't match a login started in this browser tab; sign in again"))?;
+        .ok_or_else(|| refused("the `state` parameter doesn't match a login started in this browser tab; sign in again"))?;
     if body.iss.as_ref().is_some_and(|issuer| *issuer != stored.settings.issuer) {
-        return Err(refused("the code came from a different issuer; sign in again"));
+        return Err(refused("the authorization code came from a different issuer; sign in again"));
     }
 
     let Some(client) = provider::client(api, stored.settings.page_client()).await? else {

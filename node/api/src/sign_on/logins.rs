@@ -31,7 +31,7 @@ use utoipa::ToSchema;
 const LOGINS_OF_PERSON_MAX: usize = 50;
 /// The expired logins that a new one removes.
 const REMOVED_MAX: usize = 200;
-const USED_TWICE: &str = "this code was already used; sign in again";
+const USED_TWICE: &str = "this authorization code was already used; sign in again";
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Login)]

@@ -32,8 +32,8 @@ pub(super) fn wanted_claims(settings: &Settings) -> Vec<&str> {
 pub(super) fn name(identity: &Identity, settings: &Settings) -> Result<String, Problem> {
     let claim = settings.name_claim();
     let given = if needs_verified_email(settings) {
-        let detail = "the provider didn't send a verified email address; verify your address with the provider. If it doesn't \
-            verify addresses, ask an admin to set `trust_unverified_email: true` or a different `name_claim`";
+        let detail = "the provider didn't send a verified email address; verify your address with the provider. If the provider \
+            doesn't verify addresses, ask an admin to set `trust_unverified_email: true` or a different `name_claim`";
         identity.verified_email().ok_or_else(|| refused(detail))?
     } else {
         let detail =
@@ -93,8 +93,8 @@ fn why_no_rule(identity: &Identity, claim: &str, groups: &[String]) -> String {
     const NAMED_MAX: usize = 20;
 
     if identity.is_left_out(claim) {
-        return "you are in too many groups, so the provider sent none; ask its admin to send only the groups that are \
-                assigned to this application, or to use app roles"
+        return "you are in too many groups, so the provider didn't send any of them; ask the provider's admin to send only the \
+            groups that are assigned to this application, or to use app roles"
             .to_owned();
     }
     if let Some(refusal) = identity.refusal_of_user_info().filter(|_| groups.is_empty()) {

@@ -116,7 +116,7 @@ fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     }
 
     if settings.redirect_uris.is_empty() {
-        warnings.push("nobody can sign in to the web UI; add its address to `redirect_uris`".to_owned());
+        warnings.push("nobody can sign in to the web UI; add the web UI's address to `redirect_uris`".to_owned());
     }
     for (_, id) in settings.secrets() {
         match ledger.document(&id) {

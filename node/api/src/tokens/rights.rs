@@ -66,8 +66,8 @@ pub(super) fn warning_for_pattern(caller: &Caller, token: &Token) -> Option<Stri
     let mut of_admin = grants.iter().filter(|grant| grant.is_queue_admin()).flat_map(|grant| &grant.queues);
     let pattern = of_admin.find(|pattern| pattern.queue().is_none()).filter(|_| caller.is_cluster_admin())?;
     Some(format!(
-        "the pattern `{}` lets the team use new queues that your limits don't cover; to enforce the limits, list each queue by \
-         its full name",
+        "the pattern `{}` lets the team create new queues, which won't have the limits that you set on existing queues; to \
+         prevent this, list each queue by its full name",
         pattern.as_str()
     ))
 }

@@ -59,7 +59,7 @@ pub(crate) struct Backfill {
     /// The number of scheduled times that were skipped because they already have a successful or active run.
     left_out: usize,
     dry_run: bool,
-    /// Warnings about work that the runs can't repeat. Omitted if there are none.
+    /// Warnings about earlier work that the backfill can't redo. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,

@@ -38,7 +38,8 @@ pub(super) fn authorize(ledger: &Ledger, caller: &Caller, new: &Workflow, run: &
         };
         if !may_keep_link(ledger, caller, &new.name, run, other) {
             let detail = format!(
-                "`{}` uses a queue that the token can't access; apply this with a token that can access both workflows' queues",
+                "`{}` uses a queue that the token can't access; apply this workflow with a token that can access both workflows' \
+                 queues",
                 mention.other
             );
             return Err(Problem::of_field(ProblemKind::Forbidden, mention.pointer, detail));
@@ -69,7 +70,8 @@ pub(super) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Re
         return Ok(());
     }
     let detail =
-        format!("a workflow in other queues already refers to `{name}`; choose another name, or use another token");
+        format!("a workflow in queues that the token can't access already refers to `{name}`; choose another name, or use \
+            another token");
     Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail))
 }
 

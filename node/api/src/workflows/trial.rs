@@ -48,7 +48,7 @@ pub(crate) struct TryBody {
     continues: Option<String>,
     /// Run only this step.
     step: Option<String>,
-    /// Let the trial move the cursors of real runs. Without this, a load that would have to move one fails.
+    /// Let the trial move the cursors that regular runs use. Without this option, a load fails if it would have to move a cursor.
     move_cursors: Option<bool>,
 }
 
@@ -184,7 +184,8 @@ impl TryBody {
             match (values.given(name), stored.given(name)) {
                 (None, Some(before)) => values = values.with(name, before),
                 (Some(now), Some(before)) if now != before => {
-                    warnings.push(format!("the reused steps ran with `{name}` set to {before:.80}"));
+                    warnings.push(format!("the steps reused from the earlier run used a different value for `{name}`: \
+                        {before:.80}"));
                 }
                 _ => {}
             }

@@ -96,7 +96,8 @@ pub(crate) struct WorkflowView {
     /// The upstream runs that must still succeed before this workflow starts. Omitted in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     awaited: Vec<AwaitedSuccess>,
-    /// The last successful run of each upstream workflow, if it doesn't count because of its parameters. Omitted in lists.
+    /// Each upstream workflow's last successful run, if that run's parameters prevent it from triggering this workflow. Omitted
+    /// in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     passed_over: Vec<PassedOverRun>,
     /// The workflows that call this workflow.
@@ -123,7 +124,7 @@ pub(crate) struct WorkflowView {
     /// The last 20 backfill runs, if `runs` is empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     backfill_runs: Vec<RunView>,
-    /// The last scan for `on.files`, if it failed.
+    /// The most recent check for new files (`on.files`), if it failed.
     failed_scan: Option<FailedScan>,
     /// After a change: warnings about possible mistakes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -234,7 +235,7 @@ impl WorkflowView {
 
         for missing in awaited::successes(&ledger, &api.versions, row, now) {
             let reason =
-                if may_see(&missing.workflow) { missing.reason } else { "the token can't see its runs".to_owned() };
+                if may_see(&missing.workflow) { missing.reason } else { "the token can't see that workflow's runs".to_owned() };
             self.awaited.push(AwaitedSuccess { workflow: missing.workflow, time: Time(missing.time), reason });
         }
         for (workflow, run) in awaited::passed_over(&ledger, &api.versions, row) {

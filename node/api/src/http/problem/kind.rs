@@ -57,8 +57,8 @@ kinds! {
         "See `detail` for the parameter and its valid values.";
     /// The token is missing or invalid.
     Unauthorized: "unauthorized", "valid API token required", 401,
-        "The token is unknown, revoked or expired, or the request has no token. A token is required once the cluster has \
-         tokens, and for requests from other machines.",
+        "The token is unknown, revoked or expired, or the request has no token. Requests from other machines always require a \
+         token. Once the cluster has a token, local requests require one too.",
         "Send `Authorization: Bearer TOKEN`. To create a token, run `relais token create --role admin|submit|run|read` on the \
          node's machine.";
     /// The role is too low, or `Host` or `Origin` is not allowed.
@@ -121,18 +121,20 @@ kinds! {
         "Fix the token, then wait for the number of seconds in `Retry-After`.";
     /// The node protects the provider of sign-on.
     TooManyLogins: "too-many-logins", "too many logins", 429,
-        "The node rate-limits its requests to the identity provider. Tokens and existing logins still work.",
+        "There were too many sign-in attempts in a short time. The node rate-limits its requests to the identity provider. \
+         Tokens and existing logins still work.",
         "Wait for the number of seconds in `Retry-After`, then sign in again.";
     /// A bug or an unexpected condition in the node.
     Internal: "internal", "internal error", 500,
         "The node encountered an unexpected internal error.",
-        "Check the node's log, and include it and `detail` when you report the error.";
+        "Check the node's log, and include both the log and `detail` when you report the error.";
     /// There is no dispatcher.
     NoDispatcher: "no-dispatcher", "no dispatcher", 503,
         "There is no dispatcher, or this node can't reach it. A failover takes less than a second, but electing a dispatcher \
          requires a majority of voters. A requested change may or may not have taken effect.",
-        "Send the request again after `Retry-After`, using the same `Idempotency-Key` if you are submitting a job. To read this \
-         node's local data, add `?consistency=local`. If the problem persists, run `relais cluster status`.";
+        "Wait for the number of seconds in `Retry-After`, then send the request again, using the same `Idempotency-Key` if you \
+         are submitting a job. To read this node's local data, add `?consistency=local`. If the problem persists, run `relais \
+         cluster status`.";
     /// The node can't serve the request at the moment.
     NotReady: "not-ready", "not ready", 503,
         "This node is starting, is lagging behind the rest of the cluster, or is receiving too many large requests. This error \
@@ -150,8 +152,8 @@ kinds! {
          configuration.";
     /// Too many voters are low on disk space.
     DiskFull: "disk-full", "disk full", 507,
-        "Too many voters are low on disk space, so the cluster isn't accepting new work. If their disks are almost full, it \
-         rejects all changes.",
+        "Too many voters are low on disk space, so the cluster isn't accepting new work. If their disks are almost full, the \
+         cluster rejects all changes.",
         "Free up disk space or delete finished jobs; `GET /v1/nodes` shows the affected nodes. Then send the request again, \
          because it may or may not have taken effect.";
 }

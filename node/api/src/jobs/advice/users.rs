@@ -13,10 +13,10 @@ pub(super) fn refusal(ledger: &Ledger, spec: &JobSpec, user: &str) -> Option<War
     let (refusing, able): (Vec<_>, Vec<_>) = ledger.nodes().filter(could_get_it).partition(refuses);
 
     let example = refusing.first()?;
-    let cause = format!("{} runs jobs only as {}", example.name, example.label(USERS_LABEL)?);
+    let cause = format!("{} can only run jobs as {}", example.name, example.label(USERS_LABEL)?);
     let detail = match able.first() {
         Some(other) => {
-            format!("the job will fail on some nodes: {cause}. Restrict it to a node such as {}", other.name)
+            format!("the job will fail on some nodes: {cause}. Restrict the job to a node such as {}", other.name)
         }
         None => format!(
             "no node can run this job as `{user}`, so it will fail: {cause}. Omit `user`, or run that node as root with \

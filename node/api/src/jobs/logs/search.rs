@@ -34,7 +34,7 @@ const NOT_SEARCHED_MAX: usize = 1_000;
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct LogSearch {
     matches: Vec<LogMatch>,
-    /// The number of started jobs that this page covers, including those in `not_searched`.
+    /// The number of jobs that this page covers, including those in `not_searched`. Jobs that never started aren't counted.
     searched_jobs: u64,
     not_searched: Vec<NotSearched>,
     next_cursor: Option<String>,
@@ -205,14 +205,14 @@ impl Searching<'_> {
         let why_missing = match result {
             Err(why) => why,
             Ok(searched) if searched.written_bytes < target.tail.len() as u64 && !searched.is_early_copy => {
-                "its output was deleted to free disk space (--max-output, --min-free)".to_owned()
+                "the output was deleted to free disk space (--max-output, --min-free)".to_owned()
             }
             Ok(searched) if searched.written_bytes == 0 && target.is_unreported => {
-                "it never reported its outcome, and none of its output is stored".to_owned()
+                "the attempt never reported its outcome, and none of its output is stored".to_owned()
             }
             // The end in the job's row is newer than that copy.
             Ok(searched) if searched.is_early_copy && !target.tail.is_empty() => {
-                "its node is unreachable or deleted the output, and there is no complete copy".to_owned()
+                "the node that ran the attempt is unreachable or has deleted the output, and there is no complete copy".to_owned()
             }
             Ok(searched) => return Ok(self.add_output(target, &searched)),
         };
@@ -232,20 +232,21 @@ impl Searching<'_> {
         if searched.is_early_copy {
             self.note(
                 target,
-                "its node is unreachable or deleted the output; the copy contains only 4 KiB saved while it was running",
+                "the node that ran the attempt is unreachable or has deleted the output; the only copy is a 4 KiB excerpt saved \
+                 while the attempt was running",
             );
         } else if searched.missing_bytes > 0 {
-            self.note(target, "its output was truncated, because it was too long or the disk was full");
+            self.note(target, "the output was truncated, because it was too long or the disk was full");
         } else if searched.has_missing_note {
-            self.note(target, "some of the output from its external worker is missing");
+            self.note(target, "some of the output from the external worker is missing");
         } else if !target.tail.is_empty() && !target.tail.ends_with(&searched.end) {
-            self.note(target, "the end of its output was lost in a disk error or power cut");
+            self.note(target, "the end of the output was lost in a disk error or power cut");
         }
         if searched.long_lines > 0 {
             self.note(
                 target,
                 format!(
-                    "it has lines longer than {} KiB, which can only be searched for fixed text",
+                    "the output has lines longer than {} KiB, which can only be searched for fixed text",
                     LINE_BYTES_MAX >> 10
                 ),
             );
@@ -269,7 +270,7 @@ impl Searching<'_> {
         }
 
         if !is_whole {
-            self.note(target, format!("{why_missing}; only its last 4 KiB were searched"));
+            self.note(target, format!("{why_missing}; only the last 4 KiB of output were searched"));
         }
         Ok(None)
     }

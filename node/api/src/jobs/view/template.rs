@@ -19,7 +19,7 @@ pub(crate) fn has_shards(spec: &JobSpec) -> bool {
         && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1)
 }
 
-/// The template for a job that a schedule submits, or that runs after another job.
+/// The template for a schedule's jobs, or for a follow-up job that runs after another job.
 #[derive(Serialize, ToSchema)]
 #[schema(as = JobTemplate)]
 pub(crate) struct JobTemplateView<'a> {

@@ -29,7 +29,8 @@ struct WebhookView<'a> {
     status: Option<u16>,
     /// The error from the last delivery attempt, if it failed.
     error: Option<Cow<'a, str>>,
-    /// The number of failed delivery attempts, while delivery is pending. Resets to 0 when the dispatcher changes.
+    /// The number of failed delivery attempts so far. Only set while delivery is pending. Resets to 0 when the dispatcher
+    /// changes.
     tries: Option<u32>,
     /// When the next delivery attempt is due, unless one is in progress.
     next_try_at: Option<Time>,
