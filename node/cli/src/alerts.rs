@@ -72,7 +72,7 @@ enum Command {
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
-    /// Mute notifications temporarily; alerts that are still open afterwards are sent then
+    /// Mute notifications temporarily; any alerts that are still open are sent when the silence ends
     #[command(after_help = "Example:\n  relais alerts silence --node n2 --for 2h --note 'new disk'")]
     #[command(group(ArgGroup::new("which").args(TARGETS).required(true)))]
     Silence {
@@ -111,7 +111,7 @@ struct Target {
     /// Select the alerts for everything in this queue, including its workflows, schedules and services
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     queue: Option<String>,
-    /// Select the alerts for this node and for work that failed on it
+    /// Select the alerts for this node and for any work that failed on the node
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     node: Option<String>,
 }

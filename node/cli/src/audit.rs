@@ -23,8 +23,8 @@ const CSV_COLUMNS: [&str; 9] = ["time", "token", "token_id", "address", "action"
 #[command(after_help = "\
 The audit trail records every request that changed something, such as a token, setting, node, queue
 or schedule, or that cancelled, retried or deleted a job. Submissions are recorded on the job
-itself. Requests that the token doesn't permit have the result `refused`. Actions are named after
-the API operations in /v1/docs.
+itself. Requests that were denied for lack of permission have the result `refused`. Actions are
+named after the API operations in /v1/docs.
 
 Examples:
   relais audit --since 1d

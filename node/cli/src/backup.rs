@@ -95,7 +95,7 @@ impl Backup {
 pub(crate) fn passphrase(file: &Path) -> Result<Vec<u8>, Failure> {
     read_passphrase(file).map_err(|error| {
         let next =
-            "point --passphrase-file at a file that contains one; you can generate it with `openssl rand -base64 24`";
+            "point --passphrase-file at a file that contains a passphrase; you can generate one with `openssl rand -base64 24`";
         Failure::Usage(format!("can't read a passphrase from {}: {error}; {next}", file.display()))
     })
 }

@@ -36,14 +36,14 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(clap::Args)]
 #[command(after_help = "\
 The results include network latency between this machine and the nodes. The jobs run in a dedicated
-queue, and each one briefly uses a slot.
+queue, and each job briefly uses a slot.
 
 Examples:
   relais bench
   relais bench --jobs 100000 --clients 8
   relais bench --jobs 1000 -o json")]
 pub(crate) struct Bench {
-    /// The number of jobs to submit in batches; an extra 10% are submitted one per request
+    /// The number of jobs to submit in batches; another 10% are submitted individually, one job per request
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     jobs: u32,
     /// The number of jobs per batch

@@ -35,7 +35,7 @@ enum Command {
     /// Show a channel's settings
     #[command(after_help = "Example:\n  relais channels show ops")]
     Show(Name),
-    /// Create a channel or replace its settings; its queues are kept unless you specify new ones
+    /// Create a channel or replace its settings; existing queue restrictions are kept unless you specify new ones
     #[command(after_help = "\
 Examples:
   relais channels set ops slack --secret url=slack-url
@@ -43,7 +43,7 @@ Examples:
   relais channels set tickets webhook url=https://tickets.example.org/relais
   relais channels set mail email host=smtp.example.org from=relais@example.org to=ops@example.org")]
     Set(Set),
-    /// Delete channels that no alert rule uses
+    /// Delete channels; a channel can't be deleted while an alert rule uses it
     #[command(after_help = "Example:\n  relais channels delete ops")]
     Delete {
         /// The channel names

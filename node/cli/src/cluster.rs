@@ -47,7 +47,7 @@ enum Command {
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// List dispatcher changes, and how long each one blocked job submission
+    /// List past dispatcher failovers, and how long job submission was unavailable each time
     #[command(after_help = "Example:\n  relais cluster failovers -o jsonl")]
     Failovers,
     /// Change cluster settings, or show them if none are given
@@ -77,8 +77,8 @@ The command shows what data the remaining nodes have, and asks before changing a
 
 Use --data-dir for a single node that lost its journal. On startup, a node moves a damaged journal
 aside and fetches a copy from the other nodes. If no other node has a copy, stop the node and run
-this command. It restores the journal that was moved aside, if that is readable. Otherwise, it
-prepares the node to start a new cluster.
+this command. If the damaged journal is still readable, the command restores it. Otherwise, the
+command prepares the node to start a new cluster.
 
 Examples:
   relais cluster recover --lost n2
@@ -97,10 +97,10 @@ Examples:
     },
     /// Rotate the cluster's certificate authority (CA)
     #[command(after_help = "\
-Rotate the CA before it expires, or if its key may be compromised, for example because a voter was
-stolen. The nodes first add the new CA to those they trust, then receive certificates signed by it,
-and finally stop trusting the old CA. Jobs and connections aren't interrupted. Existing join tokens
-stop working.
+Rotate the CA before it expires, or if its key may be compromised, for example because a voter's
+machine was stolen. The nodes first start trusting the new CA, then receive certificates signed by
+it, and finally stop trusting the old CA. Jobs and connections aren't interrupted. Existing join
+tokens stop working.
 
 Every node must take part, so start or remove any that are offline. If a rotation is already in
 progress, the command waits for it to finish. Ctrl-C stops the command, but not the rotation.

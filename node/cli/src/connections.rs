@@ -38,7 +38,7 @@ enum Command {
     /// Show a connection's settings
     #[command(after_help = "Example:\n  relais connections show share")]
     Show(Name),
-    /// Create a connection or replace its settings; its queues and nodes are kept unless you specify new ones
+    /// Create a connection or replace its settings; existing queue and node restrictions are kept unless you specify new ones
     #[command(after_help = "\
 Examples:
   relais connections set share file path=/srv/export bandwidth=20MiB/s
@@ -174,7 +174,7 @@ async fn test(printer: Printer, client: &Client, name: &str, queue: Option<Strin
     for id in ids {
         let (_, job) = until_ended(client, &id).await?;
         let error = match job.state.as_str() {
-            "expired" => Some("a node is down, is drained or has no free slot; see `relais nodes`".to_owned()),
+            "expired" => Some("a node may be down, drained or out of free slots; see `relais nodes`".to_owned()),
             _ => job.error.map(|error| error.message),
         };
         let warning = job.result["warning"].as_str();

@@ -162,7 +162,8 @@ impl CopyData {
         let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
             tell!(
-                "relais: a plain path refers to whichever node runs the job; use --require or a connection to choose the node"
+                "relais: a path without a connection is local to whichever node runs the job; use --require or a \
+                 connection to choose the node"
             );
         }
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {

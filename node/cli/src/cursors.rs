@@ -68,7 +68,7 @@ struct Selector {
     /// The cursor name
     #[arg(value_parser = definitions::name)]
     name: String,
-    /// The queue that owns the cursor, if several queues have one with this name
+    /// The queue that owns the cursor, if several queues have a cursor with this name
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
 }

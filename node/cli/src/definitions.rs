@@ -24,7 +24,7 @@ fn users_of(definition: &Definition, most: usize) -> Option<String> {
 
 /// Says what an object lacks, if anything.
 pub(crate) fn lacking(lacks: &[String]) -> Option<String> {
-    (!lacks.is_empty()).then(|| format!("it lacks {}", lacks.join(", ")))
+    (!lacks.is_empty()).then(|| format!("it is missing {}", lacks.join(", ")))
 }
 
 /// Warns of a connection or a channel whose secret is deleted, or open to more queues than it is.

@@ -44,7 +44,7 @@ Examples:
   relais dev --nodes 1 --slots 8
   relais dev --http 127.0.0.1:8700 --listen 127.0.0.1:8800 --data-dir /tmp/other")]
 pub(crate) struct Dev {
-    /// Load example workflows and jobs. Their files are written to `demo` in the data directory
+    /// Load example workflows and jobs. Their files are written to the `demo` subdirectory of the data directory
     #[arg(long)]
     demo: bool,
     /// The number of nodes [default: 3, or the number already in the data directory]

@@ -63,7 +63,7 @@ pub(crate) struct Drill {
     /// The number of clients that submit jobs
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
-    /// Fail the drill if no job can be submitted for longer than this
+    /// Fail the drill if job submission is unavailable for longer than this
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = args::duration)]
     max_gap: Duration,
     /// Do not ask for confirmation

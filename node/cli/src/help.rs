@@ -17,7 +17,7 @@ const NOUN_DESCRIPTIONS: [&str; NOUNS.len()] = [
     "Passwords and keys, stored encrypted",
     "Databases, file stores and servers that jobs use",
     "Destinations for alerts and messages, such as email or Slack",
-    "The machines of the cluster",
+    "The machines in the cluster",
     "External processes that run tasks, such as Python workers",
     "Credentials for the API and for joining the cluster",
     "The clusters that you have logged in to",
@@ -49,8 +49,9 @@ Exit codes:
   69   no node reachable
   77   permission denied
 
-With --wait or --follow, the exit code is that of the job, or 128 + N if signal N killed it. If the
-job has none, it is 3 if the job failed, 4 if it was cancelled, and 5 if it timed out or expired.";
+With --wait or --follow, the command exits with the job's exit code, or 128 + N if signal N killed
+the job. If the job has no exit code, the command exits with 3 if the job failed, 4 if it was
+cancelled, and 5 if it timed out or expired.";
 
 /// The options of a job under each heading. All others are under "Options".
 const JOB_OPTIONS: [(&str, &str); 7] = [

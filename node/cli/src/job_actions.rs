@@ -44,9 +44,9 @@ pub(crate) struct Cancel {
 /// Retry jobs or runs that did not succeed
 #[derive(clap::Args)]
 #[command(after_help = "\
-Jobs that were cancelled because they depend on a retried job are retried too. A workflow run
-resumes from its failed steps and items. Filters don't match runs, their steps or services; to
-retry many runs, use `relais runs retry`.
+Retrying a job also retries any dependent jobs that were cancelled because it didn't succeed. A
+workflow run resumes from its failed steps and items. Filters don't match runs, their steps or
+services; to retry many runs, use `relais runs retry`.
 
 Examples:
   relais retry last
@@ -59,7 +59,7 @@ pub(crate) struct Retry {
     ids: Vec<JobRef>,
     #[command(flatten)]
     bulk: BulkSelection,
-    /// Only jobs in this group from `relais failures`
+    /// Only jobs in this failure group, as listed by `relais failures`
     #[arg(long, value_name = "ID", conflicts_with = "ids")]
     failure: Option<String>,
     /// Discard the jobs' checkpoints and start from the beginning
@@ -118,7 +118,7 @@ struct BulkSelection {
     /// Select all jobs
     #[arg(long)]
     all: bool,
-    /// Only show how many jobs would be affected or, when retrying a run, which steps would run
+    /// Show how many jobs would be affected, without changing anything. When retrying a run, show which steps would run
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation before changing many jobs or repeating work

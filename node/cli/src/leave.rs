@@ -75,7 +75,7 @@ async fn local_node(client: &Client) -> Result<String, Failure> {
         return Ok(node.name);
     }
     Err(Failure::Usage(format!(
-        "{} is node {}, which runs on another machine; run this command there, or remove it with `relais node delete {}`",
+        "{} is node {}, which runs on another machine; run this command there, or remove the node with `relais node delete {}`",
         client.addresses().collect::<Vec<_>>().join(","),
         node.name,
         node.name

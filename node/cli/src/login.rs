@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = "\
 The command uses HTTPS unless the address starts with http://. If this machine doesn't trust the
 cluster's certificate authority (CA), the command shows the CA's fingerprint and asks you to
-confirm it. Compare it with the output of `relais cluster ca` on a node.
+confirm it. Compare the fingerprint with the output of `relais cluster ca` on a node.
 
 If the cluster uses single sign-on, the command opens your browser. On a headless machine, it
 prints a URL and a code instead. Without single sign-on, it prompts for an API token. A token on
@@ -58,7 +58,7 @@ pub(crate) struct Login {
     /// Use single sign-on, without checking standard input for a token
     #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
     sign_on: bool,
-    /// Like --sign-on, but always use the browser instead of a code. Set BROWSER to choose the program
+    /// Like --sign-on, but always open a browser instead of showing a code. Set BROWSER to choose the browser
     #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
     browser: bool,
     /// Like --sign-on, but always use a code, which you can confirm on any device
@@ -149,8 +149,8 @@ impl Login {
             Some(wanted) => found.only(wanted).ok_or_else(|| {
                 let found = found.fingerprints().join(" and ");
                 Failure::Usage(format!(
-                    "the CA of {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; don't trust it \
-                     until you know why"
+                    "the CA of {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; don't trust \
+                     this CA until you know why they differ"
                 ))
             })?,
             None => found,

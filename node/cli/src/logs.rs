@@ -35,7 +35,7 @@ pub(crate) struct Logs {
     /// Print new output as it arrives, until the job finishes
     #[arg(short, long)]
     follow: bool,
-    /// Show only this many lines from the end; for a run, this applies to each step
+    /// Show only the last NUMBER lines; for a run, the limit applies to each step
     #[arg(short = 'n', long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
     lines: Option<usize>,
     #[command(flatten)]

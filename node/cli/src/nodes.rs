@@ -37,8 +37,8 @@ pub(crate) struct Nodes {
 enum Command {
     /// List the nodes with their role, status and load
     #[command(after_help = "\
-RTT is the node's longest round-trip time to any voter. `relais node show` lists the time to each
-one.
+RTT is the node's longest round-trip time to any voter. `relais node show` lists the round-trip
+time to each voter.
 
 Example:
   relais nodes list -o json")]
@@ -59,7 +59,8 @@ Example:
         /// Wait until no jobs are running on the node
         #[arg(long)]
         wait: bool,
-        /// Stop any jobs that are still running after this long; they count as lost and are restarted elsewhere
+        /// The time limit for running jobs to finish. Any that are still running afterwards are stopped, count as lost and
+        /// are restarted elsewhere
         #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
         deadline: Option<std::time::Duration>,
     },
@@ -71,8 +72,9 @@ Example:
     },
     /// Permanently remove a node from the cluster
     #[command(after_help = "\
-The other nodes reject a removed node's certificate, even if it restarts from its old disk. Another
-machine can reuse its name. Jobs that were running on it count as lost and are restarted elsewhere.
+A removed node can't rejoin, even if it restarts from its old disk, because the other nodes reject
+its certificate. Another machine can reuse the node's name. Jobs that were running on the node
+count as lost and are restarted elsewhere.
 
 To remove an online node, drain it first or use --force. To remove the node on this machine, use
 `relais leave`.
@@ -138,7 +140,7 @@ fn print_nodes(printer: Printer, nodes: &[types::Node]) -> Result<(), Failure> {
 /// Returns the words that follow "suspended".
 pub(crate) fn describe_suspension(suspension: &types::NodeSuspension) -> String {
     let types::NodeSuspension { queue, failures, last_job, .. } = suspension;
-    format!("for queue `{queue}` after {failures} consecutive failed attempts, most recently by job {last_job}")
+    format!("for queue `{queue}` after {failures} consecutive failed attempts (most recent: job {last_job})")
 }
 
 /// Creates the table of nodes.

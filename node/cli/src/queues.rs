@@ -64,13 +64,13 @@ Settings (the value `none` removes a limit):
   retention_age=DURATION    delete finished jobs after this long
   retention_count=N         keep only the newest N finished jobs
   alert_to=CHANNEL,...      alert these channels when a job or schedule in the queue fails
-  alert_late=DURATION       also alert if it hasn't succeeded within this time
-  user=USER                 run the queue's jobs as this user, which other queues then can't use
-  trusted=true              allow its jobs on nodes without isolation, even with isolation=required
-  service_slots=N           limit its services to N slots; each instance counts as at least one
+  alert_late=DURATION       also alert if a job hasn't succeeded within this time
+  user=USER                 run the queue's jobs as this user; no other queue can use that user
+  trusted=true              let jobs run on nodes without isolation, even with isolation=required
+  service_slots=N           limit services to N slots; each instance counts as at least one slot
 
-Limits set by a cluster admin are the queue's ceiling. A queue admin can lower them, but can't
-change weight, user, trusted or service_slots.
+A queue admin can lower the limits that a cluster admin has set, but can't exceed them. Only a
+cluster admin can change weight, user, trusted or service_slots.
 
 Examples:
   relais queues set reports concurrency=4 rate=100/1s weight=2
@@ -82,7 +82,7 @@ Examples:
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// Stop starting jobs from these queues; running jobs continue
+    /// Pause queues so that no new jobs start; running jobs continue
     #[command(after_help = "Example:\n  relais queues pause reports")]
     Pause {
         /// The names of the queues
@@ -96,7 +96,7 @@ Examples:
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Cancel all jobs in these queues that haven't started yet
+    /// Cancel every job that is still waiting to start in these queues
     #[command(after_help = "Example:\n  relais queues purge reports")]
     Purge {
         /// The names of the queues

@@ -26,7 +26,7 @@ const NAMED_MAX: usize = 20;
 #[derive(clap::Args)]
 #[command(after_help = "\
 The new cluster starts with everything in the backup. It keeps the old cluster's CA and tokens, but
-the old cluster's nodes can't connect to it.
+the old nodes can't connect to the new cluster.
 
 Jobs that were running count as lost and are restarted. Jobs with `on_lost: fail`, and scheduled
 runs that came due after the backup, are marked as failed until you retry them.
@@ -142,7 +142,7 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     if !work.failed_jobs.is_empty() {
         warnings.push(format!(
             "the unfinished jobs with `on_lost: fail` ({}) won't run, because the old cluster may have run them already; find \
-             them with `relais jobs --state failed`, and retry any that it didn't run: {}",
+             them with `relais jobs --state failed`, and retry any that the old cluster didn't run: {}",
             work.failed_jobs.len(),
             some_of(work.failed_jobs.iter().map(JobId::to_string))
         ));
@@ -150,22 +150,23 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     if !steps.is_empty() {
         warnings.push(format!(
             "these steps have `on_lost: fail`, and will fail instead of starting, because the old cluster may have run them: \
-             {}. If it ran a step, use `relais runs mark-done RUN STEP --note WHY`; otherwise use `relais retry RUN`",
+             {}. If a step already ran, use `relais runs mark-done RUN STEP --note WHY`; otherwise use `relais retry RUN`",
             some_of(steps.iter().map(|(run, step)| format!("`{step}` of run {run}")))
         ));
     }
     if !work.schedules.is_empty() {
         warnings.push(format!(
             "these schedules came due after the backup: {}. Their catch-up runs will fail instead of starting, because the old \
-             cluster may have run them already; find them with `relais jobs --state failed`, and use `relais retry ID` for any \
-             that it didn't run",
+             cluster may have run them already; find them with `relais jobs --state failed`, and use `relais retry ID` \
+             for any that the old cluster didn't run",
             some_of(work.schedules.iter().map(|name| format!("`{name}`")))
         ));
     }
     for workflow in &work.watching_workflows {
         warnings.push(format!(
-            "the workflow `{workflow}` will start a run for every file that arrived after the backup, and load its rows again; \
-             move files that were already processed out of the watched folder before you start the node"
+            "the workflow `{workflow}` will start a run for every file that arrived after the backup, which can load the \
+             same rows twice; before you start the node, check the watched folder and move any already processed \
+             files elsewhere"
         ));
     }
     warnings

@@ -31,7 +31,7 @@ pub(crate) struct Secrets {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the secrets, who may use them, and which job used each one last
+    /// List the secrets, with their restrictions and the last job that used each secret
     #[command(after_help = "Example:\n  relais secrets list")]
     List,
     /// Create or update a secret, reading its value from a prompt, standard input or a file
@@ -149,7 +149,7 @@ fn read_value(from: impl Read) -> io::Result<String> {
     let (mut bytes, limit) = (Vec::new(), 4 * VALUE_BYTES_MAX + 8);
     if from.take(limit as u64).read_to_end(&mut bytes)? == limit {
         return Err(io::Error::other(
-            "it is larger than 64 KiB; keep the data elsewhere, and store only the key to it",
+            "it is larger than 64 KiB; keep the data elsewhere, and use the secret only for the key that unlocks it",
         ));
     }
     // The error of the decoder may quote the text.

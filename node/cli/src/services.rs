@@ -70,7 +70,8 @@ enum Command {
     Rollback {
         #[command(flatten)]
         change: Change,
-        /// The number of the deploy to roll back to [default: the last good deploy with a different definition]
+        /// The number of the deploy to roll back to [default: the last successful deploy that differs from the current
+        /// definition]
         #[arg(long, value_name = "NUMBER")]
         to: Option<u32>,
     },

@@ -25,11 +25,11 @@ keys are the flag names with `_` instead of `-`, and labels are a table. Environ
 like RELAIS_NAME, RELAIS_SLOTS and RELAIS_LABELS=k=v,…, except that --token is RELAIS_JOIN_TOKEN.
 Flags override the environment, and the environment overrides the file.
 
-A node won't start from a data directory that was copied or moved. If the original node is
-permanently stopped, start the new one once with RELAIS_ACCEPT_MOVED=1 in the environment. The other
-nodes reject the copy while the original is still running. Never do this with an old backup, which
-is missing everything acknowledged since it was taken. Instead, join as a new node with an empty
---data-dir.
+A node won't start from a data directory that was copied or moved. To override this check, stop the
+original node permanently, then set RELAIS_ACCEPT_MOVED=1 the first time you start the copy. The
+other nodes reject the copy while the original is still running. Never do this with an old backup
+of the directory, because it lacks any data that the node has accepted since. Instead, join as a
+new node with an empty --data-dir.
 
 Examples:
   relais start
@@ -48,8 +48,8 @@ pub(crate) struct Start {
     /// The address on which the HTTP API listens [default: 127.0.0.1:7700]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<String>,
-    /// The certificate for HTTPS, served on the same port: `cluster` for one issued by the cluster's CA, or PEM certificate
-    /// and key files, which are reloaded when they change [default: cluster]
+    /// The certificate for HTTPS, which uses the same port as HTTP. Use `cluster` for a certificate issued by the cluster's
+    /// CA, or pass PEM certificate and key files, which are reloaded when they change [default: cluster]
     #[arg(long, value_name = "CERT,KEY")]
     http_tls: Option<String>,
     /// The address on which the node listens for other nodes (QUIC, UDP) [default: 0.0.0.0:7800]
@@ -61,7 +61,7 @@ pub(crate) struct Start {
     /// The URL at which clients reach the HTTP API [default: derived from --http]
     #[arg(long, value_name = "URL")]
     advertise_http: Option<String>,
-    /// How many jobs may run here at once [default: one per core, but at most one per 512 MiB of memory]
+    /// How many jobs may run here at once [default: one job per core, but at most one job per 512 MiB of memory]
     #[arg(long, value_name = "NUMBER")]
     slots: Option<String>,
     /// The number of cores that jobs can reserve [default: all]
@@ -70,8 +70,8 @@ pub(crate) struct Start {
     /// The amount of memory that jobs can reserve [default: all]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// The users that jobs may run as with `submit --user`; jobs that don't specify a user run as the first one. Requires
-    /// root [default: the node's user, or any user if the node runs as root]
+    /// The users that jobs may run as with `submit --user`; jobs that don't specify a user run as the first user in the
+    /// list. Requires root [default: the node's user, or any user if the node runs as root]
     #[arg(long, value_name = "NAME,…")]
     job_users: Option<String>,
     /// Offer a resource that jobs can request, as a list of named units (gpu=0,1) or a count (licence=4). Can be repeated
@@ -102,20 +102,20 @@ pub(crate) struct Start {
     /// Add a label that jobs can require; nodes with the same failure_domain=… are expected to fail together
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Only vote and store the journal, without running jobs or becoming the dispatcher. Use this for a small third node in a
-    /// two-node cluster
+    /// Only vote and store the journal, without running jobs or becoming the dispatcher. Use this to add a small third
+    /// voter to a two-node cluster
     #[arg(long)]
     witness: bool,
-    /// Only run jobs, without voting or receiving the journal or the cluster's keys. Use this for machines that can't accept
-    /// incoming connections, such as those behind NAT
+    /// Only run jobs. The node doesn't vote, and doesn't receive the journal or the cluster's keys. Use this for machines
+    /// that can't accept incoming connections, such as those behind NAT
     #[arg(long)]
     worker_only: bool,
-    /// Like --worker-only, but for a short-lived machine. The node leaves the cluster and deletes its data when it stops. If
-    /// it is lost, it is removed without an alert
+    /// Like --worker-only, but for a short-lived machine. The node leaves the cluster and deletes its data when it stops.
+    /// If the node is lost, the cluster removes it without raising an alert
     #[arg(long)]
     ephemeral: bool,
     /// Join a cluster through the node with this --listen or --advertise address. After joining, the node reconnects to this
-    /// address whenever it can't find a dispatcher. A worker-only node that can't use UDP can specify the `https://` URL of a
+    /// address whenever it can't find a dispatcher. If a worker-only node can't use UDP, specify the `https://` URL of a
     /// node or load balancer instead, in which case HTTPS_PROXY applies
     #[arg(long, value_name = "HOST:PORT|URL")]
     join: Option<String>,
@@ -129,7 +129,7 @@ pub(crate) struct Start {
     /// 5s]
     #[arg(long, value_name = "DURATION")]
     stop_timeout: Option<String>,
-    /// How much job output to keep before the oldest is deleted [default: a quarter of the disk]
+    /// How much job output to keep before the oldest output is deleted [default: a quarter of the disk]
     #[arg(long, value_name = "SIZE")]
     max_output: Option<String>,
     /// Also write job output to this file as JSON lines, with secrets masked; use `-` for standard output

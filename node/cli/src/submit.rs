@@ -59,7 +59,7 @@ pub(crate) struct Submit {
     /// Set an idempotency key, so that submitting again with the same key doesn't create a second job [default: a random key]
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     key: Option<String>,
-    /// Start only after this job or group has finished, given as an id, a short id or `last`. CONDITION is succeeded,
+    /// Start only after this job or group has finished. Pass an id, a short id or `last`. CONDITION is succeeded,
     /// finished or failed [default: succeeded]. Can be repeated
     #[arg(long, value_name = "ID[=CONDITION]")]
     depends_on: Vec<Dependency>,
@@ -284,7 +284,8 @@ fn files_unknown(error: relais_client::Error) -> Failure {
 /// Tells the user the id of a job that was accepted although waiting for it failed.
 fn print_job_accepted(failure: &Failure, id: &str) {
     if !matches!(failure, Failure::OutputClosed) {
-        tell!("relais: job {id} was accepted, but waiting for it failed; try again with `relais wait {id}`");
+        tell!("relais: job {id} was accepted, but an error occurred while waiting for it; resume waiting with `relais \
+            wait {id}`");
     }
 }
 

@@ -47,8 +47,8 @@ enum Command {
     /// Create a join token, or an API token with --role; the secret is shown only once
     #[command(after_help = "\
 Once the first API token exists, every request requires one. In a terminal, this command asks for
-confirmation before creating the first API token. Unless that token is a cluster admin token, it
-then creates one of those too.
+confirmation before creating the first API token. If that token isn't a cluster admin token, the
+command also creates a cluster admin token.
 
 An admin who is limited to certain queues can only create tokens for those queues.
 
@@ -85,8 +85,8 @@ struct Create {
     /// A name for the API token, such as its purpose
     #[arg(long, requires = "rights")]
     name: Option<String>,
-    /// Limit the API token, or the workers that join with the token, to this queue or a pattern such as `etl-*`. Can be
-    /// repeated
+    /// Limit the token to this queue, or to a pattern such as `etl-*`. For a join token, the limit applies to the workers
+    /// that join with it. Can be repeated
     #[arg(long, value_name = "QUEUE", requires = "limitable")]
     queue: Vec<String>,
     /// Limit the API token to jobs of this kind, such as `external`. Can be repeated
@@ -102,7 +102,7 @@ struct Create {
     /// Restrict the join token to nodes started with --ephemeral. Without --ttl, the token is valid until it is revoked
     #[arg(long, conflicts_with = "rights")]
     ephemeral: bool,
-    /// Reserve the workers that join with this token for jobs that request them by name or label
+    /// Make workers that join with this token run only the jobs that request them by name or label
     #[arg(long, requires = "workers")]
     reserved: bool,
     /// How long the token is valid [default: 24h for a join token, no expiry for an API token]
@@ -265,8 +265,8 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
             ));
             if token.reserved {
                 printer.note(
-                    "add the node's labels to the command, such as `--label site=plant`; once it has started, only an admin \
-                     can change them",
+                    "add the node's labels to the command, such as `--label site=plant`; once the node has started, only \
+                     an admin can change its labels",
                 );
             }
         }

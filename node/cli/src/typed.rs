@@ -37,7 +37,7 @@ const HINTS: [(&[&str], &str); 9] = [
     (&["restart"], "`relais retry ID` runs a job again"),
     (
         &["pause", "resume"],
-        "use `relais queues pause NAME`, `relais schedules pause NAME`, or `resume` instead of `pause`",
+        "use `relais queues pause NAME` or `relais schedules pause NAME`; to resume, replace `pause` with `resume`",
     ),
     (&["drain", "undrain"], "use `relais node drain NAME` or `relais node undrain NAME`"),
     (&["join"], "`relais start --join ADDRESS --token TOKEN` adds this machine to a cluster"),

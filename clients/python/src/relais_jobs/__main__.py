@@ -83,7 +83,7 @@ def _arguments() -> argparse.Namespace:
         type=_number(3, 3600),
         default=30,
         metavar="SECONDS",
-        help="if this worker is unreachable for this long, its tasks are reassigned (default: 30)",
+        help="how long the worker can be unreachable before its tasks are reassigned (default: 30)",
     )
     add(
         "--grace",
@@ -103,7 +103,7 @@ def _arguments() -> argparse.Namespace:
         "--max-memory",
         type=_size,
         metavar="SIZE",
-        help="replace a task process if it uses more memory than this after a task, such as 500MiB",
+        help="replace a task process that exceeds this memory limit, such as 500MiB; checked after each task",
     )
     add(
         "--preload",

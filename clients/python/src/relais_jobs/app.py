@@ -79,7 +79,7 @@ class Relais:
         return self.connect()
 
     def use(self, middleware: Middleware) -> None:
-        """Adds middleware. Middleware that is added first wraps any that is added later."""
+        """Adds middleware. The first middleware that you add is the outermost."""
         if not isinstance(middleware, Middleware):
             raise TypeError(f"{middleware!r} is not a Middleware instance; use app.use(YourMiddleware())")
         self.middleware.append(middleware)
@@ -259,9 +259,7 @@ class Task(Generic[P, R]):
         return Job(self.app.transport, id, self.annotations)
 
     def bind(self, /, *args: Any, **kwargs: Any) -> Call[R]:
-        """Returns a call to use in a chain or submit later.
-
-        The arguments are copied, so later changes have no effect.
+        """Returns a call to use in a chain or submit later. The call keeps its own copy of the arguments.
         """
         to_json(args, "args")
         to_json(kwargs, "kwargs")

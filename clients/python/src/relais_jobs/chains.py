@@ -33,7 +33,7 @@ INPUT_RETRY = 5
 
 @dataclass(frozen=True)
 class _Output:
-    """What the next part of a chain waits for and receives."""
+    """The dependencies and input for the next part of a chain."""
 
     parents: list[Json]
     # "job" or "group" for the result of one parent, or a list with "job" for each parent.
@@ -190,7 +190,7 @@ class SubmittedChain(Job[Any]):
         self._all = [*earlier, *jobs]
 
     def cancel(self) -> None:
-        """Cancels all of the chain's jobs, starting with the last so that none can start in the meantime."""
+        """Cancels all of the chain's jobs, in reverse order so that no job can start in the meantime."""
         for work in reversed(self._all):
             work.cancel()
 

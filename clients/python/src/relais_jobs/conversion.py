@@ -98,7 +98,7 @@ def to_json(value: Any, place: str, depth: int = 0) -> Any:
 
 
 def _model_json(model: Any) -> Any:
-    """Omits unset fields, unless their default, such as a generated id, would be different after restoring."""
+    """Omits unset fields, unless restoring would give them a different default, such as a newly generated id."""
     dump = functools.partial(type(model).model_dump, mode="json", by_alias=True, round_trip=True)
     whole = dump(model)
     given = dump(model, exclude_unset=True)
@@ -175,7 +175,7 @@ def _advice(restored: Any) -> str:
 
 
 def _resolve(annotation: object, module: str) -> Any:
-    """Treats an annotation as `Any` if its names are only defined for the type checker."""
+    """Treats an annotation as `Any` if it uses names that are only defined for the type checker."""
     holder = types.SimpleNamespace(__annotations__={"value": annotation})
     try:
         return typing.get_type_hints(holder, vars(sys.modules[module]))["value"]
@@ -352,9 +352,7 @@ def fits(value: Any, hint: Any) -> bool:
 
 
 def _check_dicts(sent: Any, restored: Any, hint: Any, place: str) -> None:
-    """A dict may stand in for a class, unless the annotation also allows that dict.
-
-    In that case it must stay a dict.
+    """A dict may stand in for a class instance. If the annotation also accepts the dict itself, it must stay a dict.
     """
     if _turns_dict_into_class(sent, restored) and fits(sent, hint):
         raise TypeError(

@@ -64,7 +64,7 @@ class CurrentJob:
         return isinstance(error, (Retry, *self.retry_on)) and not isinstance(error, Fail)
 
     def is_hit_by_other_stop(self, error: BaseException) -> bool:
-        """Stopping a coroutine cancels whatever it awaits, which also hits other coroutines awaiting the same thing."""
+        """Stopping a coroutine cancels whatever it awaits, which also affects other coroutines awaiting that object."""
         if not isinstance(error, asyncio.CancelledError) or isinstance(error, SoftTimeout) or self._at_most_once:
             return False
         return self.follows_other_stop() and not self._is_cancelled()
@@ -105,7 +105,7 @@ class CurrentJob:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task should stop. Once the task has read True here, returning no longer counts as a success."""
+        """Whether the task should stop. Once the task has seen True, the attempt can't succeed, even if it returns."""
         self.polls_cancel = True
         self.has_seen_cancel = self.has_seen_cancel or self._is_cancelled()
         return self.has_seen_cancel

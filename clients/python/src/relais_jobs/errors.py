@@ -29,7 +29,7 @@ class RequestRefused(RelaisError):
 
 
 class JobFailed(RelaisError):
-    """A job, group or run failed, was cancelled or expired. `state` says which."""
+    """A job, group or run failed, expired or was cancelled. `state` contains its final state."""
 
     def __init__(self, id: str, state: str, message: str, traceback: str = "") -> None:
         super().__init__(id, state, message, traceback)

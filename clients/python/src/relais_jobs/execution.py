@@ -177,7 +177,7 @@ def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
 
 
 def _too_early(app: Relais, order: Json) -> End | None:
-    """Releases the job if its chain delay hasn't elapsed. Middleware doesn't run, because the task hasn't started."""
+    """Releases a chained job if its `delay` hasn't elapsed. Middleware doesn't run, because the task hasn't started."""
     seconds = pauses.time_left(app.transport, order["id"], order["pause"])
     return End("release", {"delay": duration(seconds)}) if seconds > 0 else None
 

@@ -99,7 +99,7 @@ class Job(Handle[R]):
     _collection = "jobs"
 
     def output(self) -> str:
-        """Returns the output of the latest attempt so far."""
+        """Returns the output that the latest attempt has produced so far."""
         return str(self._transport.send("GET", f"{self._path}/logs"))
 
     def _why(self) -> str:
@@ -147,7 +147,7 @@ class Group(Handle[list[R]]):
             for job in (job for job in jobs if job["state"] == "failed"):
                 # This raises the job's own error. A second wait could stand in line behind the wait for this group.
                 Job(self._transport, job["id"])._look(0, deadline=math.inf)
-            raise JobFailed(self.id, info["state"], info["reason"] or "some of its jobs didn't succeed")
+            raise JobFailed(self.id, info["state"], info["reason"] or "some jobs in the group didn't succeed")
         if len(jobs) != info["total"] or any(job["state"] != "succeeded" for job in jobs):
             raise RelaisError(f"some jobs in group {self.id} were deleted, so their results are unavailable")
         return [self._restore(job["result"]) for job in jobs]

@@ -49,8 +49,8 @@ def check(options: Options) -> Options:
         raise TypeError(f"unknown option {name!r}; valid options are {', '.join(Options.__annotations__)}")
     if isinstance(options.get("retry_backoff"), bool):
         raise TypeError(
-            "`retry_backoff` must be a number, which multiplies the delay after each retry: 2 by default, or 1 for a "
-            "constant delay"
+            "`retry_backoff` must be a number; the delay is multiplied by it after each retry "
+            "(default: 2; use 1 for a constant delay)"
         )
     if not isinstance(options.get("debounce") or {}, Mapping):
         raise TypeError('`debounce` must be a dict such as {"key": "user-7", "delay": 5, "max_wait": 60}')

@@ -1,7 +1,7 @@
 """Measures a chained call's `delay` from the moment that the previous part finished.
 
 The cluster measures delays from submission, so the job also carries its delay in its metadata. A worker that receives
-the job too early releases it for the remaining time. All times come from the cluster's clock.
+the job too early puts it back until the delay has elapsed. All times come from the cluster's clock.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def add_to(spec: Json) -> None:
 
 
 def of_lease(job: Json) -> Json | None:
-    """Returns what `time_left` needs, or None if the lease shows that the job need not wait."""
+    """Returns the input for `time_left`, or None if the lease shows that the job doesn't have to wait."""
     pause = (job.get("metadata") or {}).get(METADATA_KEY)
     if not isinstance(pause, (int, float)) or not job.get("depends_on"):
         return None

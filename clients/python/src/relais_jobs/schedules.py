@@ -50,9 +50,7 @@ def missing(app: Relais) -> list[str]:
 
 
 def apply(app: Relais, project: str, dry_run: bool = False) -> list[str]:
-    """Stores the declared schedules and deletes the rest of those in `project`.
-
-    Returns lines describing the changes.
+    """Stores the declared schedules and deletes any others in `project`. Returns lines describing the changes.
     """
     return store(app, project, _documents(app), dry_run)
 

@@ -64,7 +64,7 @@ class Wait(Generic[T]):
 
     @property
     def patience(self) -> float | None:
-        """How long this wait may be queued for a connection."""
+        """How long this caller may wait for a free connection."""
         return None if self._deadline == math.inf else self.time_left + LATE_MAX
 
     def hold(self) -> Ended[T] | None:
@@ -82,7 +82,7 @@ class Wait(Generic[T]):
 
 
 class Waits:
-    """All of one client's waits in one process."""
+    """Tracks everything that one client is waiting for in this process."""
 
     def __init__(self) -> None:
         self._held = threading.Semaphore(HELD_MAX)

@@ -11,7 +11,7 @@ pub(crate) struct AlertOptions {
     /// channels]
     #[arg(long, value_name = "CHANNEL", value_delimiter = ',', value_parser = definitions::name)]
     alert: Vec<String>,
-    /// Raise a late alert if the job hasn't succeeded this long after it was due
+    /// Raise an alert if the job hasn't succeeded within this time, measured from when the job was due
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
     late: Option<String>,
 }

@@ -25,7 +25,8 @@ pub(super) async fn run(printer: Printer, client: &Client, lost: &[String], yes:
         return Err(Failure::Local(format!("refused: {reason}")));
     }
     let question = format!(
-        "continue without {} and start a new generation? Data stored only on those nodes will be unavailable until they return.",
+        "recover the cluster without {}? This starts a new cluster generation. Data stored only on those nodes will be \
+         unavailable until they return.",
         lost.join(", ")
     );
     if !yes && !confirmed(&question)? {
@@ -92,7 +93,7 @@ fn print_result(printer: Printer, response: &Response) -> Result<(), Failure> {
         return printer.line("recovered, but no dispatcher has been elected yet; see `relais cluster status`");
     };
     printer.line(&format!(
-        "recovered; {dispatcher} is the dispatcher and is running alone for now; add new nodes, or restart the others and \
-         they will rejoin automatically"
+        "recovered; {dispatcher} is the dispatcher and is running alone for now; add new nodes, or restart the other \
+         nodes, which will rejoin automatically"
     ))
 }

@@ -106,8 +106,8 @@ fn check_others_are_lost(node: &NodeFile, lost: &[String]) -> Result<(), Failure
         return Ok(());
     }
     Err(failed(format!(
-        "refused: {} may have a copy of the journal; start the nodes, and this one will fetch the copy automatically; if the \
-         others are permanently lost, list them all: --lost {}",
+        "refused: {} may have a copy of the journal; start all nodes, and this node will fetch the copy automatically; if \
+         the other nodes are permanently lost, list them all: --lost {}",
         others.join(" and "),
         peers.join(",")
     )))
@@ -123,8 +123,8 @@ async fn check_journal_is_empty(locked: &LockedDataDir) -> Result<(), Failure> {
         Ok((report, _)) if report.entries == 0 && report.checkpoint.is_none() => Ok(()),
         Ok(_) => Err(failed("refused: this node's journal is intact, so there is nothing to recover; start the node")),
         Err(InspectError::Damaged(reason)) => Err(failed(format!(
-            "refused: the journal is damaged ({reason}), but hasn't been moved aside yet; start the node so that it moves \
-             the journal, then stop it and run this command again"
+            "refused: the journal is damaged ({reason}), but hasn't been moved aside yet; start the node once to move the \
+             journal aside, then stop the node and run this command again"
         ))),
         Err(error) => Err(failed(error)),
     }
@@ -146,8 +146,8 @@ fn print_plan(printer: Printer, damaged_dir: &Path, journal: &DamagedJournal, lo
             table.wrapped_row(["readable", &format!("no: {reason}")]);
             table.wrapped_row([
                 "recovery",
-                "the node starts a new, empty cluster; the damaged journal is kept, and if you restore its files from \
-                 a backup, this command can recover them",
+                "the node starts a new, empty cluster; the damaged journal is kept, so you can restore its files from a \
+                 backup later and run this command again",
             ]);
         }
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// Upgrade the binary on every node, one node at a time
 #[derive(clap::Args)]
 #[command(after_help = "\
-Each node finishes its jobs, has its binary replaced, and restarts in the same process. The old
+Each node finishes its jobs, and then restarts with the new binary, keeping its process id. The old
 binary is kept next to the new one as NAME.previous. The command stops at the first unhealthy node.
 Run it again to continue, or run it with the old binary to roll back.
 
@@ -107,8 +107,9 @@ impl Upgrade {
         };
         restarted.await.map_err(|failure| {
             Failure::Local(format!(
-                "the upgrade stopped at {name}: {failure}. Check the node's log; if its binary was replaced, the old one is \
-                 at {}.previous. Once the node is healthy, run `relais node undrain {name}`, then run this command again",
+                "the upgrade stopped at {name}: {failure}. Check the node's log; if the binary was already replaced, the \
+                 old binary is at {}.previous. Once the node is healthy, run `relais node undrain {name}`, then run \
+                 this command again",
                 machine.program()
             ))
         })?;
@@ -157,8 +158,8 @@ pub(super) fn describe(upgrade: &types::Upgrade) -> String {
     }
     let when = upgrade.finishes_at.as_ref().map(|at| format!("at {}", utc_time(at)));
     format!(
-        "not finished: you can still roll back to {}, and new features are disabled. It finishes automatically {}, or you \
-         can run `relais cluster upgrade --finish`",
+        "not finished: you can still roll back to {}, and new features are disabled. The upgrade will finish \
+         automatically {}, or you can run `relais cluster upgrade --finish`",
         upgrade.oldest_version,
         when.as_deref().unwrap_or("once all nodes have run the new version for an hour")
     )

@@ -39,7 +39,7 @@ pub(super) struct TableOptions {
     /// The number of ranges [default: 4]
     #[arg(long, value_name = "NUMBER", requires = "split")]
     parts: Option<u32>,
-    /// Copy only rows where this column is greater than the last value that the schedule or cursor copied
+    /// Copy only rows where this column is greater than the last value copied, as recorded by the schedule or cursor
     #[arg(long, value_name = "COLUMN", requires = "export")]
     since_column: Option<String>,
     /// On the first run, start after this value of --since-column
@@ -48,13 +48,14 @@ pub(super) struct TableOptions {
     /// Start this far before the cursor, to catch rows that commit late: a duration such as 10m, or a number
     #[arg(long, value_name = "AMOUNT", requires = "since_column")]
     lookback: Option<String>,
-    /// Write rows that can't be copied to this directory, on the files' connection if there is one, otherwise on the node
+    /// The directory for rows that can't be copied. If the copy reads or writes files through a connection, the directory
+    /// is on that connection; otherwise, it is on the node
     #[arg(long, value_name = "PATH")]
     bad_rows: Option<String>,
-    /// Fail if there are more bad rows than this
+    /// Fail if the number of bad rows exceeds this limit
     #[arg(long, value_name = "NUMBER", requires = "bad_rows")]
     max_bad_rows: Option<u32>,
-    /// Write types that Parquet doesn't support as text, and allow the target table to round values
+    /// Convert values to text if Parquet doesn't support their type, and allow the target table to round values
     #[arg(long)]
     allow_inexact: bool,
 }

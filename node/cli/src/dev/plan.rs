@@ -118,7 +118,7 @@ fn node_folder(folder: &Path, n: u16) -> PathBuf {
 fn nth_address(first: SocketAddr, n: u16, flag: &str) -> Result<SocketAddr, Failure> {
     let port = first.port().checked_add(n - 1).ok_or_else(|| {
         Failure::Usage(format!(
-            "{flag} {first} leaves no port for n{n}, because the highest port is 65535; choose a lower port"
+            "with {flag} {first}, the port for n{n} would be higher than 65535; choose a lower port"
         ))
     })?;
     Ok(SocketAddr::new(first.ip(), port))

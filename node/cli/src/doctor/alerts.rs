@@ -34,7 +34,7 @@ fn warning(alert: &Alert) -> Finding {
     let subject = subject_of(alert);
     let mut detail = headline(alert);
     if alert.channels.is_empty() {
-        detail += ", and no channel is notified";
+        detail += ", and there is no channel to notify";
     }
 
     if alert.group_total > 1 {

@@ -193,7 +193,8 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
     let pair = (cluster.mode == "pair").then(|| {
         Finding::warning(
             "voters",
-            "there are only two voters: if the network between them fails, both may keep going and a job can run twice",
+            "there are only two voters: if the network between them fails, both may continue independently, so a job \
+             could run twice",
             "add a third node, or a lightweight witness that only votes: `relais start --witness --join …`",
         )
     });
@@ -213,7 +214,7 @@ fn check_queues(queues: &[types::Queue], _: Option<UnixMs>) -> Vec<Finding> {
     for queue in queues.iter().filter(|queue| queue.queued > 0) {
         let subject = format!("queue {}", queue.name);
         let oldest = queue.oldest_age_ms.unwrap_or(0);
-        let waiting = format!("{} waiting, the oldest for {}", jobs_are(queue.queued), format_ms(oldest, false));
+        let waiting = format!("{} waiting; the oldest has waited for {}", jobs_are(queue.queued), format_ms(oldest, false));
         if let Some(stuck) = &queue.unschedulable {
             let detail = format!("{} waiting with no node to run on: {}", jobs_are(stuck.jobs), stuck.reason);
             let list = format!("relais jobs --queue {} --state queued", queue.name);

@@ -22,7 +22,7 @@ pub(super) async fn check(client: &Client, data_dir: &Path) -> Vec<Finding> {
             Finding::warning(
                 format!("connection {name}"),
                 format!("{path} is on the same disk as the journal, so copies can slow down job submission and fill the disk"),
-                "move one of them to another disk, or set a `bandwidth` limit on the connection",
+                "move the directory or the journal to another disk, or set a `bandwidth` limit on the connection",
             )
         })
     };

@@ -20,7 +20,7 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
     if tokens.iter().all(|token| token.kind == "join") {
         return Finding::good(
             "tokens",
-            "there are no API tokens, so anyone on a node's machine has full access; create one before you put a proxy in \
+            "there are no API tokens, so anyone on a node's machine has full access; create a token before you put a proxy in \
              front of a node",
         );
     }
@@ -57,7 +57,7 @@ pub(super) fn check_ends_of_tokens(tokens: &[types::Token], now: Option<UnixMs>)
     Finding::warning(
         "tokens",
         ending.join(", "),
-        "create replacements with `relais token create --role ROLE`, and update your clients before then",
+        "create replacements with `relais token create --role ROLE`, and update your clients before the old tokens expire",
     )
 }
 
@@ -90,7 +90,7 @@ pub(super) fn check_certificates(certificates: &types::Certificates, now: Option
             Finding::warning(
                 format!("node {}", node.name),
                 format!("can't renew its certificate, which expires at {}", end.as_deref().unwrap_or_default()),
-                "check the node's log; to renew, it must be able to reach a voter, and the clocks must be correct",
+                "check the node's log; renewal requires accurate clocks and a connection to a voter",
             )
         }));
     }

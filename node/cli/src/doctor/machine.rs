@@ -32,8 +32,8 @@ fn damaged_journal(data_dir: &Path, damaged: &Path) -> Finding {
         "journal",
         format!("a damaged journal was moved aside to {}", damaged.display()),
         format!(
-            "if this node is back online, it received a copy from the cluster and you can delete that directory; if it is \
-             still waiting for a copy, stop it and run `relais cluster recover --data-dir {}`",
+            "if this node is back online, it received a copy from the cluster and you can delete that directory; if the \
+             node is still waiting for a copy, stop the node and run `relais cluster recover --data-dir {}`",
             data_dir.display()
         ),
     )
@@ -78,7 +78,7 @@ fn check_disk(data_dir: &Path) -> Option<Finding> {
         Err(error) => {
             return Some(Finding::bad(
                 subject,
-                format!("can't read its free space: {error}"),
+                format!("can't determine the free disk space: {error}"),
                 "check that the directory is accessible",
             ));
         }

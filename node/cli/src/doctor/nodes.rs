@@ -44,7 +44,7 @@ pub(super) async fn check_nodes(
     let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
         let subject = format!("clock of {}", uncompared.join(", "));
         let next = "the nodes also compare clocks with each other, and `relais nodes` reports any that are off";
-        Finding::skipped(subject, "can't query the time from this machine", next)
+        Finding::skipped(subject, "can't be checked from this machine", next)
     });
 
     let is_new = |finding: &Finding| !known.contains(&finding.detail);
@@ -75,7 +75,7 @@ fn check_worker_limits(node: &types::Node) -> Option<Finding> {
             "is a remote worker that can receive any job, along with that job's secrets",
             format!(
                 "run `relais node delete {}`, then rejoin it with a token from `relais token create --worker-only \
-                 --reserved`; use `--queue '*'` instead if it is meant to run everything",
+                 --reserved`; if the node is meant to run every job, use `--queue '*'` instead of `--reserved`",
                 node.name
             ),
         )
@@ -117,7 +117,7 @@ async fn check_node(
             _ => Finding::warning(
                 subject,
                 "joined the cluster, but has never connected",
-                "if it just started, try again shortly; otherwise, check its log for the address that isn't responding",
+                "if it just started, try again shortly; otherwise, check the node's log to see which address it can't reach",
             ),
         };
         return (node.name.clone(), vec![finding], None);
@@ -142,7 +142,7 @@ async fn check_node(
             vec![Finding::warning(
                 &subject,
                 format!("isn't responding to requests from this machine: {why}"),
-                "clients must be able to reach it for failover to work; check --advertise-http and the firewall",
+                "for failover to work, clients must be able to reach this node; check --advertise-http and the firewall",
             )]
         }
     };
@@ -158,14 +158,14 @@ fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Respon
 
     let why = match responder {
         Some(name) if name == node.name => return None,
-        _ if is_elsewhere => format!("its API listens only on its own machine, at {address}"),
+        _ if is_elsewhere => format!("the node's API listens on {address}, which is only reachable from that node's machine"),
         Some(name) => format!("its advertised address, {address}, reaches node {name} instead"),
         None if node.worker_only && response.is_err() => {
             format!("it is worker-only and isn't responding at {address}")
         }
         None => return None,
     };
-    let next = "run `relais doctor` on its machine, or give it a unique address with --http or --advertise-http";
+    let next = "run `relais doctor` on that node's machine, or give the node a unique address with --http or --advertise-http";
     Some(Finding::skipped(format!("node {}", node.name), why, next))
 }
 

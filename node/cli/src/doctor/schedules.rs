@@ -59,7 +59,7 @@ async fn read<T: DeserializeOwned>(client: &Client, path: &str, key: &str) -> Re
 
 fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
     let warning = |schedule: &Schedule| {
-        let unheard = if schedule.channels.is_empty() { ", and no channel is notified" } else { "" };
+        let unheard = if schedule.channels.is_empty() { ", and there is no channel to notify" } else { "" };
         let (name, why) = (&schedule.name, trouble(schedule)?);
         Some(Finding::warning(
             format!("schedule {name}"),
@@ -69,7 +69,7 @@ fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
     };
     let more = schedules.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
     let more =
-        more.map(|more| Finding::warning("schedules", format!("{more} more need attention"), "see `relais schedules`"));
+        more.map(|more| Finding::warning("schedules", format!("{more} more schedules need attention"), "see `relais schedules`"));
     schedules.iter().take(NAMED_MAX).filter_map(warning).chain(more).collect()
 }
 
@@ -110,6 +110,6 @@ fn next_step(lacks: &[String], command: &str) -> String {
     if lacks.is_empty() {
         format!("see `relais {command}`")
     } else {
-        "create what is missing with `relais secrets set`, `connections set` or `channels set`".to_owned()
+        "create the missing objects with `relais secrets set`, `connections set` or `channels set`".to_owned()
     }
 }

@@ -169,7 +169,7 @@ impl Walk {
             return Err(unreadable(local, "it is not a regular file or directory"));
         }
         if let Some(wrong) = path_error(remote) {
-            return Err(unreadable(local, format!("its path in the job {wrong}")));
+            return Err(unreadable(local, format!("its destination path in the job's directory {wrong}")));
         }
         self.found.push(Found { local: local.to_owned(), remote: remote.to_owned(), metadata });
         Ok(())

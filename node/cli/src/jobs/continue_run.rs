@@ -112,7 +112,7 @@ pub(crate) async fn review(
     if must_ask && !printer.confirm("retry the run?")? {
         let could_keep = body["latest"] == true && body["keep_succeeded"] != true;
         let advice = if could_keep {
-            "; add --keep-succeeded to avoid rerunning changed steps that already succeeded"
+            "; add --keep-succeeded to avoid rerunning steps that already succeeded, even if they changed"
         } else {
             ""
         };

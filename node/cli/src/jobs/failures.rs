@@ -54,7 +54,7 @@ impl Failures {
         }
         if page.left_out > 0 {
             tell!(
-                "relais: omitted {} belonging to workflows and services; see `relais runs --state failed`",
+                "relais: this list excludes {} from workflows and services; see `relais runs --state failed`",
                 plural(page.left_out, "job")
             );
         }

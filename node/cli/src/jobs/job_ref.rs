@@ -136,7 +136,7 @@ async fn child_of(client: &Client, run: &str, name: &str) -> Result<String, Fail
             format!("list its child runs with `relais runs --parent {run}`")
         }
         types::RunStep { group: Some(group), .. } => format!("list its items with `relais jobs --group {group}`"),
-        _ => "it doesn't call a workflow".to_owned(),
+        _ => "the step doesn't call a workflow".to_owned(),
     };
     Err(Failure::Local(format!("`{name}` doesn't have exactly one child run; {advice}")))
 }

@@ -113,14 +113,14 @@ struct WithResult {
     result: Option<Box<RawValue>>,
 }
 
-/// Describes the delivery of a webhook, such as `pending, 2 tries failed, the next one is due in 8s: …`.
+/// Describes the delivery of a webhook, such as `pending, 2 tries failed, the next try is due in 8s: …`.
 fn webhook(webhook: &types::Webhook, now: Option<UnixMs>) -> String {
     let mut text = webhook.state.clone().unwrap_or_default();
     if let Some(tries) = webhook.tries.filter(|tries| *tries > 0) {
         text.push_str(&format!(", {tries} {} failed", if tries == 1 { "try" } else { "tries" }));
     }
     if let Some(next) = &webhook.next_try_at {
-        text.push_str(&format!(", the next one is due {}", relative_time(Some(next), now)));
+        text.push_str(&format!(", the next try is due {}", relative_time(Some(next), now)));
     }
     if let Some(error) = &webhook.error {
         text.push_str(&format!(": {error}"));

@@ -24,7 +24,8 @@ const EXIT_GAVE_UP: u8 = 124;
 /// Wait for jobs to finish, and exit with the job's exit code
 #[derive(clap::Args)]
 #[command(after_help = "\
-With several jobs, the exit code comes from the first one listed that did not succeed.
+If you pass several jobs, the command exits with the code of the first job in the list that did not
+succeed.
 
 Examples:
   relais wait last

@@ -157,7 +157,8 @@ impl LogFollower {
         while let Ok(Ok(Some(bytes))) = timeout(IDLE_TIMEOUT, response.chunk()).await {
             received_bytes = true;
             let events =
-                self.parser.feed(&bytes).map_err(|error| Failure::Local(format!("{error}; is it a Relais node?")))?;
+                self.parser.feed(&bytes).map_err(|error| Failure::Local(format!("{error}; check that the address points \
+                    to a Relais node")))?;
             for event in events {
                 let reported = self.missing_reported;
                 if let Some(state) = self.handle(&event)? {
@@ -223,7 +224,7 @@ impl LogFollower {
                 let LogGap { stream, bytes, attempt, .. } = serde_json::from_str(&event.data).map_err(invalid)?;
                 let why = match self.is_copy {
                     true => "",
-                    false => ": only the beginning and end of long output are kept",
+                    false => ": when output is very long, only the beginning and the end are kept",
                 };
                 let message = format!("{bytes} bytes of {stream} are missing here{why}");
                 self.output.gap(&stream, &message)?;

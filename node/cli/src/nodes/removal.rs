@@ -25,8 +25,7 @@ pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration
     match response.json::<types::Node>()?.version.as_str() {
         version if Feature::Services.is_in(rules_of(version)) => Ok(response),
         version => Err(Failure::Local(format!(
-            "{name} was drained, but the deadline was ignored because the node runs version \
-                {version}"
+            "{name} was drained, but the deadline was ignored because it isn't supported by the node's version, {version}"
         ))),
     }
 }
@@ -41,12 +40,13 @@ pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &st
             return Ok(response);
         }
         if !node.draining {
-            return Err(Failure::Local(format!("{name} was undrained and is accepting jobs again; drain it again")));
+            return Err(Failure::Local(format!("{name} was undrained while this command was waiting, so it is accepting \
+                jobs; drain it again")));
         }
         if running != told {
             let jobs = if running == 1 { "1 job".to_owned() } else { format!("{running} jobs") };
             printer.note(&format!(
-                "{name} is draining; waiting for {jobs} to finish (it stays drained if you press Ctrl-C)"
+                "{name} is draining; waiting for {jobs} to finish (the node keeps draining if you press Ctrl-C)"
             ));
             told = running;
         }

@@ -59,7 +59,7 @@ struct Files {
     /// Use this environment's variables from relais.yaml
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// Also delete the objects that this project no longer contains
+    /// Also delete objects that are no longer defined in this project's files
     #[arg(long)]
     prune: bool,
     /// Fail without changing anything if there are warnings, or if an object removed from the project would keep running
@@ -229,7 +229,8 @@ impl Files {
         let documents = Documents::read(&self.path, self.env.as_deref())?;
         if self.prune && !documents.project.as_ref().is_some_and(Project::is_whole) {
             return Err(Failure::Usage(format!(
-                "--prune requires the whole project: pass the directory whose {PROJECT_FILE} sets `project: NAME`"
+                "--prune only works on a whole project; pass the project's directory, which must contain a {PROJECT_FILE} \
+                 with `project: NAME`"
             )));
         }
         Ok(documents)

@@ -220,8 +220,8 @@ impl Documents {
 
         for Lookalike { path, kind, name } in &lookalikes {
             warnings.push(format!(
-                "{}: warning: the {kind} `{name}` was not applied, because `files` sends this file as data; move the file, \
-                 or list it under `ignore` in {PROJECT_FILE}",
+                "{}: warning: the {kind} `{name}` was not applied, because this file is uploaded as data by a `files` \
+                 list; move the file, or list it under `ignore` in {PROJECT_FILE}",
                 path.display()
             ));
         }

@@ -33,7 +33,7 @@ Examples:
   relais export
   relais export orders --project orders")]
 pub(crate) struct Export {
-    /// A new or empty directory to write the documents and their files to [default: print the documents]
+    /// Write the documents and their files to this directory, which must be new or empty [default: print the documents]
     #[arg(value_name = "DIR")]
     folder: Option<PathBuf>,
     /// Export only this project's objects

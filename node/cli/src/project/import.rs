@@ -154,7 +154,8 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         };
         let Some(cron) = &entry.cron else {
             warn(
-                "not imported, because `@reboot` isn't supported; make it a service (`relais services set`), or leave it in cron",
+                "not imported, because `@reboot` isn't supported; run the command as a service (`relais services set`), \
+                 or leave it in cron",
             );
             documents.push(document);
             continue;

@@ -115,7 +115,7 @@ fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, f
                 the number"
         );
         if path.windows(2).any(|keys| keys == ["from", "params"] || keys == ["from", "since"]) {
-            detail += ". If you switch to a string, an existing incremental copy starts over";
+            detail += ". If you switch to a string, any existing incremental copy will start again from the beginning";
         }
         found.push((format!("/{}", path.join("/")), detail));
     }

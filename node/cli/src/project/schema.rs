@@ -68,8 +68,8 @@ pub(crate) fn project_file() -> Value {
         "environments": {"type": "object", "description": "Per-environment overrides, selected with `--env NAME`.",
             "additionalProperties": {"type": ["object", "null"], "properties": {
                 "vars": {"type": "object", "description": "The variables that differ in this environment."},
-                "cluster": {"type": "string", "description": "The name of the only cluster that this environment can be \
-                    applied to."}}}},
+                "cluster": {"type": "string", "description": "The name of the target cluster. This environment can't be \
+                 applied to any other cluster."}}}},
         "gitignore": {"type": "boolean", "description": "Whether `files` skips files that match .gitignore."},
         "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and directories to skip when looking \
             for documents."},

@@ -244,7 +244,7 @@ impl Pass {
         }
 
         if value.text().contains("${{") {
-            return Err("an expression here can read only `vars`".to_owned());
+            return Err("expressions in this field can only refer to `vars`".to_owned());
         }
         match value.as_str() {
             Some(text) => Ok(Some(Rc::new(Node::Text(text.into_owned())))),

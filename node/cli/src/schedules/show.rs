@@ -40,13 +40,13 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         }
         "failing" if schedule.consecutive_failures == 0 => "an earlier failure is still unresolved".to_owned(),
         "failing" => "its last run failed".to_owned(),
-        "late" => "a run hasn't succeeded in time".to_owned(),
+        "late" => "a run didn't succeed by its deadline".to_owned(),
         "skipping" => {
-            "its runs are being skipped, because an earlier run hasn't finished or another job holds its unique key"
+            "its runs are being skipped, because an earlier run hasn't finished or another job holds the same unique key"
                 .to_owned()
         }
         "missed" => "its last run was missed, because no node could submit the job".to_owned(),
-        "waiting" => "its runs are piling up, waiting to start".to_owned(),
+        "waiting" => "its runs are piling up because they can't start".to_owned(),
         "cancelled" => "its last run was cancelled".to_owned(),
         _ => return None,
     })
@@ -64,7 +64,7 @@ fn duration(ms: Option<u64>) -> String {
 fn job_or_reason(run: &Firing) -> String {
     match (run.outcome.as_str(), &run.job, &run.running, run.missed) {
         ("fired", Some(job), _, _) => job.clone(),
-        ("skipped", _, Some(running), _) if run.key_held => format!("skipped: job {running} held its unique key"),
+        ("skipped", _, Some(running), _) if run.key_held => format!("skipped: job {running} held the same unique key"),
         ("skipped", _, Some(running), _) => format!("skipped: job {running} hadn't finished"),
         ("skipped", ..) => format!("skipped: {}", or_dash(run.reason.as_deref())),
         ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),

@@ -153,7 +153,8 @@ impl Logs {
                 && is_silent(client, instance).await
             {
                 tell!(
-                    "relais: the instance hasn't printed anything since it restarted; showing the previous job, {}, which failed",
+                    "relais: the instance hasn't printed anything since it restarted; showing the output of the previous \
+                     job, {}, which failed",
                     crash.job
                 );
                 sources.insert(number, crash);

@@ -37,7 +37,7 @@ pub(super) struct Set {
     /// The port that the service listens on
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Run the service on the same node as this other service
+    /// Run the service on the same node as the named service
     #[arg(long, value_name = "SERVICE", value_parser = service_name)]
     with: Option<String>,
     /// Check health by requesting this path on the service's port; any status below 400 is healthy

@@ -129,7 +129,7 @@ impl Waiter {
         let is_its_rollback = |next: &&Deploy| next.number == failed.number + 1 && next.cause == "automatic_rollback";
         match history.iter().find(is_its_rollback).and_then(|rollback| rollback.restores) {
             Some(number) => text += &format!("; rolling back to deploy {number}"),
-            None => text += "; the service keeps failing, and there is no good deploy to roll back to",
+            None => text += "; the service keeps failing, and there is no successful deploy to roll back to",
         }
         text.extend(failed.job.iter().map(|job| format!("; see `relais logs {job}`")));
         Failure::Local(one_line(&text))
@@ -162,7 +162,7 @@ fn progress(service: &Service) -> Option<String> {
         return None;
     }
 
-    let mut text = format!("{done} of {total} have stayed healthy");
+    let mut text = format!("{done} of {total} instances are confirmed healthy");
     let waiting = service.instances.iter().find(|one| one.state == "waiting");
     text.extend(waiting.and_then(|one| one.reason.as_ref()).map(|why| format!("; an instance is waiting: {why}")));
     Some(text)

@@ -96,8 +96,8 @@ impl Batch {
         let results = match self.check(client, Printer { format: Format::Quiet, ..printer }).await {
             Err(Failure::Refused(problem)) if problem.status == 400 && problem.to_string().contains("dry_run") => {
                 tell!(
-                    "relais: warning: this node's version is too old to validate all jobs first, so it may accept only some of \
-                     them"
+                    "relais: warning: this node's version is too old to validate the whole batch in advance, so the node \
+                     may accept only some of the jobs"
                 );
                 return Ok(true);
             }
@@ -185,7 +185,7 @@ impl Batch {
         loop {
             let Some(next) = unless_interrupted(ended_jobs.next()).await else {
                 tell!(
-                    "\nrelais: {} jobs haven't finished and will continue; list them with `relais jobs`",
+                    "\nrelais: {} jobs haven't finished and will continue in the background; list them with `relais jobs`",
                     ids.len() - ended
                 );
                 return Ok(EXIT_INTERRUPTED);

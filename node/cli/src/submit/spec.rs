@@ -36,8 +36,8 @@ pub(crate) struct JobOptions {
     grace: Option<String>,
     #[command(flatten)]
     retry: RetryOptions,
-    /// What to do while the job's node is unreachable: pause the command, and kill it if another node takes over the job
-    /// (stop), or keep it running (continue) [default: stop]
+    /// What to do while the job's node is unreachable. `stop` pauses the command, and kills it if another node takes over
+    /// the job. `continue` keeps the command running [default: stop]
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "continue"])]
     on_disconnect: Option<String>,
     /// Set an environment variable for the command
@@ -64,13 +64,13 @@ pub(crate) struct JobOptions {
     /// Whether the --unique key must be unique across the cluster or only within the queue [default: cluster]
     #[arg(long, value_name = "SCOPE", value_parser = ["cluster", "queue"], requires = "unique")]
     unique_scope: Option<String>,
-    /// Assign the job to a share, such as a tenant; the shares in a queue take turns starting jobs
+    /// Assign the job to a fair-share group, such as a tenant; the queue starts jobs from each group in turn
     #[arg(long, value_name = "NAME")]
     share: Option<String>,
-    /// Replace the job with this key in the same queue, unless it has already started
+    /// Set a debounce key; the new job replaces any job in the same queue that has this key and hasn't started yet
     #[arg(long, value_name = "KEY", requires = "debounce_delay")]
     debounce: Option<String>,
-    /// How long to wait for a newer job with the same --debounce key before starting
+    /// How long to delay the job, in case a newer job with the same --debounce key replaces it
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "debounce")]
     debounce_delay: Option<String>,
     /// The maximum total debounce delay, measured from when the first job was submitted
@@ -95,17 +95,17 @@ pub(crate) struct JobOptions {
     /// Reserve this many units of a resource for the job, such as gpu=1 [default NUMBER: 1]
     #[arg(long, value_name = "NAME[=NUMBER]", value_parser = resource)]
     resource: Vec<(String, u32)>,
-    /// Run the job in a container from this image, which the node must allow. Omit the command to run the image's default
-    /// command
+    /// Run the job in a container that uses this image. The node must allow the image. Omit the command to run the image's
+    /// default command
     #[arg(long)]
     pub(super) image: Option<String>,
-    /// Mount a directory or file from the node in the container; the node must allow it. Can be repeated
+    /// Mount one of the node's directories or files inside the container; the node must allow the path. Can be repeated
     #[arg(long, value_name = "SOURCE[:TARGET][:ro]")]
     mount: Vec<String>,
     /// The size of /dev/shm in the container [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     shm_size: Option<String>,
-    /// The amount of memory to reserve for the job, which is stopped if it uses more. `relais doctor` lists the nodes that
+    /// The amount of memory to reserve for the job. The job is stopped if it uses more. `relais doctor` lists the nodes that
     /// can't enforce this limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<String>,
@@ -183,7 +183,7 @@ struct RetryOptions {
     /// Whether to retry or fail the job if its node is lost while it is running [default: retry]
     #[arg(long, value_name = "ACTION", value_parser = ["retry", "fail"])]
     on_lost: Option<String>,
-    /// Fail the job if more than this many attempts are lost [default: 3]
+    /// Fail the job if more than this many attempts are lost to node failures [default: 3]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(0..=10_000))]
     max_lost: Option<u16>,
 }

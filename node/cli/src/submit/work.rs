@@ -22,8 +22,8 @@ pub(crate) struct Work {
     /// NDJSON, YAML or TOML file, or from standard input with `-`. Can be repeated
     #[arg(short, long, value_name = "FILE[:REMOTE]")]
     file: Vec<PathBuf>,
-    /// A local script to upload and run or, after `--`, a command to run on the node without a shell, followed by its
-    /// arguments
+    /// A local script to upload and run, followed by its arguments. Alternatively, use `--` followed by a command, which
+    /// runs on the node without a shell
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

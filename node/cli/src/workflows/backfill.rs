@@ -67,7 +67,8 @@ impl Backfill {
                 if left_out > 0 {
                     let skipped = plural(left_out, "scheduled time");
                     tell!(
-                        "relais: skipped {skipped} with a successful or active run; add --again to rerun the successful ones"
+                        "relais: skipped {skipped} that already had a successful or active run; add --again to repeat the \
+                         successful runs"
                     );
                 }
             }

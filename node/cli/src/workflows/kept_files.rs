@@ -31,7 +31,7 @@ pub(crate) struct Files {
     /// A run, or one of its steps
     #[arg(value_name = "RUN[/STEP]")]
     id: JobRef,
-    /// The file to print or, with --to, the only file or directory to download
+    /// The file to print. With --to, download only this file or directory
     path: Option<String>,
     /// Download the artifacts to this directory, with a subdirectory for each step and `for_each` item
     #[arg(long, value_name = "DIR")]

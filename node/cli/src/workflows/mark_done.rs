@@ -81,8 +81,8 @@ impl MarkDone {
         if !missing_outputs.is_empty() && !self.without_outputs {
             let missing = missing_outputs.join("; ");
             return Err(Failure::Local(format!(
-                "{missing}; use --result to set the result of a step without `for_each`, or add --without-outputs to continue \
-                 anyway"
+                "{missing}; use --result to provide a result (not available for `for_each` steps), or add \
+                 --without-outputs to continue anyway"
             )));
         }
         for warning in retry.warnings.iter().chain(&missing_outputs) {

@@ -19,7 +19,7 @@ const PAGE_MAX: usize = 200;
 /// Selects runs that match all given options.
 #[derive(Default, PartialEq, clap::Args)]
 pub(super) struct RunFilter {
-    /// Only runs of this workflow, or of this schedule when listing runs
+    /// Only runs of this workflow. When listing runs, you can also pass a schedule name
     #[arg(long, visible_alias = "schedule", value_name = "NAME", value_parser = workflow_name)]
     workflow: Option<String>,
     /// Only runs in these states, separated by commas

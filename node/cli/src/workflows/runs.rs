@@ -176,7 +176,8 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
         Format::Json | Format::Jsonl => listed.print_json(printer),
         Format::Quiet => runs.iter().try_for_each(|run| printer.line(&run.id)),
         Format::Table if runs.is_empty() => {
-            printer.note("no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for deleted ones");
+            printer.note("no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for \
+                deleted runs");
             Ok(())
         }
         Format::Table => {
@@ -200,7 +201,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     let (run, mut table) = (response.json::<WorkflowRun>()?, Table::key_values(printer));
     table.field("id", &run.id);
     table.field("workflow", &format!("{}, version {}", run.workflow, run.version));
-    table.field("trial", if run.trial { "yes, run from a file without being stored" } else { "" });
+    table.field("trial", if run.trial { "yes, started from a file; the workflow isn't stored" } else { "" });
     table.field("environment", run.environment.as_deref().unwrap_or_default());
     table.field("continues", run.continues.as_deref().unwrap_or_default());
     table.field("state", &run.state);

@@ -18,13 +18,13 @@ pub(super) struct TrialOptions {
     /// Use this environment's variables from relais.yaml (trial runs only)
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// Reuse this run's scheduled time, parameters and successful steps, without modifying it (trial runs only)
+    /// Reuse this run's scheduled time, parameters and successful steps; the original run isn't modified (trial runs only)
     #[arg(long = "continue", value_name = "RUN", conflicts_with = "time")]
     continues: Option<JobRef>,
     /// Run only this step (trial runs only)
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
-    /// Advance the cursors of real runs, which then skip the data that the trial loads (trial runs only)
+    /// Advance the cursors that real runs use, so real runs will skip the data that the trial loads (trial runs only)
     #[arg(long)]
     move_cursors: bool,
     /// Show each step and its known values without starting anything (trial runs only)
@@ -110,8 +110,8 @@ fn announce(preview: &TrialPreview) {
     }
     for cursor in &preview.cursors {
         tell!(
-            "relais: warning: if real runs use the same destination, this trial advances their cursor {cursor}, so they will \
-             skip the data that it loads"
+            "relais: warning: if real runs use the same destination, this trial advances their cursor {cursor}, so real \
+             runs will skip the data that the trial loads"
         );
     }
 }

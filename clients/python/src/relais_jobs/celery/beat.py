@@ -167,7 +167,7 @@ def _entries_in_database(app: Any) -> Iterator[str]:
 
     for name, task, is_enabled in entries:
         if name in app.conf.beat_schedule:
-            state = "any changes made to it in the admin are" if is_enabled else "the fact that it is disabled there is"
+            state = "any changes to it in the admin are" if is_enabled else "it is disabled there, but that setting is"
             yield f"entry {name!r} is also in django-celery-beat's database; {state} ignored"
         elif is_enabled and task != CLEANUP_TASK:
             yield (

@@ -45,7 +45,7 @@ class Chord:
         return max(PAUSE_MIN, min(self.age.total_seconds() * PAUSE_SHARE, PAUSE_MAX))
 
     def is_ready(self) -> bool:
-        """Returns whether the header has finished. If it never will, notifies Celery and raises ChordError."""
+        """Returns whether the header has finished. If it can never finish, notifies Celery and raises ChordError."""
         of_group = label_filter(GROUP_LABEL, self.group_id)
         if self.client.transport.send("GET", f"jobs:count?{of_group}&state=running,{WAITING}")["total"]:
             return False

@@ -38,7 +38,7 @@ MISHAPS_MAX = 4
 # These differ between a message and its retry.
 RETRY_HEADERS = ("retries", "eta", "origin", "parent_id", "argsrepr", "kwargsrepr", "ignore_result", "timelimit")
 ALREADY_COUNTED = (
-    "the task was not run, because the result backend has already counted its failure towards its chord, and a "
+    "the task was not run, because the result backend has already counted it as a failed member of its chord, and a "
     "second result would prevent the chord from finishing. Start the chord again instead"
 )
 
@@ -266,7 +266,7 @@ class Execution:
 
 
 def _is_counted_in_chord(request: Any) -> bool:
-    """Redis and django-celery-results count a chord's finished tasks. A failure also ends the rest of its chain."""
+    """Redis and django-celery-results count a chord's finished tasks. A failed task also ends its chain."""
     canvas = request.message.payload[2] or {}
     chords = [canvas.get("chord"), *(later.get("options", {}).get("chord") for later in canvas.get("chain") or ())]
 

@@ -1,4 +1,4 @@
-"""Derives a task's retry count and recent mishaps from its job's earlier attempts."""
+"""Derives a task's retry count and recent crashes and interruptions from its job's earlier attempts."""
 
 from __future__ import annotations
 

@@ -158,7 +158,7 @@ def _note_revocation(client: Client, task_id: str, queue: str, key: str) -> None
 
 
 def _tell_other_backend(task_id: str, *, has_ended: bool) -> None:
-    """Stores the revoked state in a backend such as Redis. No worker would, because none receives a cancelled job."""
+    """Stores the revoked state in a backend such as Redis. Workers can't, as they never receive cancelled jobs."""
     backend = current_app.backend
     if not has_ended and not getattr(backend, "reads_jobs", False):
         backend.mark_as_revoked(task_id, "revoked")

@@ -95,7 +95,7 @@ def unpack(client: Client, fields: Json) -> bytes:
     except RequestRefused as refused:
         if refused.status != 404:
             raise
-        raise RelaisError("part of a large value was deleted; increase its queue's retention") from None
+        raise RelaisError("part of a large argument or result was deleted; increase the queue's retention") from None
     return zlib.decompress(b"".join(map(base64.b64decode, parts)))
 
 

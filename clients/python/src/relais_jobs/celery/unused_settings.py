@@ -51,7 +51,7 @@ REASONS: dict[str, str | None] = {
     "worker_lost_wait": NO_POOL,
     "worker_proc_alive_timeout": NO_POOL,
     "worker_detect_quorum_queues": NO_BROKER,
-    "worker_cancel_long_running_tasks_on_connection_loss": "a task is paused while its lease can't be renewed",
+    "worker_cancel_long_running_tasks_on_connection_loss": "tasks are paused while their leases can't be renewed",
     "worker_*soft_shutdown*": "SIGTERM lets running tasks finish; a second SIGTERM stops them",
     "beat_schedule": None,
     "beat_scheduler": "`relais-jobs apply --celery` only reads beat_schedule; use `celery beat` for other entries",
@@ -66,7 +66,7 @@ RESULT_REASONS: dict[str, str | None] = {
     "result_backend_*": "requests to the cluster are retried for 10 seconds by default",
     "result_exchange*": NO_BROKER,
     "result_persistent": "each result is stored on a majority of the nodes",
-    "result_chord_retry_interval": "chords are polled automatically, less often the longer they run",
+    "result_chord_retry_interval": "chords are polled automatically, at increasing intervals",
     **{f"{store}_*": "Relais is the result backend" for store in OTHER_BACKENDS},
 }
 

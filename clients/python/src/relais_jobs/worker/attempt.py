@@ -87,9 +87,7 @@ class Attempt:
 
     @property
     def limit_at(self) -> float:
-        """When the app's own time limit expires.
-
-        Unlike the job's `timeout`, it counts from when the task starts here.
+        """When the app's own time limit expires. Unlike the job's `timeout`, this counts from when the task starts.
         """
         return self.started_at + float(self.order.get("time_limit") or math.inf)
 

@@ -10,10 +10,10 @@ sends [lease, kind, value], where kind is one of:
     used_programs          the task failed and had started subprocesses
     ending                 a task finished, but its work may still be running; takes effect once this process is dead
     end                    a task finished
-    next                   a task succeeded; includes the start time of the next task in the line
+    next                   a task succeeded; includes the start time of the next task in the batch
 
-A function's order may include a `line` of further (lease, order) pairs. An order includes the cluster's `nodes` if they
-have changed.
+A function's order may include `line`, a batch of further (lease, order) pairs. An order includes the cluster's `nodes`
+if they have changed.
 """
 
 from __future__ import annotations

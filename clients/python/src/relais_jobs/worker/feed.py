@@ -295,7 +295,7 @@ class Feed:
             self.pool.stop(attempt, "the job's lease was lost", 0)
 
     def is_done(self, now: float) -> bool:
-        """Returns whether nothing is running and no remaining report could still be accepted."""
+        """Returns whether nothing is running and there are no reports left that the cluster could still accept."""
         # A proxy keeps a request for jobs open when its client has gone. The jobs in its answer would be lost.
         if self.pool.processes or self.reporting.is_busy or self.polling.is_busy:
             return False

@@ -52,7 +52,7 @@ class Functions:
                 lease, order = self.line.orders.popleft()
 
     def _run_task(self, lease: str, order: Json) -> bool:
-        """Returns whether the next task in the line should run now."""
+        """Returns whether the next task in the batch should run now."""
         report = functools.partial(self.channel.send, lease)
         job = CurrentJob(order, report, functools.partial(self._is_cancelled, order["id"]))
         threads_before = threading.enumerate()
@@ -99,7 +99,7 @@ class Functions:
             return [job.id for job in current.of_process] == [job_id] and self.channel.has_message()
 
     def _wake_after(self, seconds: float) -> None:
-        """The worker runs the timer. A timer here would take SIGALRM from the task, or add a thread to its forks."""
+        """The worker runs the timer. A timer in this process would need SIGALRM or a thread, which can break tasks."""
         if seconds < math.inf:
             self.channel.send("", "wake", seconds)
 

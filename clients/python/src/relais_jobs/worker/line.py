@@ -1,8 +1,8 @@
 """Hands several short tasks to a child at once, so that it doesn't have to wait for the worker between them.
 
-A pipe holds one ticket for each task in the line. The child reads a ticket before it starts the next task, and the
-worker reads the remaining tickets to take tasks back. Only one side can get each ticket, so the worker doesn't need a
-stuck child to cooperate.
+A pipe holds one ticket for each task in the batch (the "line"). The child reads a ticket before it starts the next
+task, and the worker reads the remaining tickets to take tasks back. Only one side can get each ticket, so the worker
+doesn't need a stuck child to cooperate.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ TIME_LEFT_MIN = 1.0
 
 
 def may_line_up(attempt: Attempt, now: float) -> bool:
-    """The worker only learns later that a task in a line has started, which is too late for at-most-once tasks."""
+    """At-most-once tasks can't be batched, because the worker isn't told immediately when a batched task starts."""
     time_left = min(attempt.lease_ends_at, attempt.timeout_at) - now
     return time_left > TIME_LEFT_MIN and not attempt.order["at_most_once"]
 
@@ -38,7 +38,7 @@ def _take_tickets(pipe: int, count: int) -> int:
 
 
 class Line:
-    """The worker's end."""
+    """The worker's end of the ticket pipe."""
 
     def __init__(self) -> None:
         self.attempts: deque[Attempt] = deque()
@@ -52,7 +52,7 @@ class Line:
         os.write(self._writer, bytes(len(attempts)))
 
     def take_back(self) -> list[Attempt]:
-        """Returns the attempts that the child will never start, last first. The child has already started the rest."""
+        """Returns the attempts that the child will never start, in reverse order. The child has started the rest."""
         self.take_back_at = math.inf
         if not self.attempts:
             return []
@@ -64,7 +64,7 @@ class Line:
 
 
 class ChildLine:
-    """The child's end. It is created before the app can redirect output."""
+    """The child's end of the ticket pipe. It is created before the app can redirect output."""
 
     def __init__(self, tickets: int) -> None:
         os.set_inheritable(tickets, False)

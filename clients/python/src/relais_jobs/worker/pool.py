@@ -373,7 +373,7 @@ class Pool:
 
         limit = self.config.max_memory
         if limit and process.takes_tasks and (used := process.memory_bytes()) > limit:
-            log.info("replacing a task process that is using %d MiB after %s", used >> 20, attempt)
+            log.info("replacing a task process because it is still using %d MiB after running %s", used >> 20, attempt)
             process.takes_tasks = False
         if not process.takes_tasks:
             self._close_if_done(process)

@@ -24,7 +24,7 @@ class SoftTimeout(errors.SoftTimeout, asyncio.CancelledError):
 
 
 class SoftLimit:
-    """Cancels the task at the limit, and replaces the exception on its way into the coroutine."""
+    """Cancels the task at the time limit, and replaces the exception before it reaches the coroutine."""
 
     def __init__(self, task: asyncio.Task[None], job: CurrentJob, seconds: float) -> None:
         self.task = task

@@ -42,7 +42,8 @@ fn check_status(node: &types::Node) -> Result<(), String> {
 /// Checks that all nodes are well. Absent ones count only if they are `expected`.
 pub(super) async fn check_all(client: &Client, expected: &[types::Node]) -> Result<(), Failure> {
     let counts = |node: &&types::Node| !is_absent(node) || expected.iter().any(|one| one.name == node.name);
-    let refused = |why| Failure::Local(format!("{why}, so it isn't safe to stop another node; fix or remove it first"));
+    let refused = |why| Failure::Local(format!("{why}, so it isn't safe to stop another node; fix or remove the unhealthy \
+        node first"));
     retry(SETTLE_LIMIT, async || nodes(client).await?.iter().filter(counts).try_for_each(check_status).map_err(refused))
         .await
 }
@@ -68,15 +69,15 @@ pub(super) async fn wait_until_well(
 /// A voter must have the journal up to `index`.
 fn check_node(node: &types::Node, version: &str, index: Option<u64>) -> Result<(), String> {
     check_status(node)?;
-    let actors = node.actors.as_ref().ok_or("it isn't responding")?;
+    let actors = node.actors.as_ref().ok_or("the node isn't responding")?;
     if let Some(problem) = actors.iter().find_map(|actor| actor.ailing.as_deref()) {
-        return Err(format!("one of its components is unhealthy: {problem}"));
+        return Err(format!("one of the node's components is unhealthy: {problem}"));
     }
     if node.version != version {
-        return Err(format!("it has not reported version {version}"));
+        return Err(format!("the node isn't reporting version {version}"));
     }
     if node.voter && node.journal_index < index {
-        return Err("its journal has not caught up".to_owned());
+        return Err("the node's journal hasn't caught up".to_owned());
     }
     Ok(())
 }

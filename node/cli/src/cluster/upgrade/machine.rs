@@ -63,7 +63,8 @@ impl Machine {
             None if node.machine == machine_id() => "sh -c".to_owned(),
             None => {
                 return Err(Failure::Usage(format!(
-                    "{name} is on another machine; specify how to connect to it, for example with --ssh 'ssh root@{{node}}'"
+                    "{name} is on another machine; specify how to connect to that machine, for example with --ssh 'ssh \
+                     root@{{node}}'"
                 )));
             }
         };
@@ -91,7 +92,7 @@ impl Machine {
         let version = self.run(COPY, file.into()).await.and_then(|text| match text.strip_prefix("relais ") {
             Some(version) => Ok(version.split_whitespace().next().map(str::to_owned)),
             None if text == "same" => Ok(None),
-            None => Err(Failure::Local("it didn't print a Relais version".to_owned())),
+            None => Err(Failure::Local("the binary didn't print a Relais version".to_owned())),
         });
         if !matches!(version, Ok(Some(_))) {
             self.clean_up().await;
