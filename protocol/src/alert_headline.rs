@@ -50,8 +50,8 @@ impl AlertState {
             (WorkKind::Subject, _) => current.headline(),
             (WorkKind::ExpectedFile, AlertEvent::Recovered) => format!("{work} arrived"),
             (WorkKind::ExpectedFile, _) => format!("{work} hasn't arrived"),
-            (WorkKind::Worker, AlertEvent::Recovered) => format!("{work} have a worker again"),
-            (WorkKind::Worker, _) => format!("{work} have no worker"),
+            (WorkKind::Worker, AlertEvent::Recovered) => format!("a worker is available again for {work}"),
+            (WorkKind::Worker, _) => format!("no worker is available for {work}"),
             (WorkKind::Others, _) => format!("{owner} had further problems ({} so far)", current.count),
             (WorkKind::Follower, AlertEvent::Recovered)
             | (WorkKind::Fitness | WorkKind::Duplicates | WorkKind::MissedRuns | WorkKind::Drain, _) => self.summary(),

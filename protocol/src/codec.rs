@@ -38,7 +38,7 @@ pub enum CodecError {
     #[error("the value is empty")]
     Empty,
     /// The version byte is not the expected one.
-    #[error("the value has format {found}, but this version of relais reads format {known}")]
+    #[error("the value uses format {found}, but this version of relais reads format {known}")]
     Version {
         /// The version byte found.
         found: u8,
@@ -46,7 +46,7 @@ pub enum CodecError {
         known: u8,
     },
     /// The value is longer than the limit.
-    #[error("the value has {bytes} bytes; the limit is {cap}")]
+    #[error("the value is {bytes} bytes, which exceeds the limit of {cap}")]
     TooLong {
         /// Its length.
         bytes: usize,
@@ -229,7 +229,7 @@ pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize)
     let mut plain = vec![0; length];
     let unpacked = lz4_flex::block::decompress_into(block, &mut plain).map_err(|error| malformed(&error))?;
     if unpacked != length {
-        return Err(malformed(&"the uncompressed data is shorter than announced"));
+        return Err(malformed(&"the uncompressed data is shorter than its declared length"));
     }
     read(head[0], &plain, cap)
 }

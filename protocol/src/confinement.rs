@@ -32,7 +32,7 @@ pub enum ForbiddenUser {
     #[error("jobs in this queue can only run as `{0}`; omit `user`")]
     QueueHas(String),
     /// Another queue is tied to this user.
-    #[error("the user `{0}` is tied to another queue; use that queue, or another user")]
+    #[error("the user `{0}` is reserved for another queue; use that queue, or choose another user")]
     OfOtherQueue(String),
 }
 

@@ -13,7 +13,7 @@ const EXPECTED: [(&str, &str); 5] = [
 #[must_use]
 pub fn reworded(message: &str) -> String {
     if let Some(field) = message.strip_prefix("missing field ") {
-        return format!("needs the field {field}");
+        return format!("requires the field {field}");
     }
 
     // The value comes first, and may itself contain these words.
@@ -47,7 +47,7 @@ fn expected_value(expected: &str) -> &str {
         |sign: char| expected.strip_prefix(sign).is_some_and(|bits| bits == "size" || bits.parse::<u8>().is_ok());
     match EXPECTED.iter().find(|(theirs, _)| *theirs == expected) {
         Some((_, ours)) => ours,
-        None if is_integer('u') => "a whole number from 0 up to the field's limit",
+        None if is_integer('u') => "a non-negative whole number within the field's range",
         None if is_integer('i') => "a whole number",
         None if expected.starts_with("struct ") => "a map",
         None => expected,

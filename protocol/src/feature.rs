@@ -290,8 +290,8 @@ pub fn too_old(version: &str, rules: u16) -> Option<String> {
     (rules_of(version) < rules).then(|| {
         let needed = version_of(rules);
         format!(
-            "runs relais {version}, which can't read this cluster's data; install relais {needed} or later, and \
-             start it again"
+            "runs relais {version}, which can't read this cluster's data; install relais {needed} or later, and restart the \
+             node"
         )
     })
 }

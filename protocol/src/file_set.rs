@@ -23,16 +23,16 @@ pub enum ListError {
     #[error("it is empty, or not UTF-8 text")]
     NoText,
     /// The line with this number is malformed.
-    #[error("line {0} must be `SHA256 MODE SIZE PATH` and a line feed, with a relative path and at most 16 MiB")]
+    #[error("line {0} must be `SHA256 MODE SIZE PATH` followed by a newline, with a relative path and a size of at most 16 MiB")]
     Line(usize),
     /// This path does not come after the one before it.
     #[error("`{0}` appears twice, or the paths are not sorted")]
     Order(String),
     /// Another file needs a folder at this path.
-    #[error("`{0}` is both a file and a folder")]
+    #[error("`{0}` is both a file and a directory")]
     Clash(String),
     /// The set is beyond a limit.
-    #[error("it has more than 20,000 files or 128 MiB")]
+    #[error("it exceeds the limit of 20,000 files or 128 MiB")]
     TooLarge,
 }
 

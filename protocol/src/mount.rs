@@ -33,10 +33,10 @@ impl Mount {
                 || path.len() > PATH_BYTES_MAX
                 || path.contains(|c: char| c == ':' || c.is_control())
             {
-                return Err("is not a mount; write absolute paths, like /srv/data or /srv/models:/models:ro");
+                return Err("is not a valid mount; use absolute paths, such as /srv/data or /srv/models:/models:ro");
             }
             if path.split('/').any(|part| part == "..") {
-                return Err("has `..` in a path; write the path without it");
+                return Err("contains `..`, which is not allowed in a mount path");
             }
         }
         Ok(Self { source: source.into(), target: target.into(), is_read_only: text.ends_with(":ro") })

@@ -341,8 +341,8 @@ impl Settings {
             key: "pair_lease",
             value: duration_text(self.pair_lease_ms),
             reason: format!(
-                "is too short for a takeover_after of {}: it must be above {}, so that jobs outlive a takeover; set \
-                 pair_lease higher, in the same request if necessary",
+                "is too short for a takeover_after of {}: it must be longer than {} so that running jobs survive a takeover; \
+                 increase pair_lease, in the same request if necessary",
                 duration_text(self.takeover_after_ms),
                 duration_text(above)
             ),
@@ -360,8 +360,8 @@ impl Settings {
         Err(SettingError::Value {
             key: "backup_passphrase_file",
             value: NONE.to_owned(),
-            reason: "is required with backup_folder, because backups are encrypted; in the same request, \
-                 set it to a passphrase file that exists on every voter"
+            reason: "is required with backup_folder, because backups are encrypted; set both in the same request, using a \
+                passphrase file that exists on every voter"
                 .to_owned(),
         })
     }
@@ -447,10 +447,10 @@ fn checked<T>(key: &'static str, text: &str, parse: impl Fn(&str) -> Result<T, S
 fn span(key: &'static str, text: &str, min_ms: u64, max_ms: u64) -> Result<u64, SettingError> {
     checked(key, text, |text| match parse_duration_ms(text) {
         // Whoever writes `retention=30` means days.
-        Ok(_) if is_plain_number(text) => Err("has no unit; write it like \"3s\", \"1m30s\" or \"30d\"".to_owned()),
+        Ok(_) if is_plain_number(text) => Err("has no unit; use a value such as \"3s\", \"1m30s\" or \"30d\"".to_owned()),
         Ok(ms) if (min_ms..=max_ms).contains(&ms) => Ok(ms),
         Ok(_) => Err(format!("is out of range; use {} to {}", duration_text(min_ms), duration_text(max_ms))),
-        Err(_) => Err("is not a duration; write it like \"3s\", \"1m30s\" or \"500ms\"".to_owned()),
+        Err(_) => Err("is not a duration; use a value such as \"3s\", \"1m30s\" or \"500ms\"".to_owned()),
     })
 }
 
@@ -462,7 +462,7 @@ fn span_or_zero(key: &'static str, text: &str, max_ms: u64) -> Result<u64, Setti
 fn pools(text: &str) -> Result<Units, String> {
     // An unset variable of a script must not remove all pools.
     if text.trim().is_empty() {
-        return Err(format!("is empty; write it like licence=4, or {NONE} to remove all pools"));
+        return Err(format!("is empty; use a value such as licence=4, or {NONE} to remove all pools"));
     }
     units::parse(text)
 }
@@ -478,7 +478,7 @@ fn name(text: &str) -> Result<String, String> {
 fn voters(text: &str) -> Result<usize, String> {
     match text {
         "1" | "3" | "5" | "7" => Ok(usize::from(text.as_bytes()[0] - b'0')),
-        _ => Err("is not allowed; use 1, 3, 5 or 7 (one more voter would not survive more failures)".into()),
+        _ => Err("is not allowed; use 1, 3, 5 or 7 (an even number of voters adds no fault tolerance)".into()),
     }
 }
 
@@ -500,7 +500,7 @@ fn channels(text: &str) -> Result<Vec<String>, String> {
     names.sort_unstable();
     names.dedup();
     let is_valid = names.len() <= CHANNELS_MAX && names.iter().all(|name| check_name(name).is_ok());
-    is_valid.then_some(names).ok_or_else(|| format!("is not a list of channels; write it like ops,mail, or `{NONE}`"))
+    is_valid.then_some(names).ok_or_else(|| format!("is not a list of channels; use a list such as ops,mail, or `{NONE}`"))
 }
 
 fn url(text: &str) -> Result<Option<String>, String> {
@@ -510,19 +510,19 @@ fn url(text: &str) -> Result<Option<String>, String> {
     match text {
         NONE => Ok(None),
         _ if is_plain && !host.is_empty() && !host.contains('@') => Ok(Some(text.to_owned())),
-        _ => Err(format!("must be a URL without a password; write it like https://example.org/path, or `{NONE}`")),
+        _ => Err(format!("must be a URL without a password, such as https://example.org/path, or `{NONE}`")),
     }
 }
 
 fn kept_backups(text: &str) -> Result<usize, String> {
     let number = text.parse().ok().filter(|number| (1..=10_000).contains(number));
-    number.ok_or_else(|| "is not a number of backups; use a whole number from 1 to 10000".to_owned())
+    number.ok_or_else(|| "is not a valid number of backups; use a whole number from 1 to 10000".to_owned())
 }
 
 fn output_copies(text: &str) -> Result<usize, String> {
     let number = text.parse().ok().filter(|number| (1..=OUTPUT_COPIES_MAX).contains(number));
     number.ok_or_else(|| {
-        format!("is not a number of nodes; use 1 (only the node that ran the job) to {OUTPUT_COPIES_MAX}")
+        format!("is not a valid number of nodes; use 1 (only the node that ran the job) to {OUTPUT_COPIES_MAX}")
     })
 }
 
@@ -577,7 +577,8 @@ impl TakeoverPolicy {
             None if text == "off" => Ok(Self::Off),
             Some(("tiebreak", address)) => host_port(address).map(|()| Self::TieBreak(address.to_owned())),
             Some(("fence", command)) if command.trim().is_empty() || command.contains('\0') => {
-                Err("has no command; write fence:COMMAND, a command for /bin/sh that exits with 0 once the peer is off"
+                Err("has no command; use fence:COMMAND, where COMMAND is a /bin/sh command that exits with 0 once the other \
+                    node is powered off"
                     .to_owned())
             }
             Some(("fence", command)) => Ok(Self::Fence(command.to_owned())),
@@ -596,7 +597,8 @@ fn host_port(address: &str) -> Result<(), String> {
     if host_is_sound && port.parse::<u16>().is_ok_and(|port| port > 0) {
         return Ok(());
     }
-    Err("has no valid address; write tiebreak:HOST:PORT, a TCP address that only one side can reach during a split"
+    Err("has a missing or invalid address; use tiebreak:HOST:PORT, with a TCP address that only one of the two nodes can \
+        reach during a network split"
         .to_owned())
 }
 

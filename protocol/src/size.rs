@@ -14,7 +14,7 @@ const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 
 /// # Errors
 /// Returns an error message that follows the quoted text.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let shape = || "is not a size; write it like 64MiB (KiB, MiB, GiB, TiB, or plain bytes)".to_owned();
+    let shape = || "is not a size; use a value such as 64MiB (KiB, MiB, GiB, TiB, or plain bytes)".to_owned();
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
     let shift = shift_of(unit).ok_or_else(shape)?;
     let thousandths = parse_thousandths(number.trim()).filter(|n| shift > 0 || n % 1_000 == 0);
@@ -41,7 +41,7 @@ fn shift_of(unit: &str) -> Option<u32> {
 pub fn parse_cores(text: &str) -> Result<u32, String> {
     let thousandths = parse_thousandths(text).and_then(|n| u32::try_from(n).ok());
     thousandths.filter(|n| *n <= CPU_MILLIS_MAX).ok_or_else(|| {
-        "is not a number of cores; write it like 2 or 0.25 (0 to 65536, at most three decimals)".to_owned()
+        "is not a valid number of cores; use a value such as 2 or 0.25 (0 to 65536, with at most three decimal places)".to_owned()
     })
 }
 

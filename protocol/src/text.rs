@@ -26,8 +26,8 @@ impl fmt::Display for InvalidText {
         match self {
             Self::NotUtf8 { line, byte } => write!(
                 f,
-                "line {line} has the byte 0x{byte:02X}, which is not UTF-8 text; save the file as UTF-8 (it may be in an \
-                 old code page, such as Windows-1252)"
+                "line {line} contains the byte 0x{byte:02X}, which is not valid UTF-8; save the file as UTF-8 (it may be in a \
+                 legacy encoding, such as Windows-1252)"
             ),
             Self::BrokenUtf16 => f.write_str("it looks like UTF-16 text, but is damaged; save the file as UTF-8"),
         }

@@ -95,10 +95,10 @@ fn not_a_time(text: &str, example: &str) -> String {
     let numbers: Vec<&str> = text.split([' ', 'T', ',']).next().unwrap_or_default().split(['/', '.', '-']).collect();
     let is_date = numbers.len() == 3 && numbers.iter().all(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
     if is_date && numbers[0].len() < 4 {
-        return format!("`{text}` is ambiguous about the day and the month; write the year first, such as {example}");
+        return format!("`{text}` could be read as either day-first or month-first; put the year first, as in {example}");
     }
     if let Some(time) = unix_time(text) {
-        return format!("`{text}` looks like Unix time; write {time}");
+        return format!("`{text}` looks like a Unix timestamp; write {time}");
     }
     format!("`{text}` is not an RFC 3339 time, such as {example}")
 }
@@ -152,10 +152,10 @@ pub fn parse_local(text: &str, zone: &TimeZone, now: UnixMs, day: Day) -> Result
     match time.offset() {
         AmbiguousOffset::Unambiguous { .. } => UnixMs::since_1970(time.unambiguous().map_err(|_| wrong())?, text),
         AmbiguousOffset::Gap { .. } => {
-            Err(format!("`{text}` does not exist: the clocks are set forward at that time; use a later time"))
+            Err(format!("`{text}` does not exist, because the clocks go forward at that time; use a later time"))
         }
         AmbiguousOffset::Fold { before, after } => Err(format!(
-            "`{text}` occurs twice, because the clocks are set back; write {local}{before} or {local}{after}"
+            "`{text}` occurs twice, because the clocks go back at that time; write {local}{before} or {local}{after}"
         )),
     }
 }

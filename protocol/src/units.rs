@@ -33,10 +33,10 @@ pub fn check_name(name: &str) -> Result<(), String> {
 pub fn parse(text: &str) -> Result<Units, String> {
     let mut all = Units::new();
     for resource in text.split_whitespace() {
-        let (name, units) = resource.split_once('=').ok_or("is not a resource; write it like gpu=0,1 or licence=4")?;
-        check_name(name).map_err(|why| format!("is not a resource: {why}"))?;
+        let (name, units) = resource.split_once('=').ok_or("is not a valid resource; use a value such as gpu=0,1 or licence=4")?;
+        check_name(name).map_err(|why| format!("is not a valid resource: {why}"))?;
         if all.insert(name.to_owned(), parse_units(name, units)?).is_some() {
-            return Err(format!("contains `{name}` twice; list all its units together, like {name}=0,1"));
+            return Err(format!("contains `{name}` twice; list all its units together, as in {name}=0,1"));
         }
     }
     if all.len() > RESOURCES_MAX { Err(format!("has more than {RESOURCES_MAX} resources")) } else { Ok(all) }
@@ -45,7 +45,7 @@ pub fn parse(text: &str) -> Result<Units, String> {
 fn parse_units(name: &str, text: &str) -> Result<Vec<String>, String> {
     let units: Vec<String> = match text.parse::<u64>() {
         Ok(0) => {
-            return Err(format!("has a count of 0; for a single unit named 0, write {name}=0, with a comma"));
+            return Err(format!("has a count of 0; for a single unit named 0, add a trailing comma: `{name}=0,`"));
         }
         Ok(count) => (0..count.min(u64::from(UNITS_MAX) + 1)).map(|number| number.to_string()).collect(),
         Err(_) => text.strip_suffix(',').unwrap_or(text).split(',').map(str::to_owned).collect(),
@@ -53,7 +53,7 @@ fn parse_units(name: &str, text: &str) -> Result<Vec<String>, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     if !units.iter().all(|unit| (1..=64).contains(&unit.len()) && unit.chars().all(is_plain)) {
         return Err(
-            "has an invalid unit; a unit has 1 to 64 letters, digits or - _ . / :, and spaces separate resources"
+            "has an invalid unit; use 1 to 64 letters, digits or - _ . / : for each unit, and separate resources with spaces"
                 .into(),
         );
     }

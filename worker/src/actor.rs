@@ -233,7 +233,7 @@ impl WorkerActor {
         match (is_leased, self.parts.core.running()) {
             (_, 0) => {}
             (true, jobs) => tracing::info!(jobs, "the lease was renewed; resuming paused jobs"),
-            (false, jobs) => tracing::warn!(jobs, "the lease expired; jobs are paused until the dispatcher answers"),
+            (false, jobs) => tracing::warn!(jobs, "the lease expired; jobs are paused until the dispatcher responds"),
         }
         self.is_leased.send_replace(is_leased);
     }

@@ -278,7 +278,7 @@ impl Election {
         if heartbeat.dispatcher_term > self.dispatcher_term
             && matches!(self.phase, Phase::Leading | Phase::Promoting | Phase::Resigned)
         {
-            effects.push(Effect::Resign("a higher dispatcher term was heard"));
+            effects.push(Effect::Resign("another node reported a higher dispatcher term"));
         } else if matches!(self.phase, Phase::Leading | Phase::Promoting) {
             // The sender has not noticed yet that this node leads the journal.
             return;
@@ -370,7 +370,7 @@ impl Election {
     ) {
         if dispatcher_term <= self.dispatcher_term {
             if ours && self.overtaken {
-                effects.push(Effect::Resign("the dispatcher term started after a higher generation was heard"));
+                effects.push(Effect::Resign("the dispatcher term started after another node had reported a higher generation"));
             }
             return;
         }
@@ -463,7 +463,7 @@ impl Election {
                     self.phase = Phase::Resigned;
                     self.cause = Cause::Resumed;
                     self.suspected_at = Some(now);
-                    effects.push(Effect::Resign("no majority was heard for two leases"));
+                    effects.push(Effect::Resign("a majority of the voters was unreachable for two lease periods"));
                 }
             }
             Phase::Resigned if self.hears_majority(now) && now >= self.back_off_until && !self.overtaken => {

@@ -58,7 +58,7 @@ pub enum Refusal {
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
     /// Another request was faster.
-    #[error("node `{0}` is already removed")]
+    #[error("node `{0}` was already removed")]
     AlreadyRemoved(String),
     /// See [`VoteNeeded::OnlyVoter`].
     #[error(
@@ -68,8 +68,8 @@ pub enum Refusal {
     OnlyVoter(String),
     /// See [`VoteNeeded::NoMajority`].
     #[error(
-        "without node `{name}`, the remaining voters would have no majority, because {} can't be reached. Start it, or \
-         remove it first if it is permanently gone",
+        "without node `{name}`, the remaining voters would have no majority, because {} can't be reached. Start the \
+         unreachable voters, or remove them first if they are permanently gone",
         .down.join(" and ")
     )]
     NoMajority {
@@ -79,7 +79,7 @@ pub enum Refusal {
         down: Vec<String>,
     },
     /// See [`VoteNeeded::OnlyWitnesses`].
-    #[error("node `{0}` is the only voter that can dispatch; add another node first, since a witness never does")]
+    #[error("node `{0}` is the only voter that can act as the dispatcher, because witnesses can't; add another node first")]
     OnlyWitnesses(String),
     /// The node is neither gone nor drained.
     #[error(
@@ -95,8 +95,8 @@ pub enum Refusal {
     },
     /// The node is silent, but still has a lease.
     #[error(
-        "node `{name}` isn't responding, and its jobs may keep running until its {lease_s} s lease expires; try again \
-         after that"
+        "node `{name}` isn't responding, and its jobs may keep running until their lease expires (up to {lease_s} s); try \
+         again after that"
     )]
     Silent {
         /// Its name.
@@ -105,7 +105,7 @@ pub enum Refusal {
         lease_s: u64,
     },
     /// The change of the journal's members was not committed.
-    #[error("node `{0}` could not be removed from the journal's members in time; try again")]
+    #[error("node `{0}` could not be removed from the journal's membership in time; try again")]
     StillMember(String),
 }
 

@@ -149,16 +149,17 @@ impl fmt::Display for WaitMessage<'_> {
         let forced = format!("start `{peer}`, or if it is permanently lost, run: relais cluster recover --lost {peer}");
         match self.wait {
             WaitReason::Silence { after_ms, .. } => {
-                write!(f, "`{peer}` is unreachable; this node takes over after {after_ms} ms of silence")
+                write!(f, "`{peer}` is unreachable; this node will take over after {after_ms} ms without contact")
             }
             WaitReason::Stopping(_) => write!(f, "`{peer}` is shutting down and is being removed from the voters"),
             WaitReason::NeverSeen(_) => write!(
                 f,
-                "this node hasn't heard from its peer `{peer}` since it started, and `{peer}` \
-                 may have accepted jobs on its own; {forced}"
+                "since starting, this node has had no contact with its peer `{peer}`, and `{peer}` may have accepted jobs on \
+                 its own; {forced}"
             ),
             WaitReason::LeftBehind(_) => {
-                write!(f, "`{peer}` is unreachable, and it previously ran without this node; {forced}")
+                write!(f, "`{peer}` is unreachable, and may have newer data because it previously ran without this node; \
+                    {forced}")
             }
             WaitReason::Off(_) => {
                 write!(f, "`{peer}` is unreachable, and the setting `takeover` is `off`; {forced}")

@@ -236,7 +236,7 @@ fn open_with_retries(options: &StoreOptions) -> Result<Opened, OpenError> {
             Ok(store) => {
                 // If the ballast was just deleted, there is no room for it. It is created again later.
                 if let Err(error) = if released { Ok(()) } else { ballast::keep(&dir) } {
-                    tracing::warn!(%error, "not enough disk space for the journal's ballast");
+                    tracing::warn!(%error, "not enough disk space for the journal's ballast file");
                 }
                 return Ok(Opened::Clean(store));
             }
@@ -255,7 +255,7 @@ fn open_with_retries(options: &StoreOptions) -> Result<Opened, OpenError> {
             return Err(OpenError::Locked { dir });
         } else if is_full && ballast::release(&dir) {
             released = true;
-            tracing::warn!("the disk is full; deleted the ballast to open the journal");
+            tracing::warn!("the disk is full; deleted the ballast file to make room for opening the journal");
         } else if disk::is_environment(&error) {
             return Err(OpenError::Io { dir, error });
         } else {

@@ -124,8 +124,8 @@ pub struct JoinTarget {
 
 impl JoinTarget {
     /// The error for a new node without a token.
-    pub const NEEDS_TOKEN: &str = "--join needs the cluster's join token; create one on the cluster with `relais token \
-        create` and pass it with --token";
+    pub const NEEDS_TOKEN: &str = "--join needs the cluster's join token; create a token by running `relais token create` \
+        against the cluster, and pass it with --token";
 }
 
 /// A join token, `rl1.…`. `Debug` does not show it.
@@ -214,7 +214,9 @@ impl JoinToken {
             text.strip_prefix("rl1.").ok_or("is not a join token (rl1.…); create one with `relais token create`")?;
         let printable = body.bytes().all(|b| b.is_ascii_graphic());
         if body.is_empty() || !printable {
-            return Err("is an incomplete join token; copy the whole token, or create a new one with `relais token create`");
+            return Err(
+                "is an incomplete join token; copy the whole token, or create a new one with `relais token create`",
+            );
         }
         Ok(Self(text.to_owned()))
     }

@@ -165,15 +165,15 @@ fn why_moved(difference: &str, only_id_differs: bool) -> String {
     if only_id_differs {
         return format!(
             "seems to be on another machine ({difference}), but only the machine id differs. A new image, a container or a \
-             read-only root can change /etc/machine-id. If this is the same machine, start once with RELAIS_ACCEPT_MOVED=1 \
-             in the environment, and preserve /etc/machine-id from now on. If this is a clone, use an empty --data-dir and \
-             join as a new node, because two nodes with the same identity would vote twice"
+             read-only root can change /etc/machine-id. If this is the same machine, start the node once with \
+             RELAIS_ACCEPT_MOVED=1 in the environment, and preserve /etc/machine-id from now on. If this is a clone, use an \
+             empty --data-dir and join as a new node, because two nodes with the same identity would vote twice"
         );
     }
     format!(
         "was copied or moved ({difference}), and two nodes with the same identity would vote twice. Use an empty --data-dir \
-         and join as a new node. If the original is permanently gone, you can instead start once with RELAIS_ACCEPT_MOVED=1 \
-         in the environment"
+         and join as a new node. If the original is permanently gone, you can instead start the node once with \
+         RELAIS_ACCEPT_MOVED=1 in the environment"
     )
 }
 

@@ -60,7 +60,7 @@ pub enum Refused {
     #[error("it is damaged between bytes {0} and {1}")]
     Damaged(u64, u64),
     /// Its end is missing.
-    #[error("it is incomplete: it ends after byte {0}")]
+    #[error("it is truncated after byte {0}")]
     Cut(u64),
 }
 

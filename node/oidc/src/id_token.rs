@@ -87,7 +87,7 @@ impl<'a> IdToken<'a> {
         self.check_parties(expected)?;
         self.check_times(expected.now)?;
         if expected.nonce.is_some_and(|nonce| self.claims["nonce"] != nonce) {
-            return Err(invalid("its nonce belongs to another login"));
+            return Err(invalid("its nonce doesn't match this login attempt"));
         }
         Ok(self.claims)
     }

@@ -121,7 +121,7 @@ impl Provider {
 
             // A provider elsewhere must not direct the node to the services of the node's own machine.
             if issuer.starts_with("https:") && endpoint.scheme() != "https" {
-                return Err(unusable("must begin with https://, like its issuer"));
+                return Err(unusable("must begin with https://, because the issuer URL does"));
             }
         }
         Ok(Self { http, metadata })

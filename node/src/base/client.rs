@@ -100,7 +100,8 @@ fn why_non_voter_hears_none(silent_voters: &[String]) -> String {
         names => format!("this node can't reach a dispatcher, and has no connection to {}", names.join(" and ")),
     };
     format!(
-        "{cause}; check its network, and run `relais cluster status` on a voter to see whether the cluster is healthy"
+        "{cause}; check this node's network connection, and run `relais cluster status` on a voter to see whether the cluster \
+         is healthy"
     )
 }
 
@@ -308,7 +309,7 @@ impl DispatcherClient {
             let or_cut_off = if silent.is_empty() {
                 String::new()
             } else {
-                format!(", unless this node alone is cut off from {}", silent.join(" and "))
+                format!(", unless only this node has lost contact with {}", silent.join(" and "))
             };
             return format!("{heard} of {voters} voters can reach each other; an election is under way{or_cut_off}");
         }

@@ -215,7 +215,7 @@ impl Clocks {
             for (node, skew) in self.skews() {
                 if self.offsets.is_due(node, now) {
                     let name = self.node.name_of(node);
-                    tracing::warn!(node = %name, "a wall clock is wrong: {}", skew.message());
+                    tracing::warn!(node = %name, "a node has the wrong time: {}", skew.message());
                 }
             }
         }
@@ -288,8 +288,8 @@ impl Clocks {
         }
         let correction = correction.filter(|correction| now.since(correction.to) < WARNING_MS)?;
         Some(format!(
-            "the cluster's time was {} ahead and was corrected at {}; jobs that became due in the meantime ran too early. \
-             Make sure that all machines synchronise their clocks with NTP",
+            "the cluster's time was {} ahead and was corrected at {}; jobs that became due before the correction ran too \
+             early. Make sure that all machines synchronise their clocks with NTP",
             rounded_text(correction.error.ms),
             correction.to
         ))

@@ -153,7 +153,7 @@ fn damaged_journal_message(damaged: &Path, data_dir: &Path, others: &[String]) -
         );
     }
     format!(
-        "{cause}; the node needs a copy from the dispatcher, but the cluster has no dispatcher. Start {}, or, if they are \
+        "{cause}; the node needs a copy from the dispatcher, but the cluster has no dispatcher. Start {}. If those nodes are \
          permanently lost, {recover} --lost {}`",
         others.join(" and "),
         others.join(",")

@@ -169,7 +169,7 @@ impl Writer {
         if let Some(rules) = required_rules
             && let Err(error) = self.update(|file| file.require_rules(rules))
         {
-            tracing::debug!(error, "could not mark the data directory for this version; trying again");
+            tracing::debug!(error, "could not record the minimum required version in the data directory; trying again");
             self.shared.required_rules.store(0, Ordering::Relaxed);
         }
         if let Some(dispatcher_term) = dispatcher_term {
@@ -194,7 +194,7 @@ impl Writer {
         if let Some(bytes) = unsettled
             && let Err(error) = self.save_unsettled(&bytes)
         {
-            tracing::warn!(%error, "could not save the results that are not committed yet");
+            tracing::warn!(%error, "could not save uncommitted job results");
         }
     }
 

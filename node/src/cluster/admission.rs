@@ -133,7 +133,7 @@ impl Admission {
         match &reply {
             JoinReply::Admitted { node, .. } => tracing::info!(%remote, %node, "issued a node certificate"),
             JoinReply::Refused(reason) => tracing::warn!(%remote, reason, "refused a join request"),
-            JoinReply::Unavailable(reason) => tracing::warn!(%remote, reason, "a join request has to wait"),
+            JoinReply::Unavailable(reason) => tracing::warn!(%remote, reason, "a join request can't be accepted yet"),
         }
         codec::encode(codec::FORMAT, &reply).into()
     }
@@ -179,7 +179,7 @@ impl Admission {
         let secret_hash = SecretHash::of(&join.secret).0;
         let token = ledger.tokens().find(|token| token.hash == secret_hash);
         let Some((token, old)) = token.zip(ledger.nodes().find(|row| row.name == *name)) else {
-            return Err("the join token or the old node has just been removed; try again".into());
+            return Err("the join token, or the old node with this name, was just removed; try again".into());
         };
 
         let is_alike = old.is_worker_only() && old.limits() == token.fields.worker_limits();

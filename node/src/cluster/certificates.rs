@@ -216,7 +216,7 @@ impl Certificates {
                         Ok(certificate) => return Ok(certificate),
                         Err(reason) => refused = reason,
                     },
-                    Err(error) => tracing::debug!(%addr, %error, "no new certificate from this node"),
+                    Err(error) => tracing::debug!(%addr, %error, "could not get a new certificate from this address"),
                 }
             }
         }

@@ -113,7 +113,8 @@ impl Departure {
                 return;
             }
             if !others_may_stop && !std::mem::replace(&mut is_logged, true) {
-                tracing::info!("waiting for other stopping nodes, which need this node's vote to finish their jobs");
+                tracing::info!("waiting for other nodes that are shutting down, because they need this node's vote to finish \
+                    their jobs");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -173,7 +174,7 @@ impl Departure {
             return Ok(());
         }
         let deadline = Instant::now() + self.node.network.limit(REMOVE_LIMIT);
-        let mut why = "there is no other dispatcher".to_owned();
+        let mut why = "no other node has become the dispatcher".to_owned();
         while Instant::now() < deadline {
             if let Some(dispatcher) = self.node.election.view().dispatcher.filter(|node| *node != self.node.id) {
                 let call = Call::RemoveVoter(self.node.id, self.node.incarnation);

@@ -113,10 +113,10 @@ impl FitnessWatch {
             let faster = self.faster_voter(&mut slow);
             let Some((target, why)) = self.fitter_voter().or(faster) else { continue };
 
-            tracing::warn!(%target, why, "handing the dispatcher role over");
+            tracing::warn!(%target, why, "handing over the dispatcher role");
             match self.handover.clone().hand_over_here(Some(target)).await {
-                Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
-                Err(reason) => tracing::warn!(%reason, "could not hand the dispatcher role over; trying again"),
+                Ok(node) => tracing::info!(%node, "handed over the dispatcher role"),
+                Err(reason) => tracing::warn!(%reason, "could not hand over the dispatcher role; trying again"),
             }
         }
     }

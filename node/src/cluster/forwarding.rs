@@ -241,7 +241,7 @@ impl Forwarding {
                 let body = api.token_status_json(hex).await;
                 Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body }
             }
-            _ => Reply::Failed("this node has no ledger either".to_owned()),
+            _ => Reply::Failed("the request was forwarded to a node that doesn't store the cluster's data".to_owned()),
         }
     }
 

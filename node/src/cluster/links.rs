@@ -120,7 +120,7 @@ pub(crate) async fn extend_leases(node: Arc<Node>) {
         match node.commit_here(vec![record]).await {
             Ok(()) => {
                 let extension_ms = node.ledger.read().lease_extension_ms();
-                tracing::info!(extension_ms, "adjusted leases to the round-trip times between nodes");
+                tracing::info!(extension_ms, "adjusted lease durations to match the round-trip times between nodes");
             }
             Err(error) => tracing::debug!(error, "the lease extension was not stored; trying again"),
         }

@@ -242,7 +242,7 @@ impl Removal {
     fn node_gone_for_good(&self, name: &str, for_ephemeral: bool) -> Result<NodeId, OperationFailed> {
         let ledger = self.node.ledger.read();
         let Some(row) = ledger.nodes().find(|row| row.name == name) else {
-            return Err("the old node has just been removed; try again".into());
+            return Err("the old node with this name was just removed; try again".into());
         };
         let after_ms = ledger.settings().replace_after_ms;
         let away_ms = self.node.clock.unix().since(row.since);
@@ -262,7 +262,7 @@ impl Removal {
             NodeState::Left => return Ok(row.id),
             NodeState::Offline | NodeState::Joining if away_ms >= after_ms => return Ok(row.id),
             NodeState::Offline | NodeState::Joining => "that node only recently went offline",
-            _ => "that node was seen a moment ago",
+            _ => "that node was online a moment ago",
         };
         Err(OperationFailed::Refused(format!(
             "the name `{name}` is taken by another node in this cluster, and {why}. If that node is permanently gone, run \

@@ -45,9 +45,9 @@ async fn compare(node: &Node, other: NodeId, own: RowHash) {
                 node.counters.comparisons.fetch_add(1, Ordering::Relaxed);
                 if theirs != own {
                     node.counters.disagreements.fetch_add(1, Ordering::Relaxed);
-                    tracing::error!(node = %other, index = %own.0, "this node's rows differ from the dispatcher's at the \
-                        same index, so its journal is damaged; stop the node, move its journal directory aside and \
-                        start it again");
+                    tracing::error!(node = %other, index = %own.0, "this node's data differs from the dispatcher's at the \
+                        same journal index, so this node's journal is damaged; stop the node, move its journal directory \
+                        aside, and restart the node");
                 }
                 return;
             }

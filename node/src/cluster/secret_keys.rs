@@ -234,7 +234,7 @@ impl SecretKeys {
         }
         let all_answered = self.fetch().await;
         let (what, next) = match place {
-            SealedFor::Job => ("the job's sealed values".to_owned(), "submit the job again"),
+            SealedFor::Job => ("the job's encrypted values".to_owned(), "submit the job again"),
             SealedFor::Secret(name, _) => (format!("the secret `{name}`"), "set the secret again"),
         };
         open().map_err(|error| match error {

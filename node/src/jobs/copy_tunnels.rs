@@ -191,7 +191,7 @@ impl CopyTunnels {
         let handled = match (request.to == self.node.id, request.from == peer) {
             (true, is_direct) if is_direct || is_from_voter => self.serve(&request, &mut tunnel).await,
             (false, true) => self.relay(&request, &mut tunnel).await,
-            _ => Err(Failure::Lost("a tunnel can only be relayed through a single voter".to_owned())),
+            _ => Err(Failure::Lost("a tunnel can have only one relay, which must be a voter".to_owned())),
         };
         if handled.is_err() && send(&mut tunnel, &handled).await.is_ok() {
             let _ = timeout(MESSAGE_LIMIT, tunnel.read_u8()).await;

@@ -131,7 +131,7 @@ pub(crate) async fn clean_up(node: Arc<Node>, inputs: Arc<JobInputs>, client: Ar
         asked_at = node.clock.mono();
         if let Err(why) = delete_all(&node, &inputs, &client).await {
             tracing::warn!(
-                "could not remove a deleted run's large artifacts from their store, and will try again later: {why}"
+                "could not remove a deleted run's large artifacts from the artifact store (will retry later): {why}"
             );
         }
     }

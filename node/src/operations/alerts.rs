@@ -118,7 +118,7 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                         channel = message.channel,
                         alert = message.summary(),
                         reason,
-                        "a channel missed an alert"
+                        "a channel did not receive an alert"
                     );
                     losses::note(&node, &message.channel, &reason).await;
                     remove(&node, &name).await;

@@ -327,8 +327,8 @@ impl Status {
         }
         if voters_up < voters {
             let why = format!(
-                "{voters_up} of {voters} voters are online; if another one fails, the cluster may stop until they are \
-                 back"
+                "{voters_up} of {voters} voters are online; if another voter fails, the cluster may stop until the offline \
+                 voters are back"
             );
             return ("running (limited)".to_owned(), why);
         }
@@ -395,7 +395,7 @@ impl Status {
                 self.node.health.problem_of("worker").is_none(),
                 format!("is running {} attempts", self.node.worker.state().running),
             ),
-            ("membership".to_owned(), true, format!("knows of {gossip} other nodes")),
+            ("membership".to_owned(), true, format!("sees {gossip} other nodes")),
             (
                 "limits".to_owned(),
                 limited.is_none(),

@@ -114,7 +114,8 @@ fn note_answer(node: &Node, to: NodeId, answer: Option<OrdersAnswer>) {
     match answer {
         Some(OrdersAnswer::Accepted) => {}
         Some(OrdersAnswer::StaleTerm(dispatcher_term)) => {
-            tracing::warn!(%to, %dispatcher_term, "a worker refused orders: it follows a newer dispatcher");
+            tracing::warn!(%to, %dispatcher_term, "a worker rejected this node's orders because it is following a newer \
+                dispatcher");
             node.counters.stale_orders.fetch_add(1, Ordering::Relaxed);
         }
         Some(OrdersAnswer::StaleIncarnation(_) | OrdersAnswer::NoLease) | None => {
@@ -182,8 +183,8 @@ pub(crate) fn unreported_ends(folders: &Folders) -> Vec<Finish> {
     }
     // The file may be long: many attempts with large results can end together.
     codec::decode(codec::FORMAT, &bytes, bytes.len()).unwrap_or_else(|error| {
-        tracing::warn!(%error, "can't read the unreported results from before the restart; their jobs will be treated as \
-            lost and run again");
+        tracing::warn!(%error, "can't read the job results that were still unreported when the node restarted; those jobs \
+            will be treated as lost and run again");
         Vec::new()
     })
 }

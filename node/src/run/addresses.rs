@@ -17,7 +17,7 @@ pub(super) fn check_ports(config: &StartConfig) -> Result<(), StartFailed> {
         let next = match error.kind() {
             ErrorKind::AddrNotAvailable => "this address doesn't belong to this machine; choose another one with",
             ErrorKind::PermissionDenied => "this user isn't allowed to use this port; choose port 1024 or higher with",
-            _ => "stop the program that uses it, or choose another address with",
+            _ => "stop the program that is using this address, or choose another address with",
         };
         StartFailed(format!("cannot listen on {kind} {addr} ({error}); {next} {flag}"))
     };

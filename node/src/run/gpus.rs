@@ -12,7 +12,7 @@ pub(super) fn confine(mut resources: Units) -> Units {
     if offered.len() < wanted.len() {
         tracing::warn!(
             ?offered,
-            "--resource lists GPUs that aren't in {VISIBLE_GPUS}={visible}; correct one or the other"
+            "--resource lists GPUs that aren't in {VISIBLE_GPUS}={visible}; correct the flag or the environment variable"
         );
     }
     if !offered.is_empty() {

@@ -83,7 +83,7 @@ fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
     let (has_joined_as, flag) = match dir.node().worker_only {
         _ if config.ephemeral && !dir.node().ephemeral => ("a permanent node", "--ephemeral"),
         false if config.worker_only => {
-            ("a node that can vote, so it may store the journal and the keys", "--worker-only")
+            ("a node that can vote and store the cluster's journal and keys", "--worker-only")
         }
         true if config.witness => ("worker-only", "--witness"),
         _ => return Ok(()),

@@ -58,7 +58,8 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     }
     hand_over(&node).await;
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
-        tracing::warn!(why, "could not give up this node's vote; the other node will take over after its timeout");
+        tracing::warn!(why, "could not remove this node from the voters; the other node will take over after the takeover \
+            timeout");
     }
     let all_jobs_ended = async {
         departure.clone().wait_for_jobs().await;
@@ -98,7 +99,7 @@ async fn copy_last_output(node: &Running, limit: Duration, term: &mut Signal, in
 /// Lets the jobs run for `limit`, or without one until a stop signal. Then they get SIGTERM and their grace period.
 /// Returns when what still runs is to be killed.
 async fn end_jobs_after(node: &Running, limit: Option<Duration>, term: &mut Signal, int: &mut Signal) {
-    const KILLING: &str = "second stop signal; killing the running jobs";
+    const KILLING: &str = "received a second stop signal; killing the running jobs";
 
     tokio::select! {
         () = report_running_jobs(&node.services.node, limit) => {
@@ -140,7 +141,7 @@ async fn report_running_jobs(node: &Node, limit: Option<Duration>) {
             tracing::info!(
                 running = jobs.len(),
                 jobs = named.join(", ") + more,
-                "waiting for running jobs{at_most}; a second signal kills them"
+                "waiting for running jobs{at_most}; send a second signal to kill them"
             );
         }
         match left {
@@ -161,8 +162,8 @@ async fn hand_over(node: &Running) {
     let view = node.services.node.election.view();
     if view.is_dispatcher && view.voters.len() > 1 {
         match node.services.handover.clone().hand_over_here(None).await {
-            Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
-            Err(reason) => tracing::warn!(%reason, "could not hand the dispatcher role over"),
+            Ok(node) => tracing::info!(%node, "handed over the dispatcher role"),
+            Err(reason) => tracing::warn!(%reason, "could not hand over the dispatcher role"),
         }
     }
 }
@@ -172,7 +173,7 @@ async fn stop(node: Running) {
     shutdown.begin();
     let left = services.departure.clone().leave();
     if timeout(services.node.network.limit(LEAVE_LIMIT), left).await.is_err() {
-        tracing::warn!("the dispatcher did not confirm that this node is leaving; its leases will expire");
+        tracing::warn!("the dispatcher did not acknowledge this node's shutdown, so the node's leases will be left to expire");
     }
     services.node.election.goodbye();
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;

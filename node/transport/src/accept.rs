@@ -109,7 +109,7 @@ async fn exchange_hellos(
     // The connection is in use by now. If the answer can't be sent, the task that watches the connection notices its
     // end.
     if let Err(error) = handshake::reply(send, &HelloReply::Hello(own)).await {
-        tracing::debug!(%peer, "failed to answer the hello: {error}");
+        tracing::debug!(%peer, "failed to reply to the handshake: {error}");
     }
     Ok(())
 }

@@ -102,7 +102,8 @@ pub(super) async fn close_if_silent(link: Arc<Link>) {
     tokio::time::sleep(ANSWER_TIMEOUT + 3 * link.connection.rtt()).await;
 
     if received() == before {
-        link.connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"this process did not answer, and another one does");
+        link.connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"this process stopped responding, and another process with \
+            the same identity is connecting");
     }
     link.is_in_doubt.store(false, Ordering::Relaxed);
 }
@@ -110,12 +111,12 @@ pub(super) async fn close_if_silent(link: Arc<Link>) {
 fn refusal_error(refusal: Refusal, new: &Link, old: &Link) -> HandshakeError {
     let reason = match refusal {
         Refusal::Copied => format!(
-            "another process with the identity of node {} ({}) is connected from {}; this one connects from {}. Perhaps a \
-             data directory was copied: stop one of the two processes for good; this one can connect once the other is \
-             gone",
+            "node {} ({}) is already connected from {}, and a second process with the same identity is connecting from {}. A \
+             data directory may have been copied; stop one of the two processes permanently. The second process can connect \
+             once the first is gone",
             new.peer, new.detail.name, old.detail.remote, new.detail.remote
         ),
-        _ => "the peer keeps the connection that it already has".to_owned(),
+        _ => "the peer is keeping its existing connection".to_owned(),
     };
     HandshakeError { refusal, reason }
 }

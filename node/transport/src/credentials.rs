@@ -71,8 +71,9 @@ async fn close_untrusted(shared: Arc<Shared>, identity: Identity) {
     for link in links {
         let chain = tls::chain_of(&link.connection).unwrap_or_default();
         if !chain.first().is_some_and(|leaf| identity.trusted().any(|ca| ca.has_issued(leaf))) {
-            tracing::warn!(peer = %link.peer, "closed a connection: the CA of the peer's certificate was replaced");
-            link.connection.close(VarInt::from_u32(CLOSE_REFUSED), b"the CA of the certificate was replaced");
+            tracing::warn!(peer = %link.peer, "closed a connection because the CA that issued the peer's certificate was \
+                replaced");
+            link.connection.close(VarInt::from_u32(CLOSE_REFUSED), b"the CA that issued the certificate was replaced");
         }
     }
 }

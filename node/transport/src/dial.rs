@@ -177,7 +177,7 @@ pub(super) async fn use_or_close(shared: &Arc<Shared>, peer: NodeId, connection:
     let error = match tokio::time::timeout(limit, complete_handshake(shared, peer, connection)).await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error)) => error,
-        Err(_) => HandshakeError::other("the peer did not answer the hello in time"),
+        Err(_) => HandshakeError::other("the peer did not respond to the handshake in time"),
     };
 
     shared.refusals.note(format!("node {peer}"), error.refusal, &error);
@@ -200,7 +200,8 @@ pub(super) async fn complete_handshake(
             shared.notify(|node| node.identity_refused(peer, error.refusal, &error.reason));
         }
     })?;
-    let certified = tls::peer_of(connection).ok_or_else(|| HandshakeError::other("the certificate doesn't identify a node"))?;
+    let certified =
+        tls::peer_of(connection).ok_or_else(|| HandshakeError::other("the certificate doesn't identify a node"))?;
     let detail = own.check(&theirs, certified, connection.remote_address())?;
     activate(shared, &Link::new(connection.clone(), &theirs, detail, (shared.node, own.dial)))
 }

@@ -97,7 +97,8 @@ impl Hello {
         }
         if peer.node != certified.1 {
             let why =
-                format!("the certificate was issued for node {}, which is not the node id in the hello", certified.1);
+                format!("the certificate was issued for node {}, but the peer sent a different node id \
+                    in the handshake", certified.1);
             return Err(refuse(Refusal::OtherNode, &why));
         }
         if peer.node == self.node {
@@ -109,7 +110,7 @@ impl Hello {
         let Some(version) = self.versions.common(peer.versions) else {
             return Err(refuse(
                 Refusal::Version,
-                "the nodes have no protocol version in common; upgrade the older one",
+                "the nodes have no protocol version in common; upgrade the older node",
             ));
         };
         Ok(PeerInfo {
@@ -149,7 +150,7 @@ pub(super) async fn receive_hello(connection: &Connection) -> Result<(Hello, Fra
     let mut first = [0; 2];
     recv.read_exact(&mut first).await.map_err(|e| lost(&e))?;
     if first != [0, StreamKind::Hello as u8] {
-        return Err(HandshakeError::other("the first stream does not begin with a hello"));
+        return Err(HandshakeError::other("the first stream does not begin with a handshake message"));
     }
     let hello = FrameReceiver::limited(recv, HELLO_BYTES_MAX).next().await.map_err(|e| lost(&e))?;
     let hello = hello.ok_or_else(|| lost(&"the peer ended the stream during the handshake"))?;

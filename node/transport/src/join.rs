@@ -79,13 +79,13 @@ pub enum JoinError {
     WrongCa(JoinServer),
     /// The server knows the CA of the token, but has a certificate of another one.
     #[error(
-        "the join token is out of date: the cluster has since replaced its CA; create a new token with `relais token \
-         create`. If that is also rejected, the server at {0} is not part of this cluster (the token was not sent)"
+        "the join token is out of date: the cluster has since replaced its CA; create a new token with `relais token create`. \
+         If the new token is also rejected, the server at {0} is not part of this cluster (the token was not sent)"
     )]
     OldCa(JoinServer),
     /// The server's certificate has expired or is not valid yet.
     #[error(
-        "the certificate of the server at {0} has expired or is not valid yet; check the clocks on both machines, then try \
+        "the server at {0} has a certificate that is expired or not yet valid; check the clocks on both machines, then try \
          again (the token was not sent)"
     )]
     NotValidNow(JoinServer),
@@ -130,9 +130,7 @@ pub enum JoinError {
     #[error("the server at {0} did not respond in time; try again, or join through another node")]
     TimedOut(JoinServer),
     /// This machine could not open a UDP socket.
-    #[error(
-        "cannot open a UDP socket: {0}; check the open file limit (`ulimit -n`) and this machine's network"
-    )]
+    #[error("cannot open a UDP socket: {0}; check the open file limit (`ulimit -n`) and this machine's network")]
     Socket(#[from] std::io::Error),
     /// TLS could not be set up.
     #[error(transparent)]
@@ -333,7 +331,10 @@ async fn serve_request(shared: &Arc<Shared>, connection: &Connection) -> Result<
     let work = shared.main_runtime.spawn(async move { inbound.join(remote, request.into()).await });
     let JoinOutcome { answer, is_admitted } = work.await.map_err(|_| "the handler panicked".to_owned())?;
     if answer.len() > JOIN_ANSWER_BYTES_MAX {
-        return Err(format!("the response is {} bytes, which exceeds the limit of {JOIN_ANSWER_BYTES_MAX}", answer.len()));
+        return Err(format!(
+            "the response is {} bytes, which exceeds the limit of {JOIN_ANSWER_BYTES_MAX}",
+            answer.len()
+        ));
     }
     send.write_all(&answer).await.map_err(|e| e.to_string())?;
     send.finish().map_err(|e| e.to_string())?;

@@ -50,6 +50,6 @@ async fn dial_seed(dialler: &Dialler, addr: SocketAddr) {
             // A failure is noted, and the next round tries again.
             let _ = use_or_close(shared, peer, &connection).await;
         }
-        _ => connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"connected already"),
+        _ => connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"already connected"),
     }
 }

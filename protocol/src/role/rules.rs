@@ -175,7 +175,7 @@ impl<'a> JobRole<'a> {
                 // Without the run, a backfill would repeat its day.
                 Self::Run(_) => Some("to delete a run with its history, use `relais runs delete RUN`"),
                 Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
-                    Some("a step is only deleted together with its run")
+                    Some("a step can only be deleted together with its run")
                 }
             },
         }

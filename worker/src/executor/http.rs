@@ -135,8 +135,7 @@ async fn receive(
             && result::is_compression(encoding)
         {
             return unusable(&format!(
-                "is compressed (`Content-Encoding: {encoding}`), which you may be able to prevent with \
-                 `Accept-Encoding: identity`"
+                "is compressed (`Content-Encoding: {encoding}`); try sending `Accept-Encoding: identity`"
             ));
         }
 

@@ -307,7 +307,7 @@ impl ExecPayload {
     fn command(value: Option<&Value>) -> Result<Vec<String>, PayloadError> {
         let shape = "must be an array of strings, such as [\"python3\", \"report.py\"]";
         let Some(value) = value else {
-            return invalid("/payload/command", format!("is missing: it {shape}"));
+            return invalid("/payload/command", format!("is required, and {shape}"));
         };
         let Some(items) = value.as_array() else {
             return invalid("/payload/command", format!("{shape}; for a shell command, use [\"sh\", \"-c\", \"…\"]"));
@@ -369,7 +369,7 @@ impl HttpPayload {
             None => reqwest::Method::GET,
         };
         let Some(url) = fields.get("url") else {
-            return invalid("/payload/url", "is missing: it must be an http or https URL");
+            return invalid("/payload/url", "is required, and must be an http or https URL");
         };
         let url = Self::url(text(url, "/payload/url")?)?;
         let headers = string_map(fields, "headers")?

@@ -227,7 +227,7 @@ impl Copies {
         for path in [Kind::Whole, Kind::End, Kind::Part].map(|kind| self.path(attempt, kind)) {
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(path = %path.display(), %error, "failed to delete a copy of output");
+                    tracing::warn!(path = %path.display(), %error, "failed to delete a copy of a job's output");
                 }
                 _ => {}
             }

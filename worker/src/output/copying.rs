@@ -96,7 +96,8 @@ impl Output {
                         packed.push(((job, attempt), output.into()));
                     }
                     Ok(None) => {}
-                    Err(error) => tracing::warn!(%job, attempt, %error, "cannot read this output to copy it"),
+                    Err(error) => tracing::warn!(%job, attempt, %error, "cannot read a job's output, so it can't be copied to \
+                        other nodes"),
                 }
             }
             Ok((packed, attempts.collect()))

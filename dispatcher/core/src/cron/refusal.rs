@@ -25,7 +25,7 @@ pub(super) fn explain(text: &str) -> String {
             1 => "1 field".to_owned(),
             count => format!("{count} fields"),
         };
-        format!("it has {count}; write `minute hour day month weekday`, optionally with seconds first")
+        format!("it has {count}; write `minute hour day month weekday`, optionally preceded by a seconds field")
     });
     format!("`{text}` is not a valid cron expression: {why}")
 }
@@ -42,7 +42,7 @@ fn advise(why: &str, text: &str) -> Option<String> {
 /// A dash or space from a word processor looks right.
 fn foreign_character(text: &str) -> Option<String> {
     let wrong = text.chars().find(|c| !c.is_ascii())?;
-    Some(format!("`{wrong}` (U+{:04X}) is not an ASCII character; type the expression again", u32::from(wrong)))
+    Some(format!("`{wrong}` (U+{:04X}) is not an ASCII character; retype the expression instead of pasting it", u32::from(wrong)))
 }
 
 /// `CRON_TZ=Europe/Berlin 0 9 * * *`
@@ -64,14 +64,14 @@ fn nickname(text: &str) -> Option<String> {
     if let Some(interval) = name.strip_prefix("every") {
         let even = parse_duration_ms(interval).ok().and_then(even_interval);
         let advice = even.and_then(|text| advise("`@every` is not supported", &text));
-        return advice.or_else(|| Some("cron only has intervals that divide a minute, an hour or a day".to_owned()));
+        return advice.or_else(|| Some("cron only supports intervals that divide evenly into a minute, an hour or a day".to_owned()));
     }
     if name == "reboot" {
         return Some(
             "schedules run on the cluster, so they can't be tied to a machine's startup; use a time instead".to_owned(),
         );
     }
-    Some("the known names are @yearly, @monthly, @weekly, @daily, @midnight and @hourly".to_owned())
+    Some("the supported shortcuts are @yearly, @monthly, @weekly, @daily, @midnight and @hourly".to_owned())
 }
 
 /// The expression for an interval, if there is one.
@@ -140,8 +140,7 @@ fn surplus_fields(text: &str) -> Option<String> {
         "*" | "?" => advise("there is no year field", &fields.join(" ")),
         year => advise(
             &format!(
-                "a schedule runs every year, not only in {year}; for a single time, submit a job with `run_at`; for every \
-                 year"
+                "a schedule can't be limited to {year} (to run once, submit a job with `run_at`), so remove the year"
             ),
             &fields.join(" "),
         ),
@@ -155,7 +154,7 @@ fn surplus_fields(text: &str) -> Option<String> {
         [_, _, _, _, _, command, ..]
             if command.starts_with(|c: char| c.is_ascii_alphabetic() || "/.~$".contains(c)) =>
         {
-            let why = format!("unexpected `{command}`; put a command in the job, and a time zone in `time_zone`");
+            let why = format!("unexpected `{command}`; the command belongs in the job, and the time zone in `time_zone`");
             advise(&why, &words[..5].join(" "))
         }
         _ => None,
@@ -211,9 +210,9 @@ fn repair_item(unit: &Unit, item: &str) -> Option<(String, Option<&'static str>)
     let (repaired, why) = match (range.split_once('-'), step) {
         _ if is_chosen => {
             let all = step.map_or_else(|| unit.first.to_string(), |step| format!("*/{step}"));
-            (all, "Relais doesn't pick a time for you")
+            (all, "random and hashed values (`~` and `H`) are not supported")
         }
-        (Some(("L", _)), _) => return Some((short.clone(), Some("only `L`, the last day, is supported"))),
+        (Some(("L", _)), _) => return Some((short.clone(), Some("offsets from `L` (the last day) are not supported"))),
         (_, Some("0")) => return Some((short.clone(), Some("a step must be at least 1"))),
         (Some((from, to)), None) if unit.number(from) > unit.number(to) => {
             (split_range(unit, from, to), "a range can't wrap around")
@@ -223,9 +222,9 @@ fn repair_item(unit: &Unit, item: &str) -> Option<(String, Option<&'static str>)
         }
         (None, Some(step)) if range != "*" => (format!("{range}-{}/{step}", unit.last), "steps need a range or `*`"),
         (None, None) if unit.name == "hour" && range == "24" => {
-            ("0".to_owned(), "midnight is 0, the beginning of the day")
+            ("0".to_owned(), "midnight is hour 0")
         }
-        _ if short != item => (short.clone(), "names have three letters"),
+        _ if short != item => (short.clone(), "names must be abbreviated to three letters"),
         _ => return None,
     };
     Some((repaired, Some(why)))

@@ -25,7 +25,7 @@ pub(super) fn find(written: &str, text: &str, values: &Fields) -> Vec<String> {
         }));
         found
             .extend(misplaced_name(unit, field).map(|name| {
-                format!("`{name}` does not belong in the {} field, which is read as {numbers}", unit.name)
+                format!("`{name}` does not belong in the {} field, so the field is interpreted as {numbers}", unit.name)
             }));
         if field.split(',').any(str::is_empty) {
             found.push(format!("{} `{field}` has an extra comma, which is ignored", unit.name));
@@ -59,7 +59,8 @@ fn forgotten_zero(fields: &[&str]) -> Option<String> {
 fn day_step(day: &str, weekday: &str) -> Option<String> {
     let step: u16 = day.strip_prefix("*/")?.parse().ok().filter(|step| (2..=31).contains(step))?;
     matches!(weekday, "*" | "?").then(|| {
-        format!("day `{day}` restarts on the 1st of each month; for an even interval, use `every: {step}d` (--every)")
+        format!("day `{day}` starts counting again on the 1st of each month; for an even interval, use `every: {step}d` \
+            (--every)")
     })
 }
 
@@ -71,8 +72,8 @@ fn uneven_step(unit: &Unit, field: &str) -> Option<(String, String)> {
     }
     let hours = step / 60;
     let is_hours = unit.name == "minute" && step % 60 == 0 && 24 % hours == 0;
-    let advice = if is_hours { format!("; for every {hours} hours write `0 */{hours} * * *`") } else { String::new() };
-    Some((format!("restarts every {}", unit.period), advice))
+    let advice = if is_hours { format!("; to run every {hours} hours, write `0 */{hours} * * *`") } else { String::new() };
+    Some((format!("starts counting again every {}", unit.period), advice))
 }
 
 /// Returns a name that counts as a number in the wrong field, such as `MON` as month 1, or as a digit, such as `1JAN` as
@@ -93,12 +94,12 @@ fn weekday_warnings(field: &str, has_question_mark: bool) -> Vec<String> {
         |item: &str| item.split(['#', '/']).next().is_some_and(|days| days.contains(|c: char| c.is_ascii_digit()));
     if has_question_mark && field.split(',').any(has_number) {
         found.push(format!(
-            "weekday `{field}` counts from 0 for Sunday, like cron, but Quartz and AWS count from 1 for Sunday; names such \
-             as `MON-FRI` mean the same everywhere"
+            "weekday `{field}` uses cron's numbering, where Sunday is 0, but in Quartz and AWS Sunday is 1; names such as \
+             `MON-FRI` mean the same everywhere"
         ));
     }
     if field.split(',').any(|item| item == "L") {
-        found.push("weekday `L` has no effect; for the last Friday of the month write `FRIL`".to_owned());
+        found.push("weekday `L` has no effect; for the last Friday of the month, write `FRIL`".to_owned());
     }
     found
 }

@@ -164,8 +164,8 @@ impl DispatcherCore {
         if now.mono >= self.timestamps.next_correction && self.batches.is_open() && !self.retention.is_in_flight() {
             self.timestamps.next_correction = now.mono.plus(RETRY_MS);
             tracing::warn!(
-                "the cluster's time is {} ahead of this node's clock and is being set back, \
-                 so some jobs started too early; make sure that all machines synchronize their clocks with NTP",
+                "the cluster's time is {} ahead of this node's clock, so some jobs started too early; correcting it now. Make \
+                 sure that all machines synchronise their clocks with NTP",
                 duration_text(ahead_ms)
             );
             let since = jump.map_or(now.unix.plus(1), |jump| jump.since);

@@ -19,7 +19,7 @@ impl Election {
     pub(super) fn on_overtaken(&mut self, overtaken: bool, effects: &mut Vec<Effect>) {
         self.overtaken = overtaken;
         if overtaken && matches!(self.phase, Phase::Leading | Phase::Promoting | Phase::Resigned) {
-            effects.push(Effect::Resign("another node has a higher generation, which this journal does not follow"));
+            effects.push(Effect::Resign("another node's history has a higher generation than this node's journal"));
         }
         if overtaken {
             self.phase = Phase::Following;

@@ -95,14 +95,15 @@ impl Problem {
         match self {
             Self::VotersCut(one, other) => format!(
                 "the voters `{}` ({}) and `{}` ({}) can't reach each other; allow UDP between these addresses, or set \
-                 --advertise to ones that work",
+                 --advertise to reachable addresses",
                 name(one),
                 address(one),
                 name(other),
                 address(other)
             ),
             Self::VotersUnknown(one, other) => format!(
-                "it is not known whether the voters `{}` and `{}` reach each other, because neither reports its links",
+                "it is unknown whether the voters `{}` and `{}` can reach each other, because neither is reporting its \
+                 connection status",
                 name(one),
                 name(other)
             ),
@@ -113,23 +114,23 @@ impl Problem {
                 address(voter)
             ),
             Self::Slow(node, voter) => format!(
-                "a round trip between `{}` and `{}` takes {} ms, and Relais supports up to {} ms: elections may fail, \
-                 and running jobs may be lost and run again; move one of the two nodes, or check its link",
+                "a round trip between `{}` and `{}` takes {} ms, but Relais supports at most {} ms. Elections may fail, and \
+                 running jobs may be lost and restarted; move one of the two nodes, or check the network between them",
                 name(node),
                 name(voter),
                 both_ends(node, voter).map(|link| link.round_trip_us / 1_000).max().unwrap_or(0),
                 RoundTrip::SUPPORTED.ms()
             ),
             Self::Lossy(node, voter) => format!(
-                "{} % of the packets between `{}` and `{}` are lost, and Relais supports up to {LOSS_PERCENT_MAX} %: \
-                 elections may fail, and running jobs may be lost and run again; check the network between them",
+                "{}% of the packets between `{}` and `{}` are being lost, but Relais tolerates at most {LOSS_PERCENT_MAX}%. \
+                 Elections may fail, and running jobs may be lost and restarted; check the network between the two nodes",
                 both_ends(node, voter).map(|link| link.loss_percent).max().unwrap_or(0),
                 name(node),
                 name(voter)
             ),
             Self::NotDialled(node, voter) => format!(
-                "the voter `{}` can't dial node `{}` at {}, so that node runs jobs but can't become a voter; allow UDP to \
-                 that address, or set --advertise. If it is behind NAT, rejoin it with --worker-only",
+                "the voter `{}` can't connect to node `{}` at {}, so that node can run jobs but can't become a voter; allow \
+                 UDP to that address, or set --advertise. If the node is behind NAT, rejoin it with --worker-only",
                 name(voter),
                 name(node),
                 address(node)

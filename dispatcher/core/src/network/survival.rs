@@ -78,7 +78,7 @@ pub fn survival(nodes: &[SurvivalNode], links: &Links, settings: &Settings) -> S
     }
     if voters_up * 2 <= voters {
         let are = if voters_up == 1 { "is" } else { "are" };
-        return nothing(format!("{voters_up} of {voters} voters {are} online, and more than half are needed"));
+        return nothing(format!("{voters_up} of {voters} voters {are} online, but more than half are needed"));
     }
     let domains: BTreeSet<&str> = up.iter().map(|node| node.domain.as_str()).collect();
     let shared = up.len() > 1 && domains.len() == 1;
@@ -99,7 +99,7 @@ pub fn survival(nodes: &[SurvivalNode], links: &Links, settings: &Settings) -> S
     };
 
     let mut sentence = match shared {
-        true => format!("All nodes share one {place}, so the cluster does not survive its loss. It {losses}."),
+        true => format!("All nodes share one {place}, which is a single point of failure. The cluster {losses}."),
         false => format!("The cluster {losses}."),
     };
     sentence.extend(failures.describe_takeover());
@@ -153,9 +153,9 @@ impl Failures<'_> {
             let both = || format!("{} and {}", one.name, other.name);
             match self.links.between(one.id, other.id) {
                 Reach::Good => None,
-                Reach::Cut => Some(format!("{} don't reach each other", both())),
-                Reach::Poor(_) => Some(format!("the link between {} is too poor", both())),
-                Reach::Unknown => Some(format!("it is not known whether {} reach each other", both())),
+                Reach::Cut => Some(format!("{} can't reach each other", both())),
+                Reach::Poor(_) => Some(format!("the connection between {} is too slow or unreliable", both())),
+                Reach::Unknown => Some(format!("it is unknown whether {} can reach each other", both())),
             }
         };
         combinations(voters.len(), 2).into_iter().find_map(describe)
@@ -167,7 +167,7 @@ impl Failures<'_> {
         (self.voters == 2 && self.units.len() == 2).then(|| match &self.settings.takeover {
             TakeoverPolicy::Off => " Takeover is off.".to_owned(),
             TakeoverPolicy::Available => format!("{takes_over}."),
-            TakeoverPolicy::TieBreak(at) => format!("{takes_over} if it reaches {at}."),
+            TakeoverPolicy::TieBreak(at) => format!("{takes_over} if it can reach {at}."),
             TakeoverPolicy::Fence(_) => format!("{takes_over} if the fence command succeeds."),
         })
     }
@@ -182,11 +182,11 @@ impl Failures<'_> {
                 return format!("survives the loss of any {most}, but not of {word}{voting}");
             }
             if fatal.len() > NAMED_MAX {
-                return format!("survives the loss of any {most}. With {word}, it depends on which ones");
+                return format!("survives the loss of any {most}. Whether it survives losing {word} depends on which ones fail");
             }
             if !fatal.is_empty() {
                 let sets: Vec<String> = fatal.iter().map(|set| self.name(set)).collect();
-                return format!("survives the loss of any {most}, and of {word} except these: {}", sets.join("; "));
+                return format!("survives the loss of any {most}, and of any {word} except these combinations: {}", sets.join("; "));
             }
             most = format!("{word} {unit}s");
         }

@@ -225,7 +225,7 @@ pub(crate) fn open(dir: &Path, syncer: &Syncer) -> Result<OpenedDatabase, StoreE
             Err(StoreError::Io(error)) if is_environment(&error) => return Err(error.into()),
             Err(damaged) => {
                 let reason = damaged.to_string();
-                tracing::warn!(checkpoint = origin, %reason, "a checkpoint is damaged; trying the one before it");
+                tracing::warn!(checkpoint = origin, %reason, "a checkpoint is damaged; trying the previous checkpoint");
                 remove(&folder, work)?;
                 if origin == named.number {
                     why = StoreError::Damaged(reason);

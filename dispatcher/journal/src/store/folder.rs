@@ -49,7 +49,7 @@ pub(crate) fn replace(dir: &Path) -> io::Result<()> {
     }
     if dir.exists() {
         let moved_to = move_aside(dir, "healed")?;
-        tracing::info!(moved_to = %moved_to.display(), "moved the old journal away and started an empty one");
+        tracing::info!(moved_to = %moved_to.display(), "moved the old journal aside and started an empty one");
     }
     fs::rename(&next, dir)?;
     sync_dir(parent(dir))

@@ -58,7 +58,7 @@ impl Resolver {
         if addrs.is_empty() && !lookup.has_failed {
             tracing::warn!(
                 host,
-                "can't resolve a node's host name; trying again, and using its last known address meanwhile"
+                "can't resolve a node's host name; using its last known address while retrying"
             );
         }
         lookup.has_failed = addrs.is_empty();

@@ -36,7 +36,7 @@ impl Certificates {
                     identity.with_cas(&rotation.trusted(), "")?.with_old_ca(rotation.replaced())
                 })
                 .await?;
-                tracing::info!(step = rotation.step.as_str(), "this node applied a step of the CA rotation");
+                tracing::info!(step = rotation.step.as_str(), "this node completed a step in the CA rotation");
             }
         }
         drop(guard);

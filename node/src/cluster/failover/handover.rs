@@ -83,7 +83,7 @@ impl Handover {
         }
         // Choose the target only now: a node that was up before the wait may be gone.
         let target = self.target(to)?;
-        tracing::info!(node = %target.node(), "handing the dispatcher role over");
+        tracing::info!(node = %target.node(), "handing over the dispatcher role");
         let drained = self.drained.notified();
         self.node.dispatcher.input(Input::Hold(true));
         let result = self.clone().hand_over_drained(target, drained).await;
@@ -135,7 +135,7 @@ impl Handover {
         let journal = self.node.journal().ok_or("the journal has not started")?;
         timeout(self.step_limit(), wait_until_caught_up(&*journal, target))
             .await
-            .map_err(|_| "the target did not catch up in time".to_owned())?;
+            .map_err(|_| "the target node did not catch up in time".to_owned())?;
 
         let timing = ElectionConfig::default().at_distance(self.node.network.round_trip());
         let first_limit = ELECTION_LIMIT + Duration::from_millis(timing.election_ms);
@@ -145,7 +145,7 @@ impl Handover {
                 return Ok(());
             }
         }
-        Err("the target was not elected in time; `relais cluster status` shows the current dispatcher".to_owned())
+        Err("the target node was not elected in time; `relais cluster status` shows the current dispatcher".to_owned())
     }
 
     /// Lets the target start one election. Returns whether it has the role now. A voter that has just heard this leader
@@ -156,7 +156,7 @@ impl Handover {
         let request = Bytes::from(codec::encode(codec::FORMAT, &request));
         let net = self.node.transport().ok_or("the transport has not started")?;
         let answer = net.call(target.node(), Purpose::Election, request, self.step_limit()).await;
-        answer.map_err(|error| format!("the target did not respond: {error}"))?;
+        answer.map_err(|error| format!("the target node did not respond: {error}"))?;
         Ok(timeout(limit, changed.until_dispatcher(target.node())).await.is_ok())
     }
 

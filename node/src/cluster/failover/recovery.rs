@@ -102,8 +102,8 @@ impl Recovery {
             && (!self.node.ledger.uses_cluster_metadata() || self.replica.votes_by_its_own_log(&own));
         if !votes && (!is_standby || own.last_log.is_none()) {
             return Err(format!(
-                "node `{}` has no complete journal; run the command on a voter. If all voters are lost, run it on a node \
-                 that replicates the journal, and list them all in --lost",
+                "node `{}` has no complete journal; run the command on a voter. If all voters are lost, run it on a node that \
+                 replicates the journal, and list all the voters in --lost",
                 self.node.name
             ));
         }
@@ -167,7 +167,7 @@ impl Recovery {
             .unwrap_or_default()
             .max(self.node.election.view().dispatcher_term.generation);
         let generation = highest.after(TakeoverCause::Recovery, Side::Both);
-        tracing::warn!(%generation, "recovering the cluster from the journal of this node, as the operator requested");
+        tracing::warn!(%generation, "recovering the cluster from this node's journal, as requested by the operator");
         let mut changed = self.node.election.changed();
         self.replica.fork(generation, Cause::Recovered, self.node.clock.mono()).await?;
         let elected = tokio::time::timeout(TERM_LIMIT, changed.until_dispatcher(self.node.id)).await;

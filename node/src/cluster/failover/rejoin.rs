@@ -131,7 +131,7 @@ impl Rejoin {
         let merged = self.send_export(dispatcher, &file).await?;
         // A batch that was on its way to the journal when this node resigned is still acknowledged.
         if self.node.ledger.own().applied() != exported_up_to {
-            return Err("this node has applied further entries since its export".to_owned());
+            return Err("this node applied more journal entries after exporting its changes".to_owned());
         }
         std::fs::rename(&file, file.with_extension("done")).map_err(|e| format!("the export can't be renamed: {e}"))?;
         tracing::warn!(chunks, jobs = merged.jobs, duplicates = merged.duplicates, aliases = merged.aliases,
@@ -170,7 +170,7 @@ impl Rejoin {
             journal.campaign().await.map_err(|error| error.to_string())?;
         }
         let settled = timeout(SETTLE_LIMIT, wait_until_all_is_applied(journal)).await;
-        settled.map_err(|_| "the last entries of this node's own history were not applied in time".to_owned())
+        settled.map_err(|_| "timed out while applying the last entries in this node's own journal".to_owned())
     }
 
     /// Returns the dispatcher term of this ledger, and the last point that it has in common with the dispatcher's

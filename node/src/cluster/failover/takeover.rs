@@ -162,7 +162,7 @@ impl PairTakeover {
             }
             Effect::Check(..) => ActionResult::Checked(Ok(())),
             Effect::TakeOver { peer, generation, silent_since } => {
-                tracing::warn!(%peer, %generation, "taking over; from now on, acknowledged jobs are on one disk only");
+                tracing::warn!(%peer, %generation, "taking over; from now on, acknowledged jobs are stored on only one disk");
                 match self.replica.fork(generation, Cause::Takeover, silent_since).await {
                     Ok(()) => return,
                     Err(why) => ActionResult::Failed(why),

@@ -20,7 +20,7 @@ impl Removal {
             lost.retain(|node| self.node.transport().is_some_and(|net| !net.is_connected(*node)));
             for node in lost {
                 if let Err(why) = self.clone().remove_here(node, false, false).await {
-                    tracing::warn!(%node, %why, "could not remove a lost ephemeral node yet");
+                    tracing::warn!(%node, %why, "a lost ephemeral node can't be removed yet");
                 }
             }
         }

@@ -93,10 +93,10 @@ impl Delivery {
             None => String::new(),
             // The new address is as secret as the old one.
             Some(_) if self.webhook.fields.url_secret().is_some() => {
-                ", a redirect, which webhooks don't follow; update the secret with the new URL".to_owned()
+                " (a redirect); webhooks don't follow redirects, so update the secret with the new URL".to_owned()
             }
             Some(url) => {
-                format!(", a redirect to {}, which webhooks don't follow; use that address as `url`", url_text(&url))
+                format!(" (a redirect to {}); webhooks don't follow redirects, so use that address as `url`", url_text(&url))
             }
         }
     }

@@ -36,6 +36,6 @@ pub(super) fn warnings(ledger: &Ledger) -> impl Iterator<Item = String> {
         }
 
         let advice = format!("see `relais alerts`, fix the channel, and test it with `relais channels test {name}`");
-        Some(format!("the channel `{name}` missed an alert at {at}: {}; {advice}", reason.text))
+        Some(format!("the channel `{name}` did not receive an alert at {at}: {}; {advice}", reason.text))
     })
 }

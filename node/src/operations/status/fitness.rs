@@ -42,7 +42,7 @@ pub(super) fn survival_without(
     let voters = nodes.iter().filter(|node| node.voter).count();
     let working = nodes.iter().filter(|node| node.voter && node.up).count();
     if !stalled.is_empty() && working * 2 <= voters {
-        let sentence = format!("Nothing: {working} of {voters} voters can write, and more than half are needed.");
+        let sentence = format!("Nothing: {working} of {voters} voters can write, but more than half are needed.");
         return Survival { sentence, ..Survival::default() };
     }
     survival(&nodes, links, settings)
@@ -64,7 +64,8 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
             ));
         }
         if row.suspensions().next().is_some() {
-            warnings.push(format!("node {name} is suspended from a queue whose jobs fail only on that node; {advice}"));
+            warnings.push(format!("node {name} is suspended from a queue, because that queue's jobs fail only on that node; \
+                {advice}"));
         }
     }
     warnings

@@ -60,8 +60,7 @@ impl Status {
         );
         page.gauge(
             "relais_election_heard_voters",
-            "Other voters heard from within the last \
-            lease period.",
+            "Other voters that this node heard from within the last lease period.",
             view.heard_voters as f64,
         );
         page.gauge(
@@ -95,7 +94,7 @@ impl Status {
         );
         page.counter(
             "relais_orders_again_total",
-            "Orders resent because no report confirmed that they were carried out.",
+            "Orders that were resent because the worker didn't confirm them.",
             counts.orders_again,
         );
         page.counter("relais_batches_total", "Journal entries proposed by this node.", counts.batches);
@@ -190,7 +189,7 @@ impl Status {
         let votes = status.voters.contains(&status.id) && !status.is_joint;
         page.gauge(
             "relais_journal_votes",
-            "Whether this journal is a voter and no voter change is in progress.",
+            "Whether this node is a voter; 0 while the set of voters is changing.",
             votes.into(),
         );
         page.gauge("relais_journal_log_bytes", "Bytes in the log.", journal.log_bytes() as f64);
@@ -235,12 +234,12 @@ impl Status {
         );
         page.counter(
             "relais_replicas_compared_total",
-            "Comparisons of a replica's rows with this dispatcher's.",
+            "Consistency checks that compared a replica's data with this dispatcher's data.",
             read(&self.node.counters.comparisons),
         );
         page.counter(
             "relais_replicas_differ_total",
-            "Replica comparisons that found a difference.",
+            "Consistency checks that found a difference between a replica and the dispatcher.",
             read(&self.node.counters.disagreements),
         );
         page.counter(

@@ -43,7 +43,7 @@ pub(super) async fn open(config: &StartConfig, clock: &Clock) -> Result<(Storage
 
     // Leftovers from the last run may have filled the disk, and opening the journal needs space.
     if let Err(error) = clear_work_folder(&dir.folders().work()) {
-        tracing::warn!(%error, "could not remove the working directories left from before the restart");
+        tracing::warn!(%error, "could not remove the working directories left over from before the restart");
     }
     let reserve = Arc::new(DiskReserve::new(dir.folders().path().to_owned(), config.min_free));
     let store = open_store(&mut dir, identity.identity.node, &reserve).await?;
@@ -58,7 +58,7 @@ fn open_dir(config: &StartConfig, options: &DirOptions) -> Result<DataDir, Start
     relais_journal::check_format(&journal).map_err(StartFailed::of)?;
     match DataDir::open_with(&config.data_dir, options) {
         Err(error) if error.is_full_disk() && relais_journal::release_ballast(&journal) => {
-            tracing::warn!("the disk is full; removed the ballast file to open the data directory");
+            tracing::warn!("the disk is full; deleted the ballast file to make room for opening the data directory");
             DataDir::open_with(&config.data_dir, options)
         }
         opened => opened,
@@ -111,7 +111,7 @@ fn open_failed(error: &OpenError) -> StartFailed {
         OpenError::Io { .. } => "; check the disk, and the directory's owner and permissions",
         OpenError::Locked { .. } => "; stop that process",
         OpenError::Foreign { .. } => {
-            "; each node needs its own --data-dir, so restore this node's journal or move the wrong one aside"
+            "; each node needs its own --data-dir, so restore this node's own journal, or move the other node's journal aside"
         }
         // This error says what to do.
         OpenError::TooNew { .. } => "",

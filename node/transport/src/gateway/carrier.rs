@@ -56,8 +56,11 @@ pub(super) async fn carry(
 
     let receiving = async {
         loop {
-            let next = timeout(silence_max, messages.next()).await.map_err(|_| io::Error::other("the connection went silent"))?;
-            let message = next.ok_or_else(|| io::Error::other("the connection was closed"))?.map_err(io::Error::other)?;
+            let next = timeout(silence_max, messages.next())
+                .await
+                .map_err(|_| io::Error::other("the connection timed out"))?;
+            let message =
+                next.ok_or_else(|| io::Error::other("the connection was closed"))?.map_err(io::Error::other)?;
 
             if message.is_binary() {
                 deliver(Packet::decode(message.into_payload().into())?)?;

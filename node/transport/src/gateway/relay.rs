@@ -80,7 +80,8 @@ impl Relay {
             Some(worker) if !self.is_removed(worker) => self.relay(websocket, Some(worker)).await,
             // As a guest, a node can still renew its certificate, or learn that it was removed.
             _ => {
-                let _place = self.guests.try_acquire().map_err(|_| io::Error::other("there are too many guests"))?;
+                let _place = self.guests.try_acquire().map_err(|_| io::Error::other("there are too many unauthenticated \
+                    connections"))?;
                 timeout(GUEST_TIME_MAX, self.relay(websocket, None)).await?
             }
         }
@@ -100,7 +101,7 @@ impl Relay {
             let is_guest = worker.is_none_or(|worker| self.is_removed(worker));
             guest_packets += u32::from(is_guest);
             if guest_packets > GUEST_PACKETS_MAX {
-                return Err(io::Error::other("a guest sent too many packets"));
+                return Err(io::Error::other("an unauthenticated connection sent too many packets"));
             }
 
             let is_allowed = !is_guest || packet.node == self.shared.node;

@@ -128,10 +128,10 @@ impl PacketQueues {
             tokio::select! {
                 ended = self.carry(opened, SILENCE_MAX + took) => match ended {
                     Ok(()) => return,
-                    Err(error) => tracing::warn!(%gateway, %error, "lost the WebSocket to the cluster; opening another one"),
+                    Err(error) => tracing::warn!(%gateway, %error, "lost the WebSocket connection to the cluster; reconnecting"),
                 },
                 Some(()) = search_lasts(&mut seeds, SEARCH_MAX + 4 * took) => {
-                    tracing::warn!(%gateway, "found no dispatcher through this gateway; opening another WebSocket");
+                    tracing::warn!(%gateway, "can't reach a dispatcher through this gateway; opening a new WebSocket");
                 }
             }
             sleep_until(not_before).await;

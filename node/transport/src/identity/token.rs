@@ -35,8 +35,8 @@ pub enum TokenError {
     Damaged,
     /// The token has expired.
     #[error(
-        "the join token expired at {at}, and this machine's clock says {now}; create a new token with `relais token \
-         create`, or correct the clock"
+        "the join token expired at {at} (this machine's clock says {now}); create a new token with `relais token create`, or \
+         correct the clock"
     )]
     Expired {
         /// When it expired.

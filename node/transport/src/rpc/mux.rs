@@ -137,7 +137,7 @@ async fn write_requests(mut send: SendStream, mut queue: mpsc::Receiver<(u64, By
             return e;
         }
     }
-    CallError::lost("the stream is no longer used")
+    CallError::lost("the stream is no longer in use")
 }
 
 async fn read_answers(mut recv: FrameReceiver, pending: &Mutex<PendingCalls>) -> CallError {

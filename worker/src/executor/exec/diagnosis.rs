@@ -19,7 +19,7 @@ const FOREIGN: [(&[u8], &str); 5] = [
     (b"MZ", "it is a Windows program; use a Linux build"),
     (b"\xcf\xfa\xed\xfe", "it is a macOS program; use a Linux build"),
     (b"\xca\xfe\xba\xbe", "it is a macOS program or a Java class file; use a Linux build"),
-    (b"\xef\xbb\xbf", "it begins with a byte order mark, which hides its `#!` line; save it as UTF-8 without one"),
+    (b"\xef\xbb\xbf", "it begins with a byte order mark, which hides its `#!` line; save it as UTF-8 without a BOM"),
     (b"\xff\xfe", "it is UTF-16 text; save it as UTF-8"),
 ];
 /// The processors in the header of a Linux program, by the names that Rust gives them.
@@ -80,8 +80,10 @@ impl Command {
             Errno::ENOEXEC => return Some(self.wrong_format()),
             Errno::ENOENT => return Some(self.missing_interpreter()),
             Errno::EACCES => return Some(self.forbidden_interpreter()),
-            Errno::E2BIG => "the arguments and environment variables are too large in total; pass the data through `stdin` \
-                or in a file",
+            Errno::E2BIG => {
+                "the arguments and environment variables are too large in total; pass the data through `stdin` \
+                or in a file"
+            }
             Errno::ETXTBSY => "another process is still writing to the program file; try again when it has finished",
             Errno::EAGAIN => {
                 "the node has too many processes; raise the limit (`ulimit -u`) or reduce the node's slots"
@@ -117,9 +119,11 @@ impl Command {
         let head = head(&self.program, self.user.as_ref());
         let Some(line) = FirstLine::of(&head) else {
             return match processor(&head) {
-                Some(_) => "the loader or C library that it was built for is missing on the node; use a static build, or a \
-                    build for the node's Linux distribution"
-                    .to_owned(),
+                Some(_) => {
+                    "the dynamic loader or C library that it requires is missing on the node; use a static build, or a build \
+                     for the node's Linux distribution"
+                        .to_owned()
+                }
                 None => "the program or the working directory was removed before the job started".to_owned(),
             };
         };

@@ -215,7 +215,7 @@ impl<'a> HealthWatch<'a> {
 
         loop {
             let checked = match (self.check(check, client).await, &self.sensors.port) {
-                (Err(why), _) => Err(format!("{why}; if it needs longer to start, increase `health.start_period`")),
+                (Err(why), _) => Err(format!("{why}; if the service needs more time to start, increase `health.start_period`")),
                 (Ok(()), Some(port)) => port.check_owner().await,
                 (Ok(()), None) => Ok(()),
             };
@@ -287,7 +287,10 @@ impl<'a> HealthWatch<'a> {
         };
         let limited = tokio::time::timeout(Duration::from_millis(check.timeout_ms), probe).await;
         limited.unwrap_or_else(|_| {
-            Err(format!("the health check took longer than its `health.timeout` of {}", duration_text(check.timeout_ms)))
+            Err(format!(
+                "the health check took longer than its `health.timeout` of {}",
+                duration_text(check.timeout_ms)
+            ))
         })
     }
 }

@@ -36,11 +36,13 @@ pub enum NotIsolated {
     #[error("user `{0}` is in the group `{1}`; remove the user from that group, or from `job_users`")]
     PowerfulGroup(String, String),
     /// This user can enter the data directory.
-    #[error("user `{0}` has access to the data directory; make root its owner and set its mode to 700")]
+    #[error("user `{0}` has access to the data directory; make root the directory's owner and set its mode to 700")]
     CanRead(String),
     /// This user could put other files in the place of the node's.
-    #[error("user `{0}` can modify the relais executable, or a parent directory of the executable or the data directory; \
-        make them writable only by root")]
+    #[error(
+        "user `{0}` can modify the relais executable, or a directory above the executable or the data directory; make these \
+         paths writable only by root"
+    )]
     CanReplace(String),
     /// The check for this user has failed in this way.
     #[error("the check could not run as user `{0}`: {1}; it requires /bin/sh")]

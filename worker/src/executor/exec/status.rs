@@ -11,7 +11,7 @@ use relais_protocol::size::rough_bytes_text;
 
 /// Explains why the kernel has refused a job a process.
 pub(super) const TOO_MANY_PROCESSES: &str =
-    "the job reached its limit on processes and threads; start fewer, or increase the node's `--job-processes`";
+    "the job reached its limit on processes and threads; start fewer of them, or increase the node's `--job-processes`";
 
 /// The reason why a process was told to end.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,8 +70,8 @@ pub(super) fn status_of(
         (Some(Cause::FilledDisk(bytes)), _) => {
             let size = rough_bytes_text(bytes);
             let message = format!(
-                "stopped because the disk on node `{node}` filled up after the job wrote {size} to it; write large files to \
-                 another disk, or free some space"
+                "stopped because the disk on node `{node}` filled up after the job wrote {size}; write large files to another \
+                 disk, or free some space"
             );
             AttemptStatus::failed(ErrorKind::Worker, message)
         }
@@ -104,7 +104,7 @@ pub(super) fn status_of(
 fn out_of_memory(shortage: MemoryShortage) -> String {
     match shortage {
         MemoryShortage::OfJob { limit: 0 } | MemoryShortage::OfNode { limit: 0, .. } => {
-            "out of memory: the node had none left; reserve what the job needs with `requires.memory`".to_owned()
+            "out of memory: the node's memory was exhausted; reserve memory for the job with `requires.memory`".to_owned()
         }
         MemoryShortage::OfJob { limit } => {
             let limit = rough_bytes_text(limit);
@@ -114,7 +114,7 @@ fn out_of_memory(shortage: MemoryShortage) -> String {
             let of_limit =
                 |used| format!("; the job had used {} of {}", rough_bytes_text(used), rough_bytes_text(limit));
             let used = used.map(of_limit).unwrap_or_default();
-            format!("out of memory: the node had none left{used}; reduce the node's slots or its `--memory`")
+            format!("out of memory: the node's memory was exhausted{used}; reduce the node's slots or its `--memory`")
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<St
         ResultForm::Detected => claims_json || is_json && text.trim_start().starts_with(['{', '[']),
     };
     if wants_json && !is_json {
-        return Err("is not JSON, so it needs `result: text`");
+        return Err("is not JSON; set `result: text` to accept plain text");
     }
 
     // A parsed number could lose digits. Outside of strings, a line break means nothing in JSON.

@@ -33,7 +33,7 @@ impl Ledger {
         let work = Work::identified(WorkKind::Duplicates, &self.dispatcher_term().generation.to_string());
 
         let text = match self.open_alert_of(&subject, &work).map(|state| state.alert) {
-            None => format!("check whether the work of these jobs was done twice: {}", job.id),
+            None => format!("check whether these jobs did their work twice: {}", job.id),
             Some(alert) if alert.count < LISTED_MAX => format!("{}, {}", alert.cause.text, job.id),
             Some(alert) if alert.count == LISTED_MAX => format!("{}, and more", alert.cause.text),
             Some(alert) => alert.cause.text,

@@ -124,7 +124,8 @@ impl Ledger {
 
         for channel in &incident.to {
             if self.alerts.messages.len() >= ALERTS_MAX {
-                tracing::error!(alert = %incident.alert, channel, "too many alerts wait, so this one is not sent");
+                tracing::error!(alert = %incident.alert, channel, "too many alerts are waiting for delivery, so this alert \
+                    was dropped");
                 continue;
             }
 

@@ -109,7 +109,7 @@ impl Ledger {
             }
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if self.is_overruled(&state) => {
                 let note = if self.entry_has(Feature::AtMostOnce) {
-                    "a late result or the merge of a split overruled the failure"
+                    "the failure was overridden by a result that arrived late, or by a merge after a network split"
                 } else {
                     "only one side of a split has seen it fail"
                 };

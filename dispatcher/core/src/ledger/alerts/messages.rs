@@ -186,7 +186,7 @@ impl Ledger {
             tracing::error!(
                 alert = message.summary(),
                 channel,
-                "too many messages wait for this channel, so one is dropped"
+                "too many messages are queued for this channel, so a message was dropped"
             );
             return;
         }

@@ -66,7 +66,7 @@ impl Ledger {
                 records.push(condition(row, WorkKind::Drain, None));
             } else if !has_alert && is_overdue && has_channel {
                 let why = format!(
-                    "it gets no jobs; end the drain with `relais node undrain {}`, or delete the node",
+                    "it isn't receiving jobs; run `relais node undrain {}` to put it back in service, or delete the node",
                     row.name
                 );
                 records.push(condition(row, WorkKind::Drain, Some(why)));
@@ -80,10 +80,10 @@ impl Ledger {
 
     fn describe_absence(&self, row: &NodeRow) -> String {
         let NodeRow { name, since, .. } = row;
-        let advice = format!("Start it, or run `relais node delete {name}` if it is gone for good");
+        let advice = format!("Start it, or run `relais node delete {name}` if it is permanently gone");
         let mut text = match row.node_state {
             NodeState::Left => format!("it shut down at {since} and hasn't come back. {advice}"),
-            NodeState::Joining => format!("it was admitted at {since} but never started. {advice}"),
+            NodeState::Joining => format!("it joined the cluster at {since} but never started. {advice}"),
             _ if self.entry_has(Feature::PausedAttempts) => {
                 "it is down or unreachable; its jobs are reassigned to other nodes where possible".to_owned()
             }

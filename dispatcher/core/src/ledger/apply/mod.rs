@@ -45,7 +45,7 @@ impl Ledger {
             Ok(batch) => format!("it needs relais {} or later", version_of(batch.rules)),
             // Only release 0.1.0 wrote such entries. None of its replicas applied them, so no replica may.
             Err(error @ codec::CodecError::TooLong { .. }) => {
-                tracing::error!(%index, %error, "passed over a journal entry that is too long");
+                tracing::error!(%index, %error, "skipped a journal entry that is too long");
                 self.applied = index;
                 return Effects::default();
             }

@@ -150,8 +150,8 @@ impl Ledger {
         }
         match self.allowed_rules() {
             Some(allowed) if allowed < rules => Err(format!(
-                "the cluster can still roll back to version {}, which doesn't support this. The upgrade is finished when all \
-                 nodes have run the new version for an hour, or immediately with `relais cluster upgrade --finish`",
+                "the cluster can still roll back to version {}, which doesn't support this. The upgrade finishes once all \
+                 nodes have run the new version for an hour; to finish it now, run `relais cluster upgrade --finish`",
                 version_of(allowed)
             )),
             _ => Ok(()),

@@ -104,11 +104,13 @@ impl Ledger {
         let is_long_job = patience_ms > self.settings().patience.reassign_after_ms;
         let limit = match duration_text(patience_ms / 1_000 * 1_000) {
             _ if patience_ms < self.settings().lease_ms => "when the node's lease expires".to_owned(),
-            wait if is_long_job => format!("after about {wait} of silence, since it is a long job (see `max_lease`)"),
-            wait => format!("after {wait} of silence (see `reassign_after`)"),
+            wait if is_long_job => format!("after about {wait} without contact; long-running jobs are given extra time (see \
+                `max_lease`)"),
+            wait => format!("after {wait} without contact (see `reassign_after`)"),
         };
         Some(format!(
-            "its node {name} is unreachable; the job pauses there and resumes if the node returns, or is given up {limit}"
+            "its node {name} is unreachable; the job is paused and will resume if the node returns. Otherwise, the attempt \
+             counts as lost {limit}"
         ))
     }
 }

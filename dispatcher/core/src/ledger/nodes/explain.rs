@@ -195,21 +195,22 @@ impl Ledger {
         let Some(streak) = row.failure_streak(queue).filter(|_| self.is_held_back(row, queue)) else {
             let until = self.retry_waits_until(job)?;
             return Some(format!(
-                "it has failed on node {name}, so it waits for room on a node that it has not tried, at most until {until}"
+                "it failed on node {name}, so it is waiting for capacity on a node that it hasn't tried yet (until {until} at \
+                 the latest)"
             ));
         };
 
         let verdict = if streak.verdict == Verdict::Suspended { "suspended" } else { "on probation" };
         let detail = match (row.grounds_against(queue), row.probation(queue)) {
             (Grounds::Suspicion, Some(probation)) => {
-                format!(", until {} unless the same work succeeds on another node", probation.until)
+                format!(" (until {}, or longer if the same jobs succeed on another node)", probation.until)
             }
-            (Grounds::Evidence, _) => ", while the same work does well on other nodes".to_owned(),
+            (Grounds::Evidence, _) => ", while the same jobs succeed on other nodes".to_owned(),
             (Grounds::Suspicion | Grounds::Expired, _) => String::new(),
         };
         Some(format!(
-            "node {name} has room, but is {verdict} for queue `{queue}` after {} failures in a row{detail}. Single jobs test \
-             it again, and `relais node undrain {name}` brings it back at once",
+            "node {name} has room, but is {verdict} for queue `{queue}` after {} failures in a row{detail}. The node only \
+             receives occasional test jobs; to put it back in service immediately, run `relais node undrain {name}`",
             streak.failures
         ))
     }

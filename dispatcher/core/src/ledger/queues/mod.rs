@@ -396,7 +396,7 @@ impl Ledger {
         match waiting.held {
             Some(Hold::Paused) => format!("queue `{queue}` is paused; {ahead}"),
             Some(Hold::QueueLimit(limit)) => format!("queue `{queue}` is at its limit of {limit}; {ahead}"),
-            Some(Hold::Rate(until)) => format!("queue `{queue}` has reached its rate limit until {until}; {ahead}"),
+            Some(Hold::Rate(until)) => format!("queue `{queue}` is rate-limited until {until}; {ahead}"),
             Some(Hold::KeyLimit { key, limit, .. }) => {
                 format!("concurrency key `{key}` is at its limit of {limit}; {ahead}")
             }

@@ -96,6 +96,6 @@ impl Ledger {
         if share.is_at_limit(limits) {
             return Some(format!("share `{name}` is at its limit of {}", limits.concurrency?));
         }
-        Some(format!("share `{name}` has reached its rate limit until {}", share.throttled_until?))
+        Some(format!("share `{name}` is rate-limited until {}", share.throttled_until?))
     }
 }

@@ -90,8 +90,8 @@ impl Ledger {
         let peer = &self.peer_that_may_start(job)?.name;
         let wait = duration_text(self.settings().patience.reassign_after_ms);
         Some(format!(
-            "it runs at most once, and node {peer} is unreachable and may start it too; it waits until {peer} returns, or is \
-             given up after {wait} of silence (see `reassign_after`)"
+            "it must run at most once, but node {peer} is unreachable and might also start it; the job is held until {peer} \
+             returns or has been unreachable for {wait} (see `reassign_after`)"
         ))
     }
 }

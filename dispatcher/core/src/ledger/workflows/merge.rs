@@ -98,7 +98,7 @@ impl Ledger {
         job.state = JobState::Cancelled;
         job.ended_by = None;
         let message = if self.entry_has(Feature::AtMostOnce) {
-            "a late result or the merge of a split changed a step before it".to_owned()
+            "an earlier step's outcome changed, because of a late result or a merge after a network split".to_owned()
         } else {
             "the merge of a split has changed a step before it".to_owned()
         };

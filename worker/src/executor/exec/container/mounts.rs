@@ -21,8 +21,8 @@ pub(in crate::executor::exec) enum MountError {
     #[error("`{0}` can't be mounted, because it contains a colon or is the root directory; use another directory")]
     UnfitName(PathBuf),
     #[error(
-        "working directory `{0}` is not a directory on that node, so its files would be lost with the container; create it, \
-         or omit `cwd`"
+        "working directory `{0}` is not a directory on that node, so files written there would be lost when the container \
+         exits; create the directory, or omit `cwd`"
     )]
     NoWorkingFolder(PathBuf),
     #[error(
