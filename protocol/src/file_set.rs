@@ -23,7 +23,9 @@ pub enum ListError {
     #[error("it is empty, or not UTF-8 text")]
     NoText,
     /// The line with this number is malformed.
-    #[error("line {0} must be `SHA256 MODE SIZE PATH` followed by a newline, with a relative path and a size of at most 16 MiB")]
+    #[error(
+        "line {0} must be `SHA256 MODE SIZE PATH` followed by a newline, with a relative path and a size of at most 16 MiB"
+    )]
     Line(usize),
     /// This path does not come after the one before it.
     #[error("`{0}` appears twice, or the paths are not sorted")]

@@ -39,7 +39,8 @@ impl KeepIn {
         let has_valid_path = path.is_empty() || path.len() <= 500 && !path.split('/').any(is_wrong);
         if crate::document::check_name(connection).is_err() || !has_valid_path {
             return Err("must be a connection name, optionally followed by a fixed path, \
-                such as lake or lake:scratch/relais".to_owned());
+                such as lake or lake:scratch/relais"
+                .to_owned());
         }
         Ok(Self { connection: connection.to_owned(), path: path.to_owned() })
     }

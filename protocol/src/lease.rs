@@ -34,8 +34,7 @@ pub const LEASE_MS_MAX: u64 = 3_600_000;
 /// The most bytes in a result, as JSON text.
 pub const RESULT_BYTES_MAX: usize = 64 << 10;
 /// Says what expressions need of a result, beyond the syntax of JSON.
-pub const READABLE_RESULT: &str =
-    "use only valid Unicode (check for file names that aren't UTF-8), numbers below 1e308, and fewer than 128 levels of \
+pub const READABLE_RESULT: &str = "use only valid Unicode (check for file names that aren't UTF-8), numbers below 1e308, and fewer than 128 levels of \
      nesting";
 /// The most bytes in a progress report.
 pub const PROGRESS_BYTES_MAX: usize = 1 << 10;

@@ -360,9 +360,10 @@ impl Settings {
         Err(SettingError::Value {
             key: "backup_passphrase_file",
             value: NONE.to_owned(),
-            reason: "is required with backup_folder, because backups are encrypted; set both in the same request, using a \
+            reason:
+                "is required with backup_folder, because backups are encrypted; set both in the same request, using a \
                 passphrase file that exists on every voter"
-                .to_owned(),
+                    .to_owned(),
         })
     }
 
@@ -447,7 +448,9 @@ fn checked<T>(key: &'static str, text: &str, parse: impl Fn(&str) -> Result<T, S
 fn span(key: &'static str, text: &str, min_ms: u64, max_ms: u64) -> Result<u64, SettingError> {
     checked(key, text, |text| match parse_duration_ms(text) {
         // Whoever writes `retention=30` means days.
-        Ok(_) if is_plain_number(text) => Err("has no unit; use a value such as \"3s\", \"1m30s\" or \"30d\"".to_owned()),
+        Ok(_) if is_plain_number(text) => {
+            Err("has no unit; use a value such as \"3s\", \"1m30s\" or \"30d\"".to_owned())
+        }
         Ok(ms) if (min_ms..=max_ms).contains(&ms) => Ok(ms),
         Ok(_) => Err(format!("is out of range; use {} to {}", duration_text(min_ms), duration_text(max_ms))),
         Err(_) => Err("is not a duration; use a value such as \"3s\", \"1m30s\" or \"500ms\"".to_owned()),
@@ -500,7 +503,9 @@ fn channels(text: &str) -> Result<Vec<String>, String> {
     names.sort_unstable();
     names.dedup();
     let is_valid = names.len() <= CHANNELS_MAX && names.iter().all(|name| check_name(name).is_ok());
-    is_valid.then_some(names).ok_or_else(|| format!("is not a list of channels; use a list such as ops,mail, or `{NONE}`"))
+    is_valid
+        .then_some(names)
+        .ok_or_else(|| format!("is not a list of channels; use a list such as ops,mail, or `{NONE}`"))
 }
 
 fn url(text: &str) -> Result<Option<String>, String> {

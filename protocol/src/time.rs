@@ -95,7 +95,9 @@ fn not_a_time(text: &str, example: &str) -> String {
     let numbers: Vec<&str> = text.split([' ', 'T', ',']).next().unwrap_or_default().split(['/', '.', '-']).collect();
     let is_date = numbers.len() == 3 && numbers.iter().all(|n| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
     if is_date && numbers[0].len() < 4 {
-        return format!("`{text}` could be read as either day-first or month-first; put the year first, as in {example}");
+        return format!(
+            "`{text}` could be read as either day-first or month-first; put the year first, as in {example}"
+        );
     }
     if let Some(time) = unix_time(text) {
         return format!("`{text}` looks like a Unix timestamp; write {time}");

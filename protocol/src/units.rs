@@ -33,7 +33,8 @@ pub fn check_name(name: &str) -> Result<(), String> {
 pub fn parse(text: &str) -> Result<Units, String> {
     let mut all = Units::new();
     for resource in text.split_whitespace() {
-        let (name, units) = resource.split_once('=').ok_or("is not a valid resource; use a value such as gpu=0,1 or licence=4")?;
+        let (name, units) =
+            resource.split_once('=').ok_or("is not a valid resource; use a value such as gpu=0,1 or licence=4")?;
         check_name(name).map_err(|why| format!("is not a valid resource: {why}"))?;
         if all.insert(name.to_owned(), parse_units(name, units)?).is_some() {
             return Err(format!("contains `{name}` twice; list all its units together, as in {name}=0,1"));

@@ -73,7 +73,8 @@ impl ControlGroups {
     }
 
     fn below(home: &Path, name: &str) -> Result<Self, String> {
-        enable(home, "memory").map_err(|error| format!("can't enable memory limits under {}: {error}", home.display()))?;
+        enable(home, "memory")
+            .map_err(|error| format!("can't enable memory limits under {}: {error}", home.display()))?;
         Ok(Self { jobs: home.join(name), limits_cpu: enable(home, "cpu").is_ok(), processes: None })
     }
 

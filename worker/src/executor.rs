@@ -172,10 +172,8 @@ impl AttemptStatus {
     }
 
     fn timed_out(timeout_ms: u64) -> Self {
-        let message = format!(
-            "timed out after {}; if the job needs more time, increase `timeout`",
-            duration_text(timeout_ms)
-        );
+        let message =
+            format!("timed out after {}; if the job needs more time, increase `timeout`", duration_text(timeout_ms));
         Self::new(Outcome::TimedOut, Some((ErrorKind::Timeout, message)))
     }
 

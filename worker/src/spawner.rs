@@ -66,8 +66,10 @@ pub fn main() -> ExitCode {
     match supervisor::serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complaints::complain(&format!("the spawner process failed: {error}; this process is only meant to be started by a \
-                Relais node"));
+            complaints::complain(&format!(
+                "the spawner process failed: {error}; this process is only meant to be started by a \
+                Relais node"
+            ));
             ExitCode::from(70)
         }
     }

@@ -31,7 +31,9 @@ pub enum Error {
     )]
     InvalidResponse(#[from] serde_json::Error),
     /// The server at this URL has answered with something else than events.
-    #[error("{0} didn't return an event stream; check that it is a Relais node, and that no proxy is altering the response")]
+    #[error(
+        "{0} didn't return an event stream; check that it is a Relais node, and that no proxy is altering the response"
+    )]
     NoEventStream(String),
     /// The client could not be created, for this reason.
     #[error("can't create an HTTP client: {0}")]

@@ -91,7 +91,9 @@ impl Cron {
     pub fn warnings(&self) -> Vec<String> {
         let mut found = warnings::find(&self.written, &self.text, &self.fields());
         if self.never_runs() {
-            found.push("no date matches, so the schedule would never run; check the day, month and weekday fields".to_owned());
+            found.push(
+                "no date matches, so the schedule would never run; check the day, month and weekday fields".to_owned(),
+            );
         }
         found
     }

@@ -370,7 +370,9 @@ impl Election {
     ) {
         if dispatcher_term <= self.dispatcher_term {
             if ours && self.overtaken {
-                effects.push(Effect::Resign("the dispatcher term started after another node had reported a higher generation"));
+                effects.push(Effect::Resign(
+                    "the dispatcher term started after another node had reported a higher generation",
+                ));
             }
             return;
         }

@@ -79,7 +79,9 @@ pub enum Refusal {
         down: Vec<String>,
     },
     /// See [`VoteNeeded::OnlyWitnesses`].
-    #[error("node `{0}` is the only voter that can act as the dispatcher, because witnesses can't; add another node first")]
+    #[error(
+        "node `{0}` is the only voter that can act as the dispatcher, because witnesses can't; add another node first"
+    )]
     OnlyWitnesses(String),
     /// The node is neither gone nor drained.
     #[error(

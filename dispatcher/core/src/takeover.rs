@@ -158,8 +158,11 @@ impl fmt::Display for WaitMessage<'_> {
                  its own; {forced}"
             ),
             WaitReason::LeftBehind(_) => {
-                write!(f, "`{peer}` is unreachable, and may have newer data because it previously ran without this node; \
-                    {forced}")
+                write!(
+                    f,
+                    "`{peer}` is unreachable, and may have newer data because it previously ran without this node; \
+                    {forced}"
+                )
             }
             WaitReason::Off(_) => {
                 write!(f, "`{peer}` is unreachable, and the setting `takeover` is `off`; {forced}")

@@ -134,8 +134,11 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         _ => {}
     }
     if body.queues.is_some() && body.project.is_none() {
-        return Err(Problem::invalid_field("/queues", "specifies a project's owner, so it can only be used together with \
-            `project`"));
+        return Err(Problem::invalid_field(
+            "/queues",
+            "specifies a project's owner, so it can only be used together with \
+            `project`",
+        ));
     }
     let declared = body.queues.map(definitions::parse_queues).transpose()?;
     read::refresh(api, false).await.require_current()?;

@@ -69,8 +69,9 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
     if found.is_empty() {
         let advice = advice(api, request).await?;
         let place = queue.map(|queue| format!(" in the queue `{queue:.64}`")).unwrap_or_default();
-        let detail =
-            format!("there is no cursor `{name}`{place}. A cursor is created when an incremental copy first uses it; {advice}");
+        let detail = format!(
+            "there is no cursor `{name}`{place}. A cursor is created when an incremental copy first uses it; {advice}"
+        );
         return Err(freshness.not_found(Problem::new(ProblemKind::NotFound, detail)));
     }
 

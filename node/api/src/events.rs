@@ -148,7 +148,10 @@ pub(crate) fn stream(api: &Arc<Api>, request: &Request) -> HandlerResult {
             if is_kept {
                 (Some(id), None)
             } else {
-                (newest, Some("this node has already discarded some of the events that followed the requested event id"))
+                (
+                    newest,
+                    Some("this node has already discarded some of the events that followed the requested event id"),
+                )
             }
         }
     };

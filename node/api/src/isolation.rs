@@ -28,7 +28,9 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
     if !ledger.settings().requires_isolation {
         return Some(match open_node {
             Some(node) => {
-                format!("{IS_ADMIN}: its jobs can read the private keys stored on node {node}. {ISOLATE}, then run {REQUIRE}")
+                format!(
+                    "{IS_ADMIN}: its jobs can read the private keys stored on node {node}. {ISOLATE}, then run {REQUIRE}"
+                )
             }
             None => format!(
                 "isolation isn't enforced, so this token's jobs could run on a non-isolated node and read that node's private \

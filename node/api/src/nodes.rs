@@ -266,7 +266,9 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
         NodeState::Suspect => {
             ("suspect", reason("it is unreachable; its jobs are paused until it reconnects or they are reassigned"))
         }
-        NodeState::Online if live.suspect => ("suspect", reason("it isn't responding to health probes from other nodes")),
+        NodeState::Online if live.suspect => {
+            ("suspect", reason("it isn't responding to health probes from other nodes"))
+        }
         NodeState::Online if row.draining => ("draining", reason("it was asked to stop accepting new jobs")),
         NodeState::Online => ("online", live.clock.clone()),
     }

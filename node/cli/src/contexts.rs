@@ -173,8 +173,9 @@ fn damaged(error: &str) -> Failure {
 pub(crate) fn config_dir() -> Result<PathBuf, Failure> {
     let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
-    let folder = folder
-        .ok_or_else(|| Failure::Usage("can't find a home directory to store configuration files in; set HOME".to_owned()))?;
+    let folder = folder.ok_or_else(|| {
+        Failure::Usage("can't find a home directory to store configuration files in; set HOME".to_owned())
+    })?;
     Ok(folder.join("relais"))
 }
 

@@ -90,8 +90,12 @@ async fn print_stream(mut response: reqwest::Response, parser: &mut Parser, prin
     let mut received_bytes = false;
     while let Ok(Ok(Some(bytes))) = timeout(IDLE_TIMEOUT, response.chunk()).await {
         received_bytes = true;
-        let events = parser.feed(&bytes).map_err(|error| Failure::Local(format!("{error}; check that the address points \
-            to a Relais node")))?;
+        let events = parser.feed(&bytes).map_err(|error| {
+            Failure::Local(format!(
+                "{error}; check that the address points \
+            to a Relais node"
+            ))
+        })?;
         for event in events {
             printer.line(&format_event(&event, printer)?)?;
         }

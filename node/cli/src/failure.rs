@@ -65,7 +65,9 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::OutputClosed,
-            _ => Self::Local(format!("can't write the output: {error}; check the file or pipe that it is redirected to")),
+            _ => {
+                Self::Local(format!("can't write the output: {error}; check the file or pipe that it is redirected to"))
+            }
         }
     }
 }

@@ -284,8 +284,10 @@ fn files_unknown(error: relais_client::Error) -> Failure {
 /// Tells the user the id of a job that was accepted although waiting for it failed.
 fn print_job_accepted(failure: &Failure, id: &str) {
     if !matches!(failure, Failure::OutputClosed) {
-        tell!("relais: job {id} was accepted, but an error occurred while waiting for it; resume waiting with `relais \
-            wait {id}`");
+        tell!(
+            "relais: job {id} was accepted, but an error occurred while waiting for it; resume waiting with `relais \
+            wait {id}`"
+        );
     }
 }
 

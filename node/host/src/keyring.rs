@@ -76,7 +76,9 @@ impl Keyring {
     /// The system has no random numbers.
     pub fn generate(&mut self, cluster: ClusterId) -> io::Result<u64> {
         let mut bytes = [0; 32];
-        SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system's random number generator failed"))?;
+        SystemRandom::new()
+            .fill(&mut bytes)
+            .map_err(|_| io::Error::other("the system's random number generator failed"))?;
         Ok(self.insert(Key { cluster: cluster.0, bytes }))
     }
 

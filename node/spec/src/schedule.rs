@@ -235,7 +235,11 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field:
 
 fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {
     if matches!(&array.size, GroupSize::Inputs(lines) if lines.len() > INPUTS_BYTES_MAX) {
-        push(errors, "/job/array/inputs", "exceeds the 64 KiB limit for schedules; put the inputs in a file and use `count`");
+        push(
+            errors,
+            "/job/array/inputs",
+            "exceeds the 64 KiB limit for schedules; put the inputs in a file and use `count`",
+        );
     }
     if spec.kind() == JobKind::Copy && increments_identity(&spec.payload).is_some() {
         let detail = "creates several jobs, but an incremental copy must be a single job; remove it";

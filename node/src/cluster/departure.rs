@@ -113,8 +113,10 @@ impl Departure {
                 return;
             }
             if !others_may_stop && !std::mem::replace(&mut is_logged, true) {
-                tracing::info!("waiting for other nodes that are shutting down, because they need this node's vote to finish \
-                    their jobs");
+                tracing::info!(
+                    "waiting for other nodes that are shutting down, because they need this node's vote to finish \
+                    their jobs"
+                );
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

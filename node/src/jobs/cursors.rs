@@ -18,7 +18,9 @@ pub(crate) async fn discover(node: Arc<Node>) {
         let search = move || cursors::discover(&|| shared.ledger.read(), &Versions::default());
         let records = match tokio::task::spawn_blocking(search).await.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(records) => records,
-            Err(why) => return tracing::warn!("some cursors won't be listed until their workflows next run, because {why}"),
+            Err(why) => {
+                return tracing::warn!("some cursors won't be listed until their workflows next run, because {why}");
+            }
         };
         if node.commit_here(records).await.is_ok() {
             return;

@@ -200,8 +200,13 @@ impl Access<'_> {
         let mut payload = self.job.spec.payload.clone();
         if let Some(sealed) = self.job.spec.fields.sealed() {
             let values = self.secrets.keys.open(&SealedFor::Job, sealed).await?;
-            let damaged = || InputError::Refused("the job's encrypted values don't match its payload; \
-                submit the job again".to_owned());
+            let damaged = || {
+                InputError::Refused(
+                    "the job's encrypted values don't match its payload; \
+                submit the job again"
+                        .to_owned(),
+                )
+            };
             payload = with_opened(&payload, &values).ok_or_else(damaged)?;
         }
         let (mut input, mut values, mut bytes) = (AttemptInput::default(), Vec::new(), 0);

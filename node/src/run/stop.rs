@@ -58,8 +58,11 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     }
     hand_over(&node).await;
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
-        tracing::warn!(why, "could not remove this node from the voters; the other node will take over after the takeover \
-            timeout");
+        tracing::warn!(
+            why,
+            "could not remove this node from the voters; the other node will take over after the takeover \
+            timeout"
+        );
     }
     let all_jobs_ended = async {
         departure.clone().wait_for_jobs().await;
@@ -173,7 +176,9 @@ async fn stop(node: Running) {
     shutdown.begin();
     let left = services.departure.clone().leave();
     if timeout(services.node.network.limit(LEAVE_LIMIT), left).await.is_err() {
-        tracing::warn!("the dispatcher did not acknowledge this node's shutdown, so the node's leases will be left to expire");
+        tracing::warn!(
+            "the dispatcher did not acknowledge this node's shutdown, so the node's leases will be left to expire"
+        );
     }
     services.node.election.goodbye();
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;

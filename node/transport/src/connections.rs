@@ -102,8 +102,11 @@ pub(super) async fn close_if_silent(link: Arc<Link>) {
     tokio::time::sleep(ANSWER_TIMEOUT + 3 * link.connection.rtt()).await;
 
     if received() == before {
-        link.connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"this process stopped responding, and another process with \
-            the same identity is connecting");
+        link.connection.close(
+            VarInt::from_u32(CLOSE_DUPLICATE),
+            b"this process stopped responding, and another process with \
+            the same identity is connecting",
+        );
     }
     link.is_in_doubt.store(false, Ordering::Relaxed);
 }

@@ -96,9 +96,11 @@ impl Hello {
             return Err(refuse(Refusal::OtherCluster, "the nodes belong to different clusters"));
         }
         if peer.node != certified.1 {
-            let why =
-                format!("the certificate was issued for node {}, but the peer sent a different node id \
-                    in the handshake", certified.1);
+            let why = format!(
+                "the certificate was issued for node {}, but the peer sent a different node id \
+                    in the handshake",
+                certified.1
+            );
             return Err(refuse(Refusal::OtherNode, &why));
         }
         if peer.node == self.node {

@@ -186,7 +186,11 @@ fn check_starts(
         let schedule = schedule.as_mut()?;
         if schedule.overlap == Overlap::Replace {
             let pointer = if written.overlap.is_null() { "/on/schedule/overlap" } else { "/overlap" };
-            push(errors, pointer, "would let each new file cancel the run that is processing an earlier file; use `queue`");
+            push(
+                errors,
+                pointer,
+                "would let each new file cancel the run that is processing an earlier file; use `queue`",
+            );
         }
         schedule.set_watch(watch);
     }

@@ -60,8 +60,10 @@ impl Kind {
 
 impl Error {
     pub(crate) fn changed() -> Self {
-        Kind::Changed.because("the file changed while it was being read; wait until the file is no longer being \
-            written, then retry")
+        Kind::Changed.because(
+            "the file changed while it was being read; wait until the file is no longer being \
+            written, then retry",
+        )
     }
 
     pub(crate) fn damaged() -> Self {

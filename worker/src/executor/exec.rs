@@ -240,7 +240,8 @@ impl Exec {
     ) -> Result<Option<Container>, AttemptStatus> {
         let Some(image) = &payload.image else { return Ok(None) };
         let Some(containers) = &self.containers else {
-            let message = format!("node `{}` no longer runs container images; see `relais start --images`", task.node_name);
+            let message =
+                format!("node `{}` no longer runs container images; see `relais start --images`", task.node_name);
             return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
         };
 

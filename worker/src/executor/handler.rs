@@ -93,7 +93,9 @@ impl Call {
     /// The text is longer than 4 KiB.
     pub fn save_checkpoint(&self, text: &str) -> Result<(), HandlerError> {
         if text.len() > CHECKPOINT_BYTES_MAX {
-            return Err(HandlerError::fatal("the checkpoint is larger than 4 KiB; save only the position to resume from"));
+            return Err(HandlerError::fatal(
+                "the checkpoint is larger than 4 KiB; save only the position to resume from",
+            ));
         }
         if let Some(save) = &self.input.save_checkpoint {
             save(text.to_owned());

@@ -96,8 +96,10 @@ impl Output {
                         packed.push(((job, attempt), output.into()));
                     }
                     Ok(None) => {}
-                    Err(error) => tracing::warn!(%job, attempt, %error, "cannot read a job's output, so it can't be copied to \
-                        other nodes"),
+                    Err(error) => {
+                        tracing::warn!(%job, attempt, %error, "cannot read a job's output, so it can't be copied to \
+                        other nodes")
+                    }
                 }
             }
             Ok((packed, attempts.collect()))

@@ -144,7 +144,8 @@ impl Pattern {
         }
         if self.text.contains('\n') {
             return Err("the pattern contains a line break, but lines are searched one at a time; use `a|b` to \
-                match either line".to_owned());
+                match either line"
+                .to_owned());
         }
 
         let expression = if self.is_fixed { regex::escape(&self.text) } else { self.text.clone() };

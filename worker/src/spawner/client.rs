@@ -71,9 +71,7 @@ pub enum SpawnError {
         message: String,
     },
     /// The spawner died while the process was starting or running. The process was killed.
-    #[error(
-        "this node's spawner process died, so the job's processes were killed; see the node's log for details"
-    )]
+    #[error("this node's spawner process died, so the job's processes were killed; see the node's log for details")]
     SpawnerDied,
 }
 

@@ -126,7 +126,8 @@ fn run() -> io::Result<u8> {
         Ok(child) => child.id() as i32,
         Err(error) => {
             let program = command.get_program().display();
-            Report::NotStarted(format!("the program `{program}` is missing from the image or can't be run: {error}")).write()?;
+            Report::NotStarted(format!("the program `{program}` is missing from the image or can't be run: {error}"))
+                .write()?;
             return Ok(NO_RESULT);
         }
     };

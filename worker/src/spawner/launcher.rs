@@ -89,7 +89,8 @@ fn launch(file: &File) -> Result<Infallible, LaunchError> {
     if let Some(user) = &request.user {
         become_user(user).map_err(failed(format!("can't switch to user `{}`", user.name)))?;
     }
-    std::env::set_current_dir(&request.cwd).map_err(failed(format!("can't change directory to `{}`", request.cwd.display())))?;
+    std::env::set_current_dir(&request.cwd)
+        .map_err(failed(format!("can't change directory to `{}`", request.cwd.display())))?;
     // Rust programs ignore this signal, and commands would inherit that. They don't inherit a handler.
     let handled = signal_hook::flag::register(signal_hook::consts::SIGPIPE, Default::default());
     handled.map_err(failed("can't reset a signal".to_owned()))?;

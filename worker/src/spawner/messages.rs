@@ -164,9 +164,7 @@ pub(super) fn encode<T: Serialize>(batch: &[T]) -> io::Result<Vec<u8>> {
     serde_json::to_writer(&mut bytes, batch).map_err(io::Error::other)?;
     let length = bytes.len() - 4;
     if length > FRAME_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "a frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}"
-        )));
+        return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}")));
     }
     bytes[..4].copy_from_slice(&(length as u32).to_le_bytes());
     Ok(bytes)

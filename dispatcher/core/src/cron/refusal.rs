@@ -42,7 +42,10 @@ fn advise(why: &str, text: &str) -> Option<String> {
 /// A dash or space from a word processor looks right.
 fn foreign_character(text: &str) -> Option<String> {
     let wrong = text.chars().find(|c| !c.is_ascii())?;
-    Some(format!("`{wrong}` (U+{:04X}) is not an ASCII character; retype the expression instead of pasting it", u32::from(wrong)))
+    Some(format!(
+        "`{wrong}` (U+{:04X}) is not an ASCII character; retype the expression instead of pasting it",
+        u32::from(wrong)
+    ))
 }
 
 /// `CRON_TZ=Europe/Berlin 0 9 * * *`
@@ -64,7 +67,9 @@ fn nickname(text: &str) -> Option<String> {
     if let Some(interval) = name.strip_prefix("every") {
         let even = parse_duration_ms(interval).ok().and_then(even_interval);
         let advice = even.and_then(|text| advise("`@every` is not supported", &text));
-        return advice.or_else(|| Some("cron only supports intervals that divide evenly into a minute, an hour or a day".to_owned()));
+        return advice.or_else(|| {
+            Some("cron only supports intervals that divide evenly into a minute, an hour or a day".to_owned())
+        });
     }
     if name == "reboot" {
         return Some(
@@ -154,7 +159,8 @@ fn surplus_fields(text: &str) -> Option<String> {
         [_, _, _, _, _, command, ..]
             if command.starts_with(|c: char| c.is_ascii_alphabetic() || "/.~$".contains(c)) =>
         {
-            let why = format!("unexpected `{command}`; the command belongs in the job, and the time zone in `time_zone`");
+            let why =
+                format!("unexpected `{command}`; the command belongs in the job, and the time zone in `time_zone`");
             advise(&why, &words[..5].join(" "))
         }
         _ => None,
@@ -221,9 +227,7 @@ fn repair_item(unit: &Unit, item: &str) -> Option<(String, Option<&'static str>)
             (format!("*/{step}"), "steps need a range or `*`")
         }
         (None, Some(step)) if range != "*" => (format!("{range}-{}/{step}", unit.last), "steps need a range or `*`"),
-        (None, None) if unit.name == "hour" && range == "24" => {
-            ("0".to_owned(), "midnight is hour 0")
-        }
+        (None, None) if unit.name == "hour" && range == "24" => ("0".to_owned(), "midnight is hour 0"),
         _ if short != item => (short.clone(), "names must be abbreviated to three letters"),
         _ => return None,
     };

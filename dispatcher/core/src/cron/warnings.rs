@@ -23,10 +23,9 @@ pub(super) fn find(written: &str, text: &str, values: &Fields) -> Vec<String> {
         found.extend(uneven_step(unit, field).map(|(why, advice)| {
             format!("{} `{field}` {why}, so it only matches {} {numbers}{advice}", unit.name, unit.name)
         }));
-        found
-            .extend(misplaced_name(unit, field).map(|name| {
-                format!("`{name}` does not belong in the {} field, so the field is interpreted as {numbers}", unit.name)
-            }));
+        found.extend(misplaced_name(unit, field).map(|name| {
+            format!("`{name}` does not belong in the {} field, so the field is interpreted as {numbers}", unit.name)
+        }));
         if field.split(',').any(str::is_empty) {
             found.push(format!("{} `{field}` has an extra comma, which is ignored", unit.name));
         }
@@ -59,8 +58,10 @@ fn forgotten_zero(fields: &[&str]) -> Option<String> {
 fn day_step(day: &str, weekday: &str) -> Option<String> {
     let step: u16 = day.strip_prefix("*/")?.parse().ok().filter(|step| (2..=31).contains(step))?;
     matches!(weekday, "*" | "?").then(|| {
-        format!("day `{day}` starts counting again on the 1st of each month; for an even interval, use `every: {step}d` \
-            (--every)")
+        format!(
+            "day `{day}` starts counting again on the 1st of each month; for an even interval, use `every: {step}d` \
+            (--every)"
+        )
     })
 }
 
@@ -72,7 +73,8 @@ fn uneven_step(unit: &Unit, field: &str) -> Option<(String, String)> {
     }
     let hours = step / 60;
     let is_hours = unit.name == "minute" && step % 60 == 0 && 24 % hours == 0;
-    let advice = if is_hours { format!("; to run every {hours} hours, write `0 */{hours} * * *`") } else { String::new() };
+    let advice =
+        if is_hours { format!("; to run every {hours} hours, write `0 */{hours} * * *`") } else { String::new() };
     Some((format!("starts counting again every {}", unit.period), advice))
 }
 

@@ -182,11 +182,16 @@ impl Failures<'_> {
                 return format!("survives the loss of any {most}, but not of {word}{voting}");
             }
             if fatal.len() > NAMED_MAX {
-                return format!("survives the loss of any {most}. Whether it survives losing {word} depends on which ones fail");
+                return format!(
+                    "survives the loss of any {most}. Whether it survives losing {word} depends on which ones fail"
+                );
             }
             if !fatal.is_empty() {
                 let sets: Vec<String> = fatal.iter().map(|set| self.name(set)).collect();
-                return format!("survives the loss of any {most}, and of any {word} except these combinations: {}", sets.join("; "));
+                return format!(
+                    "survives the loss of any {most}, and of any {word} except these combinations: {}",
+                    sets.join("; ")
+                );
             }
             most = format!("{word} {unit}s");
         }

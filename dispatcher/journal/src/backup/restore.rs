@@ -58,7 +58,9 @@ fn create_checkpoint<T>(
     let summary = &backup.manifest().ledger;
     let damaged = |reason: &dyn std::fmt::Display| {
         let version = &backup.manifest().version;
-        StoreError::damaged(format!("{reason}; the backup was written by relais {version}, so use that version or a later one"))
+        StoreError::damaged(format!(
+            "{reason}; the backup was written by relais {version}, so use that version or a later one"
+        ))
     };
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;

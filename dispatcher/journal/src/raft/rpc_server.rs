@@ -33,9 +33,11 @@ impl RpcServer {
     /// Handles a request of the peer `from`.
     pub(crate) async fn answer(&self, from: RaftId, bytes: &[u8]) -> Bytes {
         let response = match rpc::decode::<Envelope>(bytes) {
-            Ok(envelope) if envelope.to != self.own.0 => {
-                Response::Failed(format!("this is journal {}, but the request is for {}", self.own, RaftId(envelope.to)))
-            }
+            Ok(envelope) if envelope.to != self.own.0 => Response::Failed(format!(
+                "this is journal {}, but the request is for {}",
+                self.own,
+                RaftId(envelope.to)
+            )),
             Ok(envelope) if !is_sent_by(&envelope, from) => {
                 Response::Failed(format!("{from} sent a request that claims to be from {}", RaftId(envelope.from)))
             }

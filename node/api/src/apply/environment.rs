@@ -29,7 +29,9 @@ impl<'a> Environments<'a> {
         let detail = match self.wanted {
             Some(wanted) if wanted == stored => return Ok(None),
             Some(wanted) => {
-                format!("{fact}, but you are now applying it with `{wanted}`; check that you are using the right cluster")
+                format!(
+                    "{fact}, but you are now applying it with `{wanted}`; check that you are using the right cluster"
+                )
             }
             None => {
                 format!("{fact}; add `--env {stored}`, or `--env {DEFAULT_ENVIRONMENT}` to use the top-level `vars`")

@@ -36,7 +36,10 @@ impl Rights<'_> {
             None => self.check_new_name(ledger, &queues, id)?,
         }
         if let Some(why) = after.and_then(|after| why_not_managed(ledger, &queues, id.kind, after)) {
-            return Err(forbidden(format!("only a cluster admin can create or update a {} that {why}", id.kind.as_str())));
+            return Err(forbidden(format!(
+                "only a cluster admin can create or update a {} that {why}",
+                id.kind.as_str()
+            )));
         }
         Ok(vec![Premise::DocumentWithin(id.clone(), queues)])
     }

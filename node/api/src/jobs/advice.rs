@@ -144,9 +144,10 @@ fn unusual_times(options: &JobOptions, now: UnixMs) -> Option<Warning> {
         StartTime::At(at) if at.since(now) > FAR_MS => {
             Some(Warning::new("/run_at", format!("is more than a year away: {at}")))
         }
-        StartTime::After(ms) if ms > FAR_MS => {
-            Some(Warning::new("/delay", format!("is longer than a year, so the job won't start until {}", now.plus(ms))))
-        }
+        StartTime::After(ms) if ms > FAR_MS => Some(Warning::new(
+            "/delay",
+            format!("is longer than a year, so the job won't start until {}", now.plus(ms)),
+        )),
         _ => {
             let past = options.expires_at.filter(|at| is_past(*at))?;
             Some(Warning::new("/expires_at", format!("is in the past ({past}), so the job expires immediately")))

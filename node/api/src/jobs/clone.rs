@@ -33,7 +33,8 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     match job.role() {
         JobRole::Plain(_) | JobRole::Step(_) | JobRole::Scan(_) => {}
         JobRole::Run(_) | JobRole::Approval(_) | JobRole::Wait(..) => {
-            let detail = "workflow runs, wait steps and approval steps can't be cloned; start a new run with `relais run`";
+            let detail =
+                "workflow runs, wait steps and approval steps can't be cloned; start a new run with `relais run`";
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         JobRole::Instance(instance) => return Err(Refusal::PartOfService(instance.service.clone()).into()),

@@ -162,7 +162,9 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     } else if is_reported {
         format!("{error}; {attempt} was the last to start; {advice}")
     } else {
-        format!("{error}; {attempt} was the last to start, and its result will still be accepted if it arrives; {advice}")
+        format!(
+            "{error}; {attempt} was the last to start, and its result will still be accepted if it arrives; {advice}"
+        )
     })
 }
 
@@ -198,7 +200,10 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
             format!("it is running on the external worker `{}`{stop}", outside.map_or("", |outside| &outside.worker))
         }
         JobState::Running { node, .. } if job.cancel.is_some() => {
-            format!("it is running on {}; the node was told to stop the job, but hasn't confirmed yet", names.name(node))
+            format!(
+                "it is running on {}; the node was told to stop the job, but hasn't confirmed yet",
+                names.name(node)
+            )
         }
         JobState::Running { node, .. } => {
             let name = names.name(node);

@@ -69,9 +69,10 @@ impl Reuse {
                 None => return Ok(()),
             },
         };
-        let detail =
-            format!("contains a hidden value. Because {why}, only a cluster admin can reuse that value; send the real value \
-                instead");
+        let detail = format!(
+            "contains a hidden value. Because {why}, only a cluster admin can reuse that value; send the real value \
+                instead"
+        );
         Err(Problem::of_field(ProblemKind::Forbidden, format!("/{path}"), detail))
     }
 }

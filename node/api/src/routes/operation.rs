@@ -331,8 +331,12 @@ impl Operation {
             Permission::Metrics => {
                 "Requires a token with the `read` role, except for requests from the node's own machine.".to_owned()
             }
-            Permission::AnyRole => "If the cluster uses tokens, this request requires one. Any role is sufficient.".to_owned(),
-            permission => format!("If the cluster uses tokens, this request requires one with the `{}` role.", role(permission)),
+            Permission::AnyRole => {
+                "If the cluster uses tokens, this request requires one. Any role is sufficient.".to_owned()
+            }
+            permission => {
+                format!("If the cluster uses tokens, this request requires one with the `{}` role.", role(permission))
+            }
         };
         [self.details, permission.as_str()].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ")
     }

@@ -194,8 +194,12 @@ pub(crate) const SIGNATURE: [Parameter; 3] = [
 pub(crate) const ALL: Parameter =
     parameter("all", "Confirms that a request without a filter should change all jobs.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
-    parameter("force", "Remove the node even if it is online and not drained. Any jobs running on it are treated as \
-        lost.", switch),
+    parameter(
+        "force",
+        "Remove the node even if it is online and not drained. Any jobs running on it are treated as \
+        lost.",
+        switch,
+    ),
     parameter("purge", "Delete the node's data. The request must be sent to that node.", switch),
     parameter("dry_run", "Check whether the node can be removed, but change nothing.", switch),
 ];

@@ -53,7 +53,8 @@ fn of_strangers() -> Vec<Operation> {
     let start = operation("POST", "/v1/login:start", "startLogin", "Start a browser login");
     let finish = operation("POST", "/v1/login", "logIn", "Complete a browser login with the provider's code");
     let start_device = operation("POST", "/v1/login/device:start", "startDeviceLogin", "Start a terminal login");
-    let poll_device = operation("POST", "/v1/login/device", "logInDevice", "Complete a terminal login with a device code");
+    let poll_device =
+        operation("POST", "/v1/login/device", "logInDevice", "Complete a terminal login with a device code");
 
     vec![
         operation("GET", "/v1/login", "showLoginOffer", "Show whether people can sign in")

@@ -50,8 +50,11 @@ impl MarkBody {
     /// Checks the body, and returns the positions of its steps.
     fn positions(&self, workflow: &Workflow) -> Result<Vec<usize>, Problem> {
         if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
-            return Err(Problem::invalid_field("/note", "must explain what was done instead of running the steps, in 1 to 500 \
-                characters"));
+            return Err(Problem::invalid_field(
+                "/note",
+                "must explain what was done instead of running the steps, in 1 to 500 \
+                characters",
+            ));
         }
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {
             return Err(Problem::invalid_field("/steps", "must list 1 to 50 steps"));

@@ -101,8 +101,7 @@ impl NextRound {
             warnings.push(DONE_TWICE.to_owned());
         }
         if let Some(parent) = self.run.parent() {
-            warnings
-                .push(format!("this is a child run, and retrying it won't resume the parent run {}", parent.run));
+            warnings.push(format!("this is a child run, and retrying it won't resume the parent run {}", parent.run));
         }
         warnings
     }
@@ -235,10 +234,10 @@ pub(super) fn plan(
             plan.warnings.extend(children.warnings);
             Ok(NextRound { run, plan, outdated_children: children.outdated, version, fields })
         }
-        Err(PlanError::NothingToDo) => {
-            Err(conflict("the run already succeeded; to rerun some of its steps, set `from` to the first step that you want to \
-                rerun"))
-        }
+        Err(PlanError::NothingToDo) => Err(conflict(
+            "the run already succeeded; to rerun some of its steps, set `from` to the first step that you want to \
+                rerun",
+        )),
         Err(PlanError::CannotKeep(step)) => Err(conflict(format!(
             "`{step}` succeeded, but its result can't be reused: in the latest version, it has different items or depends on a \
              step that hasn't run yet. Retry from `{step}` to rerun it, or keep the old version"

@@ -45,8 +45,10 @@ pub(crate) async fn of_workflow(api: &Api, request: &Request) -> HandlerResult {
     let name = request.object.clone();
     let missing = match &wanted {
         Some(version) => {
-            format!("the workflow `{name}` has no stored version `{version}`; only the current version and those used by stored \
-                runs are kept")
+            format!(
+                "the workflow `{name}` has no stored version `{version}`; only the current version and those used by stored \
+                runs are kept"
+            )
         }
         None => format!("there is no workflow `{name}`; GET /v1/workflows lists all workflows"),
     };

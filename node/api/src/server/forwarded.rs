@@ -91,7 +91,8 @@ fn parse_request(forwarded: ForwardedRequest, is_allowed: fn(&Route) -> bool) ->
         [] => CallerDetails::default(),
         // Without them, the limits of the token would be lost.
         details => serde_json::from_slice(details).map_err(|error| {
-            let detail = format!("this node can't read the client's details in a request forwarded by another node: {error}");
+            let detail =
+                format!("this node can't read the client's details in a request forwarded by another node: {error}");
             Problem::new(ProblemKind::Internal, detail)
         })?,
     };

@@ -117,8 +117,9 @@ pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
 
     let verifier =
         Verifier::parse(&body.verifier).filter(|verifier| verifier.state() == terminal::split(&body.state).0);
-    let verifier = verifier
-        .ok_or_else(|| refused("the `state` parameter doesn't match a login started in this browser tab; sign in again"))?;
+    let verifier = verifier.ok_or_else(|| {
+        refused("the `state` parameter doesn't match a login started in this browser tab; sign in again")
+    })?;
     if body.iss.as_ref().is_some_and(|issuer| *issuer != stored.settings.issuer) {
         return Err(refused("the authorization code came from a different issuer; sign in again"));
     }

@@ -69,9 +69,10 @@ pub(super) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Re
     if naming(ledger, name).all(|other| caller.may_use_job(&other.job)) {
         return Ok(());
     }
-    let detail =
-        format!("a workflow in queues that the token can't access already refers to `{name}`; choose another name, or use \
-            another token");
+    let detail = format!(
+        "a workflow in queues that the token can't access already refers to `{name}`; choose another name, or use \
+            another token"
+    );
     Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail))
 }
 

@@ -184,8 +184,10 @@ impl TryBody {
             match (values.given(name), stored.given(name)) {
                 (None, Some(before)) => values = values.with(name, before),
                 (Some(now), Some(before)) if now != before => {
-                    warnings.push(format!("the steps reused from the earlier run used a different value for `{name}`: \
-                        {before:.80}"));
+                    warnings.push(format!(
+                        "the steps reused from the earlier run used a different value for `{name}`: \
+                        {before:.80}"
+                    ));
                 }
                 _ => {}
             }

@@ -234,8 +234,11 @@ impl WorkflowView {
         let may_see = |name: &str| ledger.workflow(name).is_some_and(|other| caller.may_use_job(&other.job));
 
         for missing in awaited::successes(&ledger, &api.versions, row, now) {
-            let reason =
-                if may_see(&missing.workflow) { missing.reason } else { "the token can't see that workflow's runs".to_owned() };
+            let reason = if may_see(&missing.workflow) {
+                missing.reason
+            } else {
+                "the token can't see that workflow's runs".to_owned()
+            };
             self.awaited.push(AwaitedSuccess { workflow: missing.workflow, time: Time(missing.time), reason });
         }
         for (workflow, run) in awaited::passed_over(&ledger, &api.versions, row) {

@@ -92,19 +92,25 @@ fn text_of(value: &Value) -> String {
 fn description(key: &str) -> &'static str {
     match key {
         "name" => "the name of the cluster",
-        "takeover" => "when the surviving node in a two-node cluster takes over: available, off, tiebreak:HOST:PORT, \
-         fence:COMMAND",
+        "takeover" => {
+            "when the surviving node in a two-node cluster takes over: available, off, tiebreak:HOST:PORT, \
+         fence:COMMAND"
+        }
         "takeover_after" => "how long the other node must be unreachable before a takeover",
         "lease" => "how long jobs keep running without contact with the dispatcher",
         "pair_lease" => "the same as `lease`, for a two-node cluster",
         "reassign_after" => "how long a node can be unreachable before its jobs are reassigned",
-        "max_lease" => "how long a job on an unreachable node can stay paused; also the longest wait before a \
-         long-running job is reassigned",
+        "max_lease" => {
+            "how long a job on an unreachable node can stay paused; also the longest wait before a \
+         long-running job is reassigned"
+        }
         "retry_elsewhere" => "how long a retry can wait for a node where the job hasn't already failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "ephemeral_timeout" => "how long an ephemeral node must be lost before it is removed",
-        "priority_aging" => "how long newer jobs can overtake a waiting job, for each point that its priority is below 100",
+        "priority_aging" => {
+            "how long newer jobs can overtake a waiting job, for each point that its priority is below 100"
+        }
         "retention" => "how long finished jobs and their output are kept",
         "retention_count" => "the maximum number of finished jobs to keep",
         "retention_runs" => "how many recent runs of each schedule and workflow are exempt from the retention limits",
@@ -117,7 +123,9 @@ fn description(key: &str) -> &'static str {
         "backup_folder" => "the directory for scheduled backups, or none",
         "backup_every" => "the interval between scheduled backups",
         "backup_keep" => "the number of scheduled backups to keep",
-        "backup_passphrase_file" => "the path to the passphrase file for scheduled backups, which must exist on every voter",
+        "backup_passphrase_file" => {
+            "the path to the passphrase file for scheduled backups, which must exist on every voter"
+        }
         "output_copies" => "number of nodes that keep a finished job's output: 1 to 5",
         "alert_to" => "the channels that receive cluster alerts; also the default channels for all other alerts",
         "alert_late" => "the default time allowed for a job or run to succeed before it counts as late, or none",

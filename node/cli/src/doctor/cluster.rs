@@ -214,7 +214,8 @@ fn check_queues(queues: &[types::Queue], _: Option<UnixMs>) -> Vec<Finding> {
     for queue in queues.iter().filter(|queue| queue.queued > 0) {
         let subject = format!("queue {}", queue.name);
         let oldest = queue.oldest_age_ms.unwrap_or(0);
-        let waiting = format!("{} waiting; the oldest has waited for {}", jobs_are(queue.queued), format_ms(oldest, false));
+        let waiting =
+            format!("{} waiting; the oldest has waited for {}", jobs_are(queue.queued), format_ms(oldest, false));
         if let Some(stuck) = &queue.unschedulable {
             let detail = format!("{} waiting with no node to run on: {}", jobs_are(stuck.jobs), stuck.reason);
             let list = format!("relais jobs --queue {} --state queued", queue.name);

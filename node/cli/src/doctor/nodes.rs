@@ -158,14 +158,17 @@ fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Respon
 
     let why = match responder {
         Some(name) if name == node.name => return None,
-        _ if is_elsewhere => format!("the node's API listens on {address}, which is only reachable from that node's machine"),
+        _ if is_elsewhere => {
+            format!("the node's API listens on {address}, which is only reachable from that node's machine")
+        }
         Some(name) => format!("its advertised address, {address}, reaches node {name} instead"),
         None if node.worker_only && response.is_err() => {
             format!("it is worker-only and isn't responding at {address}")
         }
         None => return None,
     };
-    let next = "run `relais doctor` on that node's machine, or give the node a unique address with --http or --advertise-http";
+    let next =
+        "run `relais doctor` on that node's machine, or give the node a unique address with --http or --advertise-http";
     Some(Finding::skipped(format!("node {}", node.name), why, next))
 }
 

@@ -68,8 +68,9 @@ fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
         ))
     };
     let more = schedules.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
-    let more =
-        more.map(|more| Finding::warning("schedules", format!("{more} more schedules need attention"), "see `relais schedules`"));
+    let more = more.map(|more| {
+        Finding::warning("schedules", format!("{more} more schedules need attention"), "see `relais schedules`")
+    });
     schedules.iter().take(NAMED_MAX).filter_map(warning).chain(more).collect()
 }
 

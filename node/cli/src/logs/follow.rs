@@ -156,9 +156,12 @@ impl LogFollower {
         let mut received_bytes = false;
         while let Ok(Ok(Some(bytes))) = timeout(IDLE_TIMEOUT, response.chunk()).await {
             received_bytes = true;
-            let events =
-                self.parser.feed(&bytes).map_err(|error| Failure::Local(format!("{error}; check that the address points \
-                    to a Relais node")))?;
+            let events = self.parser.feed(&bytes).map_err(|error| {
+                Failure::Local(format!(
+                    "{error}; check that the address points \
+                    to a Relais node"
+                ))
+            })?;
             for event in events {
                 let reported = self.missing_reported;
                 if let Some(state) = self.handle(&event)? {

@@ -40,8 +40,10 @@ pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &st
             return Ok(response);
         }
         if !node.draining {
-            return Err(Failure::Local(format!("{name} was undrained while this command was waiting, so it is accepting \
-                jobs; drain it again")));
+            return Err(Failure::Local(format!(
+                "{name} was undrained while this command was waiting, so it is accepting \
+                jobs; drain it again"
+            )));
         }
         if running != told {
             let jobs = if running == 1 { "1 job".to_owned() } else { format!("{running} jobs") };

@@ -71,8 +71,7 @@ pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, St
 
         copied_bytes += variables.iter().map(|(name, value)| VARIABLE_BYTES + name.len() + value.len()).sum::<usize>();
         if copied_bytes > COPIED_BYTES_MAX {
-            let why =
-                "the crontab's variables are copied into every entry that follows them, and these copies exceed 4 MiB in \
+            let why = "the crontab's variables are copied into every entry that follows them, and these copies exceed 4 MiB in \
                  total; split the crontab";
             return Err((line, why.to_owned()));
         }

@@ -28,6 +28,7 @@ Example:
   relais init shop")]
 pub(crate) struct Init {
     /// The project directory, which is created if it doesn't exist
+    #[arg(value_name = "DIR")]
     #[arg(default_value = ".")]
     folder: PathBuf,
 }
@@ -74,10 +75,10 @@ fn not_created(path: &Path, error: &io::Error) -> Failure {
     let path = path.display();
     if error.kind() == io::ErrorKind::AlreadyExists {
         Failure::Usage(format!(
-            "{path} already exists, so nothing was changed; choose a new directory: relais init FOLDER"
+            "{path} already exists, so nothing was changed; choose a new directory: relais init DIR"
         ))
     } else {
-        Failure::Local(format!("can't create {path}: {error}; choose another directory: relais init FOLDER"))
+        Failure::Local(format!("can't create {path}: {error}; choose another directory: relais init DIR"))
     }
 }
 

@@ -176,8 +176,10 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
         Format::Json | Format::Jsonl => listed.print_json(printer),
         Format::Quiet => runs.iter().try_for_each(|run| printer.line(&run.id)),
         Format::Table if runs.is_empty() => {
-            printer.note("no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for \
-                deleted runs");
+            printer.note(
+                "no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for \
+                deleted runs",
+            );
             Ok(())
         }
         Format::Table => {

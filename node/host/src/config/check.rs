@@ -195,7 +195,9 @@ fn images(text: &str) -> Result<Vec<String>, String> {
 fn container_mounts(text: &str) -> Result<Vec<Mount>, String> {
     let folder = |entry: &str| Mount::parse(entry.trim()).ok().filter(|mount| mount.source == mount.target);
     let folders: Option<Vec<Mount>> = text.split(',').map(folder).collect();
-    folders.ok_or_else(|| "is not a list of directories; use a comma-separated list, such as /srv/data,/srv/models:ro".to_owned())
+    folders.ok_or_else(|| {
+        "is not a list of directories; use a comma-separated list, such as /srv/data,/srv/models:ro".to_owned()
+    })
 }
 
 fn pull_timeout(text: &str) -> Result<u64, String> {
@@ -213,7 +215,11 @@ fn job_processes(text: &str) -> Result<u32, String> {
 }
 
 fn not_blank(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() { Err("is empty; specify a command, or omit the setting".to_owned()) } else { Ok(text.to_owned()) }
+    if text.trim().is_empty() {
+        Err("is empty; specify a command, or omit the setting".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 fn duration(text: &str) -> Result<u64, String> {
@@ -221,14 +227,16 @@ fn duration(text: &str) -> Result<u64, String> {
 }
 
 fn output_log(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() { Err("is empty; specify a file path, or `-` for standard output".to_owned()) } else { Ok(text.into()) }
+    if text.is_empty() {
+        Err("is empty; specify a file path, or `-` for standard output".to_owned())
+    } else {
+        Ok(text.into())
+    }
 }
 
 fn max_output(text: &str) -> Result<u64, String> {
     match size::parse_bytes(text)? {
-        bytes if bytes < MIN_MAX_OUTPUT => {
-            Err("is too small for even one job's output; use at least 1MiB".to_owned())
-        }
+        bytes if bytes < MIN_MAX_OUTPUT => Err("is too small for even one job's output; use at least 1MiB".to_owned()),
         bytes => Ok(bytes),
     }
 }
@@ -299,7 +307,9 @@ fn join(
             Ok(parsed("join", Some(address), join_address)?.map(|addr| JoinTarget { addr, token: None }))
         }
         (Some(_), None) => conflict(JoinTarget::NEEDS_TOKEN),
-        (None, Some(_)) => conflict("a join token needs --join ADDR, where ADDR is the QUIC address of any node in the cluster"),
+        (None, Some(_)) => {
+            conflict("a join token needs --join ADDR, where ADDR is the QUIC address of any node in the cluster")
+        }
         (Some(address), Some(token)) => {
             let addr = parsed("join", Some(address), join_address)?;
             let secret = JoinToken::parse(&token.text)

@@ -28,7 +28,11 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         ("http", &all.http, config.http.to_string()),
         ("http_tls", &all.http_tls, config.http_tls.to_string()),
         ("listen", &all.listen, config.listen.to_string()),
-        ("advertise", &all.advertise, or_derived(given(&all.advertise), "the local address used to reach the join address")),
+        (
+            "advertise",
+            &all.advertise,
+            or_derived(given(&all.advertise), "the local address used to reach the join address"),
+        ),
         ("advertise_http", &all.advertise_http, or_derived(config.advertise_http.clone(), "derived from http")),
         ("slots", &all.slots, or_derived(given(&all.slots), "based on cores and memory")),
         ("cpu", &all.cpu, or_derived(given(&all.cpu), "all of the machine's cores")),
@@ -36,7 +40,10 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         (
             "job_users",
             &all.job_users,
-            or_derived(given(&all.job_users), "the node's own user; if the node runs as root, any user that a job requests"),
+            or_derived(
+                given(&all.job_users),
+                "the node's own user; if the node runs as root, any user that a job requests",
+            ),
         ),
         ("resources", &all.resources, or_derived(given(&all.resources), "none")),
         ("images", &all.images, or_derived(given(&all.images), "none")),

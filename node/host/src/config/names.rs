@@ -25,7 +25,9 @@ pub enum InvalidLabel {
     #[error("is not a valid label; use KEY=VALUE, such as zone=eu")]
     NoEquals,
     /// The key has the wrong format.
-    #[error("has an invalid key; use 1 to 63 characters (a-z, 0-9, `.`, `_`, `-`, `/`), starting with a letter or digit")]
+    #[error(
+        "has an invalid key; use 1 to 63 characters (a-z, 0-9, `.`, `_`, `-`, `/`), starting with a letter or digit"
+    )]
     Key,
     /// The value is too long or has control characters.
     #[error("has an invalid value; use up to 200 printable characters")]

@@ -42,7 +42,7 @@ fn cursor() -> Type {
     let after = record(vec![Field::new("after", text(), "The step that merges the data.").required()]);
     let commit = either(vec![choice(&["step", "run"]), after]);
     record(vec![
-        Field::new("name", text(), "The cursor's cluster-wide name.").required(),
+        Field::new("name", text(), "The cursor's name, which is unique within its queue.").required(),
         Field::new(
             "commit",
             commit,
@@ -80,7 +80,8 @@ fn of_source_and_target() -> Vec<Field> {
 
 fn source() -> Type {
     let split = record(vec![
-        Field::new("column", text(), "The column used to split the rows into ranges, which are read in parallel.").required(),
+        Field::new("column", text(), "The column used to split the rows into ranges, which are read in parallel.")
+            .required(),
         Field::new("parts", integer(1..=16).with("default", 4), "The number of ranges."),
     ]);
     let since = record(vec![

@@ -109,11 +109,17 @@ fn of_start() -> Vec<Field> {
         Field::new("run_at", like::<schema::Time>(), "The earliest time at which the job can start.")
             .not_cloned()
             .not_in(FollowUp, "is a fixed time; use `delay` instead")
-            .not_in(Schedule, "is a fixed time, but the schedule determines when the job runs; remove it or use `delay`"),
+            .not_in(
+                Schedule,
+                "is a fixed time, but the schedule determines when the job runs; remove it or use `delay`",
+            ),
         Field::new("expires_at", like::<schema::Time>(), "The job expires unless it has started by this time.")
             .not_cloned()
-            .not_in(Schedule, "is a fixed time, so every job created after that time would expire immediately; use \
-                `start_deadline`"),
+            .not_in(
+                Schedule,
+                "is a fixed time, so every job created after that time would expire immediately; use \
+                `start_deadline`",
+            ),
         Field::new("requires", requires(), "Requirements that the node or worker must meet.")
             .also_for_services()
             .also_merged_by(Change::Clone)
@@ -245,8 +251,13 @@ fn of_turns() -> Vec<Field> {
 
     let debounce = record(vec![
         Field::new("key", key(), "Jobs with the same key replace each other.").required(),
-        Field::new("delay", duration(), "How long to wait before queuing the job. A newer job submitted during this \
-            time replaces it.").required(),
+        Field::new(
+            "delay",
+            duration(),
+            "How long to wait before queuing the job. A newer job submitted during this \
+            time replaces it.",
+        )
+        .required(),
         Field::new(
             "max_wait",
             duration(),

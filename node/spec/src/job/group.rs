@@ -51,7 +51,11 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
     }
     let array = match (&raw.array, every) {
         (Some(_), true) => {
-            push(errors, "/placement", "`every` already creates one job per node; remove either `placement` or `array`");
+            push(
+                errors,
+                "/placement",
+                "`every` already creates one job per node; remove either `placement` or `array`",
+            );
             return None;
         }
         (Some(array), false) => array_of(&array.0, raw.kind().unwrap_or(JobKind::Custom), errors)?,

@@ -439,7 +439,9 @@ fn url_error(url: &str) -> Option<String> {
 
 fn secret_error(secret: &str) -> Option<String> {
     if secret.is_empty() || secret.chars().count() > SECRET_CHARS_MAX {
-        return Some(format!("must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit this field"));
+        return Some(format!(
+            "must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit this field"
+        ));
     }
     if secret == relais_protocol::redaction::HIDDEN {
         return Some("is a redacted value from an API response; replace it with the real value".to_owned());

@@ -123,7 +123,8 @@ impl Search<'_> {
             (Placeholder::Variable("RELAIS_DATE"), _) => ("$RELAIS_DATE".to_owned(), format!("use {date}")),
             (Placeholder::Variable(name), _) => (
                 format!("${name:.60}"),
-                "variables are only expanded by a shell, so use the literal value or move the variable into a script".to_owned(),
+                "variables are only expanded by a shell, so use the literal value or move the variable into a script"
+                    .to_owned(),
             ),
             (Placeholder::OfCopy(name), _) => {
                 ((*name).to_owned(), format!("this placeholder only works in a copy's paths; for the date, use {date}"))

@@ -96,7 +96,10 @@ impl Delivery {
                 " (a redirect); webhooks don't follow redirects, so update the secret with the new URL".to_owned()
             }
             Some(url) => {
-                format!(" (a redirect to {}); webhooks don't follow redirects, so use that address as `url`", url_text(&url))
+                format!(
+                    " (a redirect to {}); webhooks don't follow redirects, so use that address as `url`",
+                    url_text(&url)
+                )
             }
         }
     }

@@ -64,8 +64,10 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
             ));
         }
         if row.suspensions().next().is_some() {
-            warnings.push(format!("node {name} is suspended from a queue, because that queue's jobs fail only on that node; \
-                {advice}"));
+            warnings.push(format!(
+                "node {name} is suspended from a queue, because that queue's jobs fail only on that node; \
+                {advice}"
+            ));
         }
     }
     warnings

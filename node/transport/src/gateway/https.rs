@@ -31,7 +31,9 @@ pub enum GatewayError {
     )]
     Tls(rustls::Error),
     /// A node has got a plain request.
-    #[error("a proxy or load balancer is blocking WebSockets; configure it to forward the Upgrade and Connection headers")]
+    #[error(
+        "a proxy or load balancer is blocking WebSockets; configure it to forward the Upgrade and Connection headers"
+    )]
     NotUpgraded,
     /// A node does not know the path.
     #[error("a node responded with status {0}; check the URL's path, and that the node runs relais 0.8.0 or later")]

@@ -80,8 +80,12 @@ impl Relay {
             Some(worker) if !self.is_removed(worker) => self.relay(websocket, Some(worker)).await,
             // As a guest, a node can still renew its certificate, or learn that it was removed.
             _ => {
-                let _place = self.guests.try_acquire().map_err(|_| io::Error::other("there are too many unauthenticated \
-                    connections"))?;
+                let _place = self.guests.try_acquire().map_err(|_| {
+                    io::Error::other(
+                        "there are too many unauthenticated \
+                    connections",
+                    )
+                })?;
                 timeout(GUEST_TIME_MAX, self.relay(websocket, None)).await?
             }
         }

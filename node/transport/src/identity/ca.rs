@@ -231,7 +231,10 @@ impl ClusterCa {
             _ => false,
         };
         if names.is_empty() || !names.iter().all(is_allowed) {
-            return Err(IdentityError::unreadable("the signing request", "it contains no name, or a name that is not allowed"));
+            return Err(IdentityError::unreadable(
+                "the signing request",
+                "it contains no name, or a name that is not allowed",
+            ));
         }
         let mut params = params(&format!("relais HTTP API of node {node}"), now, u64::from(days))?;
         params.subject_alt_names = names;

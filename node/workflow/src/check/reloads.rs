@@ -76,8 +76,11 @@ impl<'a> WatchedFolder<'a> {
         let (field, cause) = if self.root != before.root {
             ("/connection", "with this connection, existing files may count as new")
         } else if self.place != before.place && before.place.starts_with(&self.place) {
-            ("/path", "this folder contains the previously watched folder, so more files count as new, including any \
-                that were moved here after processing")
+            (
+                "/path",
+                "this folder contains the previously watched folder, so more files count as new, including any \
+                that were moved here after processing",
+            )
         } else if self.place == before.place && folders_left_out.any(is_taken_now) {
             ("", "previously excluded files are now included, even those that were moved after being processed")
         } else {

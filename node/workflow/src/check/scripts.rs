@@ -68,10 +68,7 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
         || script.has_first_line() && script.text.trim_start().lines().take(1).any(|line| line.contains("pipefail"));
 
     let trouble = if is_plain_sh && let Some(syntax) = bash_syntax(&code) {
-        format!(
-            "`{}` is bash syntax, but this script runs in `sh`, which may silently misinterpret it",
-            syntax.trim()
-        )
+        format!("`{}` is bash syntax, but this script runs in `sh`, which may silently misinterpret it", syntax.trim())
     } else if has_pipe(&code) && !mentions_pipefail {
         "if a command before a pipe (`|`) fails, this step still succeeds".to_owned()
     } else {

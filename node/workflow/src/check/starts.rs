@@ -62,7 +62,11 @@ pub(super) fn check_overlap(workflow: &Workflow, given: &Json, errors: &mut Fiel
         return None;
     }
     if workflow.times.fields().given("overlap").is_some_and(|other| other != *given) {
-        push(errors, "/overlap", "conflicts with `on.schedule.overlap`, which controls the same setting; remove one of them");
+        push(
+            errors,
+            "/overlap",
+            "conflicts with `on.schedule.overlap`, which controls the same setting; remove one of them",
+        );
     }
 
     let name = given.as_str().unwrap_or(given.text().into());

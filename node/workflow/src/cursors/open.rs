@@ -79,7 +79,8 @@ pub fn open(
     let user = User::of(source, versions, job, spec)?;
     if user.run.is_none() && spec.commit() == Commit::Run {
         return Err(
-            "`commit: run` is only valid in a workflow step; run the copy as part of a workflow, or remove `commit`".to_owned()
+            "`commit: run` is only valid in a workflow step; run the copy as part of a workflow, or remove `commit`"
+                .to_owned(),
         );
     }
 
@@ -140,9 +141,7 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
         // The database has the position, together with the rows.
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
-        return Err(
-            "the workflow and its cursor were deleted; apply the workflow again to copy everything".to_owned()
-        );
+        return Err("the workflow and its cursor were deleted; apply the workflow again to copy everything".to_owned());
     }
     Ok(())
 }
@@ -166,9 +165,10 @@ fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, St
 
 /// Creates a cursor that stops its copy until somebody has set it.
 fn create_undecided(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Opened, String> {
-    let fact =
-        format!("a cursor named `{name}` belongs to a copy in another queue, and that copy may already have delivered \
-            the same data");
+    let fact = format!(
+        "a cursor named `{name}` belongs to a copy in another queue, and that copy may already have delivered \
+            the same data"
+    );
     // A stored question would also stop the real runs.
     if user.is_trial() || user.spec.dry_run {
         return Err(format!("{fact}; use that queue, or choose another cursor name"));

@@ -163,8 +163,9 @@ pub(super) fn new_key(seed: &str) -> String {
 
 pub(super) fn read<T: DeserializeOwned>(ledger: &Ledger, id: &DocumentId) -> Result<Option<T>, String> {
     let parsed = ledger.own_document(id).map(serde_json::from_str).transpose();
-    parsed
-        .map_err(|error| format!("the cursor data in {id} can't be read ({error}); run the same Relais version on all nodes"))
+    parsed.map_err(|error| {
+        format!("the cursor data in {id} can't be read ({error}); run the same Relais version on all nodes")
+    })
 }
 
 pub(super) fn put(id: DocumentId, text: String, owner: Option<&String>) -> Record {

@@ -36,8 +36,12 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("timeout", duration(), "The time limit for each run."),
         Field::new("result", json(), "The value that a run returns to other workflows."),
         Field::new("keep_in", either(vec![text(), store]), "Where to store large artifacts."),
-        Field::new("defaults", defaults, "Default values for step fields. Each default applies to every step that \
-            supports that field."),
+        Field::new(
+            "defaults",
+            defaults,
+            "Default values for step fields. Each default applies to every step that \
+            supports that field.",
+        ),
         Field::new("steps", by_name(step(), "_-"), "The steps, by name.").required(),
     ])
     .named("WorkflowSpec", "A workflow definition. See the documentation for details.")

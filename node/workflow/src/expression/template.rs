@@ -195,7 +195,9 @@ impl Text {
         if matches!(self.place, Place::Url | Place::Path)
             && path.split(['/', '\\']).any(|part| part == ".." || part == ".")
         {
-            return Err(format!("`{text:.200}` contains `..` or `.`, so the path could point outside the intended directory"));
+            return Err(format!(
+                "`{text:.200}` contains `..` or `.`, so the path could point outside the intended directory"
+            ));
         }
         Ok(text.into())
     }

@@ -13,7 +13,8 @@ use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, Verdict};
 
-const CAUSE: &str = "another run used the same table or cursor at the same time, which can happen during a cluster split";
+const CAUSE: &str =
+    "another run used the same table or cursor at the same time, which can happen during a cluster split";
 
 /// Returns the changes that end the round, or `None` while a step is open.
 pub(crate) fn end(source: &impl Source, workflow: &Workflow, run: &Job) -> Option<Vec<RunChange>> {

@@ -319,9 +319,7 @@ pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, 
             bytes += result.as_ref().map_or(0, String::len);
             if bytes > RESULTS_BYTES_MAX {
                 let name = &step.name;
-                return Err(format!(
-                    "the results of `{name}` exceed 16 MiB; have each item store its data elsewhere"
-                ));
+                return Err(format!("the results of `{name}` exceed 16 MiB; have each item store its data elsewhere"));
             }
 
             let position = item_of(&job).and_then(|(index, _)| index.checked_sub(group.spec.first));

@@ -467,7 +467,5 @@ fn claim_cursor(taken: &mut BTreeSet<String>, payload: &str) -> Result<(), Strin
     if taken.insert(name.to_string()) {
         return Ok(());
     }
-    Err(format!(
-        "an earlier item already uses cursor {name:.100}; make `cursor.name` different for each item"
-    ))
+    Err(format!("an earlier item already uses cursor {name:.100}; make `cursor.name` different for each item"))
 }

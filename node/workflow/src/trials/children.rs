@@ -64,9 +64,11 @@ pub(crate) fn start(
     if let Some(earlier) = earlier_child(source, parent, wait) {
         // Somebody may have continued that child alone, with a version in other queues.
         if !earlier.spec.queues().all(|queue| parent.spec.queues().any(|own| own == queue)) {
-            return Err("the sub-workflow run that this step started earlier now uses a different queue; run this step \
+            return Err(
+                "the sub-workflow run that this step started earlier now uses a different queue; run this step \
                 on its own with --step"
-                .to_owned());
+                    .to_owned(),
+            );
         }
 
         let old = versions.of(source, &earlier.spec)?;

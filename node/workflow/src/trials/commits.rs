@@ -94,8 +94,10 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
                      the real run"
                         .to_owned();
                 if merges.len() > 1 {
-                    advice +=
-                        &format!(". If that step doesn't merge the data, {}", new.advise_named_merge(load.at, load.copy));
+                    advice += &format!(
+                        ". If that step doesn't merge the data, {}",
+                        new.advise_named_merge(load.at, load.copy)
+                    );
                 }
                 return Err(format!("{cause}, so the next run would add them again; {advice}"));
             }

@@ -57,9 +57,9 @@ impl Filter {
             _ => until == Some(Moment::LastSuccess),
         };
         if is_wrong {
-            return Err(modified.get("until").invalid(
-                "this is not a valid end time; use a time or age that is later than `since`",
-            ));
+            return Err(modified
+                .get("until")
+                .invalid("this is not a valid end time; use a time or age that is later than `since`"));
         }
         let set = |name| from.optional(name, Patterns::parse).map(Option::unwrap_or_default);
         Ok(Self { include: set("include")?, exclude: set("exclude")?, since, until })

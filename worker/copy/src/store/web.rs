@@ -156,9 +156,8 @@ impl Web {
     pub(super) async fn xml_once<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let body = self.document(&mut self.open(request).await?).await?;
         quick_xml::de::from_str(&String::from_utf8_lossy(&body)).map_err(|_| {
-            Kind::Transient.because(
-                "the response is not in the XML format that this type of storage uses; check `endpoint`",
-            )
+            Kind::Transient
+                .because("the response is not in the XML format that this type of storage uses; check `endpoint`")
         })
     }
 
@@ -191,9 +190,8 @@ impl Web {
             if let Some(span) = &span
                 && !header(response.headers(), "content-range").starts_with(&format!("bytes {span}/"))
             {
-                return Err(
-                    Kind::Transient.because("the server ignored a range request; check any proxies in front of the server")
-                );
+                return Err(Kind::Transient
+                    .because("the server ignored a range request; check any proxies in front of the server"));
             }
             let data = self.content(&mut response, length, throttle).await?;
             let mut is_right = data.len() == length;
@@ -360,8 +358,11 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
         (507, _) | (_, "QuotaExceeded") => (Kind::Full, "free some space and retry the job"),
         (403, _) => (Kind::Forbidden, "check the connection's credentials and their permissions"),
         (404 | 410, _) => (Kind::Missing, "check the path"),
-        (416, _) => (Kind::Changed, "the file shrank during the copy; wait until the file is no longer being written, \
-            then retry"),
+        (416, _) => (
+            Kind::Changed,
+            "the file shrank during the copy; wait until the file is no longer being written, \
+            then retry",
+        ),
         (408 | 429 | 500 | 502.., _) => (Kind::Transient, "check the server, and retry the job"),
         _ => (Kind::Fatal, "check the connection, and look at the server's log"),
     }

@@ -133,10 +133,10 @@ async fn create(
         }
     }
     if !load_files::may_be_empty(attempt) {
-        return Err(
-            Kind::Fatal.because("the table can't be created because the files have no columns; check that the files \
-                are complete")
-        );
+        return Err(Kind::Fatal.because(
+            "the table can't be created because the files have no columns; check that the files \
+                are complete",
+        ));
     }
 
     let new_files = NewFiles::of(attempt, window)?;

@@ -251,9 +251,9 @@ impl Between {
         self.files.into_iter().try_for_each(|part| loader.load(None, &[], part.file))?;
         match self.tally.rows() + self.tally.bad_rows() {
             arrived if arrived == read => Ok((Some(loader), self.range)),
-            arrived => {
-                Err(Error::Failed(format!("{read} rows were read, but {arrived} reached the destination; check the node's disk")))
-            }
+            arrived => Err(Error::Failed(format!(
+                "{read} rows were read, but {arrived} reached the destination; check the node's disk"
+            ))),
         }
     }
 

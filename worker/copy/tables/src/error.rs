@@ -74,7 +74,9 @@ impl Error {
     /// Says that a bad row of an upsert has failed as an insert.
     pub(crate) fn of_new_key(self) -> Self {
         match self {
-            Self::BadRow(why) => Self::BadRow(format!("no existing row has this key, and inserting the row failed: {why}")),
+            Self::BadRow(why) => {
+                Self::BadRow(format!("no existing row has this key, and inserting the row failed: {why}"))
+            }
             other => other,
         }
     }

@@ -202,8 +202,7 @@ impl Script {
         }
 
         if answer.has_replaced && self.spec.expect.reads_rows() {
-            let why =
-                "several statements return rows, but `expect` would check only the last result; put each check in a \
+            let why = "several statements return rows, but `expect` would check only the last result; put each check in a \
                  separate step";
             return Err(self.after(&self.statements, Error::Fatal(why.to_owned())));
         }

@@ -353,7 +353,8 @@ fn lock(folder: &Path) -> Option<File> {
 
 /// Returns a name for a file that nobody can guess.
 fn random_name() -> io::Result<String> {
-    let random = generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system's random number generator failed"))?;
+    let random =
+        generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(format!("{:016x}", u64::from_le_bytes(random.expose())))
 }
 

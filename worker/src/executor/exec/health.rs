@@ -215,7 +215,9 @@ impl<'a> HealthWatch<'a> {
 
         loop {
             let checked = match (self.check(check, client).await, &self.sensors.port) {
-                (Err(why), _) => Err(format!("{why}; if the service needs more time to start, increase `health.start_period`")),
+                (Err(why), _) => {
+                    Err(format!("{why}; if the service needs more time to start, increase `health.start_period`"))
+                }
                 (Ok(()), Some(port)) => port.check_owner().await,
                 (Ok(()), None) => Ok(()),
             };

@@ -245,7 +245,10 @@ impl Found<'_> {
 
         self.entries.insert(path.to_owned(), metadata);
         if self.entries.len() > FILES_MAX {
-            return Err(refusal(path, "a step can keep at most 1000 files; put them in an archive, or copy them to a connection"));
+            return Err(refusal(
+                path,
+                "a step can keep at most 1000 files; put them in an archive, or copy them to a connection",
+            ));
         }
         Ok(())
     }
@@ -275,8 +278,17 @@ impl Found<'_> {
         for entry in fs::read_dir(path_of(&opened)).map_err(|error| refusal(path, error))? {
             let inner = Path::new(path).join(entry.map_err(|error| refusal(path, error))?.file_name());
             let inner = inner.to_str().filter(|name| !name.contains(char::is_control));
-            paths.push(inner.ok_or_else(|| refusal(path, "it contains a file name with invalid UTF-8 or \
-                control characters"))?.to_owned());
+            paths.push(
+                inner
+                    .ok_or_else(|| {
+                        refusal(
+                            path,
+                            "it contains a file name with invalid UTF-8 or \
+                control characters",
+                        )
+                    })?
+                    .to_owned(),
+            );
         }
         Ok(paths)
     }

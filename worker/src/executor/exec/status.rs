@@ -104,7 +104,8 @@ pub(super) fn status_of(
 fn out_of_memory(shortage: MemoryShortage) -> String {
     match shortage {
         MemoryShortage::OfJob { limit: 0 } | MemoryShortage::OfNode { limit: 0, .. } => {
-            "out of memory: the node's memory was exhausted; reserve memory for the job with `requires.memory`".to_owned()
+            "out of memory: the node's memory was exhausted; reserve memory for the job with `requires.memory`"
+                .to_owned()
         }
         MemoryShortage::OfJob { limit } => {
             let limit = rough_bytes_text(limit);

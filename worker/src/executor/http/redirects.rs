@@ -104,7 +104,9 @@ fn refusal(status: StatusCode, method: &Method, visited: &[Url], to: &Url) -> Op
             let chain: Vec<String> = visited[start..].iter().chain([to]).map(url_text).collect();
             format!("it redirects in a loop: {}; fix the server or change `url`", chain.join(" → "))
         }
-        None => format!("it redirects to {shown}, but the limit of {REDIRECTS_MAX} redirects was reached; correct `url`"),
+        None => {
+            format!("it redirects to {shown}, but the limit of {REDIRECTS_MAX} redirects was reached; correct `url`")
+        }
     })
 }
 

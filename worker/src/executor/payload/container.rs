@@ -18,7 +18,10 @@ impl ContainerOptions {
     pub(super) fn parse(fields: &Map<String, Value>) -> Result<Self, PayloadError> {
         for name in ["mounts", "shm_size"] {
             if optional(fields, name).is_some() && optional(fields, "image").is_none() {
-                return invalid(format!("/payload/{name}"), "only applies to containers; add an `image`, or remove this field");
+                return invalid(
+                    format!("/payload/{name}"),
+                    "only applies to containers; add an `image`, or remove this field",
+                );
             }
         }
 

@@ -47,8 +47,10 @@ impl Ledger {
             None => format!("{count} earlier runs"),
         };
         if times.first().is_some_and(|first| self.is_before_restore(*first)) {
-            format!("{runs} didn't start in the restored cluster; check whether the old cluster did this work after the \
-                backup was taken")
+            format!(
+                "{runs} didn't start in the restored cluster; check whether the old cluster did this work after the \
+                backup was taken"
+            )
         } else {
             format!("{runs} couldn't start on time, because the cluster was down or had no dispatcher")
         }

@@ -104,8 +104,10 @@ impl Ledger {
         let is_long_job = patience_ms > self.settings().patience.reassign_after_ms;
         let limit = match duration_text(patience_ms / 1_000 * 1_000) {
             _ if patience_ms < self.settings().lease_ms => "when the node's lease expires".to_owned(),
-            wait if is_long_job => format!("after about {wait} without contact; long-running jobs are given extra time (see \
-                `max_lease`)"),
+            wait if is_long_job => format!(
+                "after about {wait} without contact; long-running jobs are given extra time (see \
+                `max_lease`)"
+            ),
             wait => format!("after {wait} without contact (see `reassign_after`)"),
         };
         Some(format!(

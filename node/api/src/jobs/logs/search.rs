@@ -212,7 +212,8 @@ impl Searching<'_> {
             }
             // The end in the job's row is newer than that copy.
             Ok(searched) if searched.is_early_copy && !target.tail.is_empty() => {
-                "the node that ran the attempt is unreachable or has deleted the output, and there is no complete copy".to_owned()
+                "the node that ran the attempt is unreachable or has deleted the output, and there is no complete copy"
+                    .to_owned()
             }
             Ok(searched) => return Ok(self.add_output(target, &searched)),
         };

@@ -42,8 +42,12 @@ fn check_status(node: &types::Node) -> Result<(), String> {
 /// Checks that all nodes are well. Absent ones count only if they are `expected`.
 pub(super) async fn check_all(client: &Client, expected: &[types::Node]) -> Result<(), Failure> {
     let counts = |node: &&types::Node| !is_absent(node) || expected.iter().any(|one| one.name == node.name);
-    let refused = |why| Failure::Local(format!("{why}, so it isn't safe to stop another node; fix or remove the unhealthy \
-        node first"));
+    let refused = |why| {
+        Failure::Local(format!(
+            "{why}, so it isn't safe to stop another node; fix or remove the unhealthy \
+        node first"
+        ))
+    };
     retry(SETTLE_LIMIT, async || nodes(client).await?.iter().filter(counts).try_for_each(check_status).map_err(refused))
         .await
 }

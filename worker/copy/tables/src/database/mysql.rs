@@ -280,7 +280,8 @@ impl Session for Mysql {
         sql.extend(target.updated.iter().map(|name| format!(", {name} = VALUES({name})")));
         match self.driver.run(self.connection.query_drop(sql)) {
             Err(mysql_async::Error::Server(error)) if error.code == SUBQUERY_HAS_MANY_ROWS => Err(Error::BadRow(
-                "this row violates a unique index, because a row with a different key already has the same value".to_owned(),
+                "this row violates a unique index, because a row with a different key already has the same value"
+                    .to_owned(),
             )),
             Err(error) => Err(error.into()),
             Ok(()) => {

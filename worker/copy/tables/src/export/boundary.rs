@@ -165,7 +165,8 @@ impl Boundary {
 
 fn unreadable() -> Error {
     Error::Fatal(
-        "the cursor's record of recent rows can't be read; set a new cursor position with `relais cursors set`".to_owned(),
+        "the cursor's record of recent rows can't be read; set a new cursor position with `relais cursors set`"
+            .to_owned(),
     )
 }
 

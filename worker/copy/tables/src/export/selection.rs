@@ -66,8 +66,7 @@ impl Since<'_> {
             let why = "the column contains only dates, so a day's rows aren't copied until that day has ended in all time zones";
             return (highest >= open_day.as_str()).then_some((open_day, why));
         }
-        let why =
-            "rows with a future timestamp aren't copied until that time arrives; correct the timestamps if they are wrong";
+        let why = "rows with a future timestamp aren't copied until that time arrives; correct the timestamps if they are wrong";
         self.is_future(highest).then_some((civil(self.now + AHEAD_MAX)?.to_string(), why))
     }
 }

@@ -44,7 +44,9 @@ impl Lines {
     pub(super) fn open(file: File, format: &Format) -> Result<Self> {
         let label = format.encoding.as_deref().unwrap_or(UTF_8.name());
         let encoding = Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
-            Error::Fatal(format!("the encoding {label} is unknown; use an encoding like windows-1252, shift_jis or utf-16le"))
+            Error::Fatal(format!(
+                "the encoding {label} is unknown; use an encoding like windows-1252, shift_jis or utf-16le"
+            ))
         })?;
         let (mut content, mut head) = (unpack(file)?, Vec::new());
         content.by_ref().take(5).read_to_end(&mut head).map_err(unreadable)?;

@@ -220,7 +220,8 @@ impl Reader for XlsxReader {
 
         let stray = line.filled().find(|(position, _)| self.positions.binary_search(position).is_err());
         if let Some((position, _)) = stray {
-            let problem = "is in a column without a name (if there is a title above the header, set `format.skip_lines`)";
+            let problem =
+                "is in a column without a name (if there is a title above the header, set `format.skip_lines`)";
             row.problem = Some(line.blame(position, problem));
         }
         Ok(Some(line.number))

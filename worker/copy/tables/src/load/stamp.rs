@@ -54,9 +54,9 @@ impl StampCheck {
         if let Some(expected) = self.expected.as_ref().filter(|_| self.is_checked) {
             let quoted_table = session.quote_table(table);
             let cause = match found {
-                Some(loads) if loads < expected.loads => {
-                    Some("this database doesn't contain the most recent loads (it may have been restored from a backup)")
-                }
+                Some(loads) if loads < expected.loads => Some(
+                    "this database doesn't contain the most recent loads (it may have been restored from a backup)",
+                ),
                 None if expected.database != self.next.database => Some(
                     "the cursor was previously used with a different \
                     database",

@@ -46,7 +46,8 @@ impl Engine {
         for name in &names {
             let searching = search_in_background((*name).to_owned(), path.clone(), here.clone());
             let searched = tokio::time::timeout(CALL_LIMIT, searching).await;
-            found = searched.map_err(|_| format!("timed out searching for {name}; check any network shares in PATH"))?;
+            found =
+                searched.map_err(|_| format!("timed out searching for {name}; check any network shares in PATH"))?;
             if found.is_some() {
                 break;
             }
@@ -59,8 +60,9 @@ impl Engine {
         // An engine would tell the service manager that the container is this service.
         let env = env.filter(|(name, _)| !name.starts_with("RELAIS_") && name != "NOTIFY_SOCKET").collect();
 
-        let init =
-            OwnProgram::find().await.map_err(|error| format!("can't find the relais executable or its libraries: {error}"))?;
+        let init = OwnProgram::find()
+            .await
+            .map_err(|error| format!("can't find the relais executable or its libraries: {error}"))?;
         Ok(Self { program, env, settings, init })
     }
 
@@ -129,7 +131,8 @@ impl Engine {
             command.spawn().map(Call).map_err(|error| error.to_string())
         });
         let mut call = starting.await.map_err(|error| error.to_string())??;
-        let (mut stdout, stderr) = call.0.stdout.take().zip(call.0.stderr.take()).ok_or("its output can't be captured")?;
+        let (mut stdout, stderr) =
+            call.0.stdout.take().zip(call.0.stderr.take()).ok_or("its output can't be captured")?;
 
         let mut output = String::new();
         let mut messages = Vec::new();

@@ -65,7 +65,8 @@ pub(super) async fn get(engine: &Engine, name: &str, container: &str, task: &Tas
 
 async fn inspect(engine: &Engine, name: &str) -> Result<Image, String> {
     let text = engine.call(&["image", "inspect", "--format={{json .Config}}", name]).await?;
-    let config: Config = serde_json::from_str(&text).map_err(|error| format!("its configuration can't be read: {error}"))?;
+    let config: Config =
+        serde_json::from_str(&text).map_err(|error| format!("its configuration can't be read: {error}"))?;
 
     let words = config.entrypoint.into_iter().chain(config.cmd).flatten();
     let preload = config.env.iter().flatten().find_map(|variable| variable.strip_prefix("LD_PRELOAD="));

@@ -40,10 +40,7 @@ impl PortWatch {
     pub(super) async fn check_owner(&self) -> Result<(), String> {
         let watch = self.clone();
         if blocking::call(move || watch.is_taken()).await.map_err(|error| error.to_string())? {
-            return Err(format!(
-                "another program is using port {}; run `ss -ltnp` on the node to find it",
-                self.port
-            ));
+            return Err(format!("another program is using port {}; run `ss -ltnp` on the node to find it", self.port));
         }
         Ok(())
     }

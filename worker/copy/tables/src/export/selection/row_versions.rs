@@ -18,7 +18,8 @@ impl Selection {
     ) -> Result<RowRange> {
         if since.lookback.is_some() {
             return Err(Error::Fatal(
-                "rows that are committed late are never missed when you use a rowversion column; remove `lookback`".to_owned(),
+                "rows that are committed late are never missed when you use a rowversion column; remove `lookback`"
+                    .to_owned(),
             ));
         }
         let after = since.after.map(parse).transpose()?;
