@@ -85,7 +85,7 @@ mod tests {
             (r#"{"count": 1.5}"#, "is 1.5, but must be a whole number"),
             (r#"{"mode": "sync"}"#, "is `sync`, but must be `copy` or `move`"),
             (r#"{"inner": true}"#, "is true, but must be a map"),
-            ("{}", "needs the field `name`"),
+            ("{}", "requires the field `name`"),
         ] {
             let message = serde_json::from_str::<Sample>(text).unwrap_err().to_string();
             assert_eq!(reworded(message.split(" at line ").next().unwrap()), expected);

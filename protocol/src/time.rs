@@ -391,7 +391,7 @@ mod tests {
             ("yesterday", "not an RFC 3339 time"),
             ("2026-11-23 02:00", "write 2026-11-23T02:00:00Z for UTC"),
             ("2026-11-23", "write 2026-11-23T00:00:00Z for UTC"),
-            ("03/04/2026", "which number is the day"),
+            ("03/04/2026", "either day-first or month-first"),
             ("24.12.2026 08:00", "the year first"),
             ("1795399200", "write 2026-11-23T02:00:00.000Z"),
             ("1795399200000", "write 2026-11-23T02:00:00.000Z"),
@@ -427,8 +427,8 @@ mod tests {
             assert_eq!(parse(text, day), Ok(time.to_owned()), "{text} {day:?}");
         }
         let wrong = [
-            ("03/04/2026", "which number is the day"),
-            ("3.4.2026 10:00", "which number is the day"),
+            ("03/04/2026", "either day-first or month-first"),
+            ("3.4.2026 10:00", "either day-first or month-first"),
             ("2026-10-25 02:30", "write 2026-10-25T02:30:00+02 or 2026-10-25T02:30:00+01"),
             ("2026-03-29 02:30", "does not exist"),
             ("25:00", "such as 2026-11-23 02:00"),

@@ -174,6 +174,6 @@ mod tests {
         assert!(alone.contains("`journal/current.damaged-2`") && alone.contains("no other node is known"), "{alone}");
         assert!(alone.contains("`relais cluster recover --data-dir /data`"), "{alone}");
         let others = message(&["n2", "n3"]);
-        assert!(others.contains("start n2 and n3") && others.contains("--data-dir /data --lost n2,n3`"), "{others}");
+        assert!(others.contains("Start n2 and n3") && others.contains("--data-dir /data --lost n2,n3`"), "{others}");
     }
 }

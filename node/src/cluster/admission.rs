@@ -355,13 +355,13 @@ mod tests {
         let refused = |refusal| join_refused(Some(&Outcome::Refused(refusal)), "n2");
         let table = [
             (refused(Refusal::TokenUnknown), "`relais token create`", false),
-            (refused(Refusal::NameTaken), "another --name", false),
+            (refused(Refusal::NameTaken), "a different --name", false),
             (refused(Refusal::WorkerOnlyToken), "add --worker-only", false),
             (refused(Refusal::EphemeralToken), "add --ephemeral", false),
             (refused(Refusal::KeyRemoved), "empty --data-dir", false),
             (refused(Refusal::NotBootstrapped), "try again in a moment", true),
             (join_not_committed(&ProposeFailed::DiskFull), "free some space", false),
-            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again when there is one", true),
+            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again once a dispatcher is elected", true),
         ];
         for (failed, next, passes) in table {
             assert!(failed.to_string().contains(next), "{failed}");

@@ -256,7 +256,7 @@ mod tests {
         assert!(why.contains("`n2` advertises [::1]:7800") && why.contains("--listen [::]:7800"), "{why}");
         let elsewhere = "192.0.2.1:7800".parse().unwrap();
         let StartFailed(why) = check_peers(listen, elsewhere, &[local]).unwrap_err();
-        assert!(why.contains("only its own machine can reach") && why.contains("--advertise"), "{why}");
+        assert!(why.contains("only reachable from its own machine") && why.contains("--advertise"), "{why}");
     }
 
     #[test]

@@ -22,22 +22,22 @@ fn invalid_input_is_refused_with_the_next_step() {
         ),
         (
             &["submit", "-f", &no_job],
-            "no.json: item 0 (from 0) is `1`, not a job spec; write {\"kind\": …, \"payload\": …}",
+            "no.json: item 0 (counting from 0) is `1`, not a job spec; write {\"kind\": …, \"payload\": …}",
         ),
         (&["submit", "-f", &empty], "empty: no job found; write"),
         (
             &["submit", "-f", "/nowhere"],
-            "can't read /nowhere: No such file or directory (os error 2); give -f a readable",
+            "can't read /nowhere: No such file or directory (os error 2); pass a readable job file to -f",
         ),
         (&["submit", "--stdin", "/nowhere", "--", "cat"], "can't read /nowhere for --stdin: No such file"),
-        (&["submit", "--stdin", &big, "--", "cat"], "longer than 1 MiB; store it in a file and let the job read that"),
+        (&["submit", "--stdin", &big, "--", "cat"], "larger than 1 MiB; save it to a file and have the job read that"),
         (&["nodes", "--token-file", "/nowhere"], "can't read the token file /nowhere: No such file"),
         (&["nodes", "--token-file", &empty], "empty is empty; it must contain an API token"),
         (&["start", "--slots", "many"], "slots `many` (--slots) is not a number from 0 to 100000"),
-        (&["start", "--name", "N 1"], "name `N 1` (--name) is not a valid node name; use 1 to 63 of"),
+        (&["start", "--name", "N 1"], "name `N 1` (--name) is not a valid node name; use 1 to 63 characters"),
         (&["start", "--config", &unknown], "relais.toml line 2: unknown field `slot`"),
-        (&["start", "--label", "zone"], "label `zone` (--label) is not a valid label; write KEY=VALUE, like zone=eu"),
-        (&["start", "--join", "10.0.0.5:7800"], "--join needs the cluster's join token; create one there with"),
+        (&["start", "--label", "zone"], "label `zone` (--label) is not a valid label; use KEY=VALUE, such as zone=eu"),
+        (&["start", "--join", "10.0.0.5:7800"], "--join needs the cluster's join token; create a token by running"),
     ];
     let node = FakeNode::new(|_, _| Reply::problem(500, "unexpected request"));
     for (words, expected) in table {
@@ -70,11 +70,11 @@ fn refused_requests_show_the_invalid_field_and_the_next_step() {
         (400, 1, "correct the request and send it again"),
         (401, 77, "set a valid API token in RELAIS_TOKEN or with --token-file"),
         (403, 77, "use an API token whose role allows this"),
-        (404, 1, "list what exists with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"),
-        (413, 1, "send less at once"),
+        (404, 1, "see what exists with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"),
+        (413, 1, "send a smaller request"),
         (422, 1, "correct the request and send it again"),
         (429, 1, "wait a moment and try again"),
-        (507, 1, "free disk space on the nodes"),
+        (507, 1, "free up disk space on the nodes"),
     ];
     for (status, code, next) in table {
         let node = FakeNode::new(move |_, _| {
@@ -96,7 +96,7 @@ fn ambiguous_ids_show_the_candidates() {
     let result = run(&[&node], &["job", "0196"]);
     assert_eq!(
         (result.code, result.err.as_str()),
-        (1, "relais: ambiguous id; it could be 0196a or 0196b; give more characters of the id\n")
+        (1, "relais: ambiguous id; it could be 0196a or 0196b; use a longer id prefix\n")
     );
 }
 
@@ -120,7 +120,7 @@ fn a_request_that_may_have_been_carried_out_is_not_repeated() {
     let other = FakeNode::new(|_, _| Reply::json(200, json!({})));
     let result = run(&[&broken, &other], &["cluster", "handover"]);
     assert_eq!(result.code, 1);
-    assert!(result.err.contains("may or may not have been carried out; check before you repeat it"), "{}", result.err);
+    assert!(result.err.contains("may or may not have been carried out, so check before you retry it"), "{}", result.err);
     assert!(other.requests().is_empty());
 }
 

@@ -78,7 +78,7 @@ async fn journals_are_verified_and_exported_without_secrets() {
     assert_eq!(whole.code, 0, "{}", whole.err);
     let report: Value = serde_json::from_str(&whole.out).unwrap();
     assert_eq!((&report["whole"], &report["journal"]), (&Value::from(true), &Value::from("1.1")));
-    assert!(run(&[], &["journal", "verify", "--data-dir", place]).out.contains("whole"));
+    assert!(run(&[], &["journal", "verify", "--data-dir", place]).out.contains("intact"));
 
     let export = run(&[], &["journal", "export", "--data-dir", place]);
     assert_eq!(export.code, 0, "{}", export.err);

@@ -52,7 +52,7 @@ fn the_delivery_of_a_webhook_is_shown() {
     let body = job("succeeded", json!({"notify": {"webhook": webhook}}));
     let node = FakeNode::new(move |_, _| Reply::json(200, &body));
     let out = run(&[&node], &["job", "0196"]).out;
-    assert!(out.contains("pending, 2 tries failed, the next one is due in 8s: x:80 answered 503"), "{out}");
+    assert!(out.contains("pending, 2 tries failed, the next try is due in 8s: x:80 answered 503"), "{out}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn cancel_and_retry_print_each_result() {
     assert_eq!(result.code, 1);
     assert_eq!(
         result.out,
-        format!("{ID} is cancelled\n{ID} is being stopped; `relais wait {ID}` waits until it has ended\n")
+        format!("{ID} is cancelled\n{ID} is being stopped; run `relais wait {ID}` to wait for it\n")
     );
     assert!(
         result.err.starts_with("relais: job has ended; check the current state with `relais job ID`"),
@@ -114,7 +114,7 @@ fn queues_are_listed_and_only_given_settings_are_changed() {
     let changes = node.requests().into_iter().find(|request| request.method == "PATCH").unwrap();
     assert_eq!(changes.json(), json!({"weight": 3, "concurrency": null, "retention": {"count": 5}}));
     assert_eq!(changes.path, "/v1/queues/mail");
-    assert_eq!(run(&[&node], &["queues", "purge", "mail"]).out, "queue mail is purged, 12 jobs were cancelled\n");
+    assert_eq!(run(&[&node], &["queues", "purge", "mail"]).out, "queue mail was purged; 12 jobs were cancelled\n");
     assert_eq!(run(&[&node], &["queues", "pause", "mail"]).out, "queue mail is paused\n");
     for wrong in ["concurrency", "depth=4", "rate=5", "weight=heavy"] {
         assert_eq!(run(&[&node], &["queues", "set", "mail", wrong]).code, 2, "{wrong}");
@@ -208,8 +208,8 @@ fn tokens_are_created_listed_and_revoked() {
     assert_eq!(run(&[&node], &["token", "create", "--role", "submit", "--name", "ci"]).out, "rlt_s\n");
     let out = run(&[&node], &["token", "ls"]).out;
     assert!(out.contains("submit") && out.contains("ci") && out.contains("valid"), "{out}");
-    assert_eq!(run(&[&node], &["token", "revoke", "t2"]).out, "t2 is revoked\n");
-    assert_eq!(run(&[&node], &["token", "revoke", "ci"]).out, "t2 is revoked\n");
+    assert_eq!(run(&[&node], &["token", "revoke", "t2"]).out, "t2 was revoked\n");
+    assert_eq!(run(&[&node], &["token", "revoke", "ci"]).out, "t2 was revoked\n");
     let requests = node.requests();
     assert_eq!(requests[0].json(), json!({"kind": "join", "ttl": "1h30m"}));
     assert_eq!(requests[2].json(), json!({"role": "submit", "name": "ci"}));

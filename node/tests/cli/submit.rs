@@ -134,7 +134,7 @@ fn a_missing_dispatcher_is_an_error_after_the_retry_time() {
     let node = FakeNode::new(|_, _| Reply::problem(503, "no dispatcher").with("Retry-After: 1"));
     let result = run(&[&node], &["submit", "--retry-for", "300ms", "--", "true"]);
     assert_eq!(result.code, 1);
-    assert_eq!(result.err, "relais: no dispatcher; see `relais cluster status` for the reason, and try again soon\n");
+    assert_eq!(result.err, "relais: no dispatcher; see `relais cluster status` for the reason, and try again shortly\n");
     assert!(node.requests().len() > 1);
 }
 
@@ -179,11 +179,11 @@ fn several_lines_are_a_batch_and_refused_jobs_are_reported() {
     let file = file.to_str().unwrap();
     let result = run(&[&node], &["submit", "-f", file]);
     assert_eq!((result.code, result.out.as_str()), (1, ""), "{}", result.err);
-    assert!(result.err.contains("1 of 3 jobs were refused, so nothing was submitted"), "{}", result.err);
+    assert!(result.err.contains("1 of 3 jobs were rejected, so nothing was submitted"), "{}", result.err);
     let result = run(&[&node], &["submit", "-f", file, "--key", "K", "--partial"]);
     assert_eq!((result.code, result.out.as_str()), (1, "id-0\nid-2\n"), "{}", result.err);
     let first = result.err.lines().next().unwrap();
-    assert_eq!(first, "relais: job 1 (from 0) was refused: invalid job; /payload/command: must not be empty");
+    assert_eq!(first, "relais: job 1 (counting from 0) was rejected: invalid job; /payload/command: must not be empty");
     let requests = node.requests();
     assert_eq!(requests[0].path, "/v1/jobs:batch?dry_run=true");
     assert_eq!((requests[1].path.as_str(), requests[1].header("idempotency-key")), ("/v1/jobs:batch", Some("K")));

@@ -24,7 +24,7 @@ fn with_pipe(node: &FakeNode, words: &[&str], data: &[u8]) -> Run {
 #[test]
 fn data_that_is_piped_but_not_sent_causes_a_hint() {
     let node = accepting();
-    let hint = "relais: the data piped into this command is not sent; add `--stdin -` to pass it to the job\n";
+    let hint = "relais: the data piped into this command was ignored; add `--stdin -` to pass it to the job\n";
     let result = with_pipe(&node, &["submit", "--wait", "--", "cat"], b"data");
     assert_eq!((result.code, result.err.as_str()), (0, hint));
     let result = with_pipe(&node, &["submit", "--wait", "--", "cat"], b"");
@@ -93,7 +93,7 @@ fn files_and_scripts_go_with_the_job() {
     let words = ["submit", "--queue", "q", "echo", "a b"];
     let result: Run = relais(&[&node]).args(words).current_dir(folder.path()).output().unwrap().into();
     assert_eq!(result.code, 2);
-    assert!(result.err.ends_with("write `--` before it: relais submit --queue q -- echo 'a b'\n"), "{}", result.err);
+    assert!(result.err.ends_with("put `--` before it: relais submit --queue q -- echo 'a b'\n"), "{}", result.err);
     let result = run(&[&node], &["submit", "--", "ls | wc -l"]);
     assert!(result.code == 0 && result.err.ends_with("relais submit -- sh -c 'ls | wc -l'\n"), "{}", result.err);
 }
@@ -145,7 +145,7 @@ fn warnings_are_printed_for_people_only() {
     let file = folder.path().join("jobs.json");
     std::fs::write(&file, "{}\n{}\n").unwrap();
     let batch = ["submit", "-f", file.to_str().unwrap()];
-    assert_eq!(run(&[&node], &batch).err, format!("relais: warning: job 1 (from 0): {warning}"));
+    assert_eq!(run(&[&node], &batch).err, format!("relais: warning: job 1 (counting from 0): {warning}"));
     for format in ["json", "jsonl", "quiet"] {
         assert_eq!(run(&[&node], &["submit", "-o", format, "--", "true"]).err, "");
         assert_eq!(run(&[&node], &[&batch[..], &["-o", format]].concat()).err, "");
@@ -166,7 +166,7 @@ fn names_are_exact_for_changes() {
     let result = run(&[&node], &["cancel", "--name", "etl", "--state", "queued,running"]);
     assert_eq!(node.requests()[0].path, "/v1/jobs:cancel?state=queued%2Crunning&name_is=etl");
     assert_eq!((result.code, node.requests().len()), (1, 1));
-    assert!(result.err.contains("can't select jobs by their exact name"), "{}", result.err);
+    assert!(result.err.contains("can't select jobs by exact name"), "{}", result.err);
     // Without a terminal there is no question.
     assert_eq!(run(&[&node], &["cancel", "--queue", "q"]).out, "2 jobs cancelled or being stopped\n");
     assert_eq!(posts(&node), 2);

@@ -124,7 +124,7 @@ fn a_server_that_sends_no_events_is_an_error() {
     for follow in [&[][..], &["--follow"]] {
         let result = run(&[&node], &[&["logs", "0196"], follow].concat());
         assert_eq!(result.code, 1);
-        assert!(result.err.contains("sent no event stream"), "{}", result.err);
+        assert!(result.err.contains("didn't return an event stream"), "{}", result.err);
     }
 }
 
@@ -147,7 +147,7 @@ fn ctrl_c_does_not_cancel_the_job() {
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
     let result: Run = child.wait_with_output().unwrap().into();
     assert_eq!(result.code, 130);
-    assert!(result.err.contains(&format!("job {ID} continues; wait for it with `relais wait {ID}`")), "{}", result.err);
+    assert!(result.err.contains(&format!("job {ID} continues in the background; wait for it with `relais wait {ID}`")), "{}", result.err);
     assert!(node.requests().iter().all(|request| !request.path.contains("cancel")));
 }
 
@@ -161,7 +161,7 @@ fn output_that_is_gone_is_taken_from_the_job() {
     };
     let whole = run(&[&node("one\ntwo\n".to_owned())], &["logs", "0196"]);
     assert_eq!((whole.code, whole.out.as_str()), (0, "one\ntwo\n"), "{}", whole.err);
-    assert!(whole.err.contains("this is the output as stored with the job, both streams together"), "{}", whole.err);
+    assert!(whole.err.contains("showing the output stored with the job (stdout and stderr combined)"), "{}", whole.err);
     let long = format!("of a line\n{}", "x".repeat(4_086));
     let cut = run(&[&node(long.clone())], &["logs", "0196"]);
     assert_eq!((cut.code, cut.out.as_str()), (1, &long[10..]), "only whole lines, and it is not a success");

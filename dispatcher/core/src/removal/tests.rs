@@ -105,7 +105,7 @@ fn a_node_leaves_the_journal_and_then_its_work_and_then_the_cluster() {
 fn without_force_a_node_must_be_drained_or_gone() {
     let mut fixture = Fixture::new();
     let refusal = fixture.first_step(GENTLY).unwrap_err().to_string();
-    assert!(refusal.starts_with("node `n3` is online, and no job runs there now; drain it first"), "{refusal}");
+    assert!(refusal.starts_with("node `n3` is online, and no jobs are running on it; drain it first"), "{refusal}");
     fixture.apply(Record::Drain { node: N3, on: true });
     assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));
     assert_eq!(fixture.first_step(Request { dry_run: true, ..GENTLY }), Ok(Step::Done));

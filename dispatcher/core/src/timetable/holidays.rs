@@ -214,8 +214,8 @@ mod tests {
     fn a_warning_names_the_period_that_loses_its_only_run() {
         let now = start_of("2027-01-10");
         let warnings = |cron, dates, direction| timetable(cron, dates, direction).lost_runs(now, now).join("\n");
-        assert!(warnings("0 18 LW * *", "05-31", None).starts_with("May 2027 loses its only run"));
-        assert!(warnings("0 9 * * fri", "2027-03-26", None).starts_with("the week of 2027-03-22 loses"));
+        assert!(warnings("0 18 LW * *", "05-31", None).starts_with("May 2027 will have no run"));
+        assert!(warnings("0 9 * * fri", "2027-03-26", None).starts_with("the week of 2027-03-22 will have no run"));
         assert!(warnings("0 18 LW * *", "05-31", Some(After)).contains("May 2027 moves to 2027-06-01"));
 
         assert_eq!(warnings("0 18 LW * *", "05-31", Some(Before)), "");
@@ -228,7 +228,7 @@ mod tests {
     fn a_move_that_is_set_too_late_is_a_warning() {
         let timetable = timetable("0 18 LW * *", "2027-05-31", Some(Before));
         let sunday = start_of("2027-05-30");
-        assert!(timetable.lost_runs(sunday, sunday)[0].contains("2027-05-28 that has passed"));
+        assert!(timetable.lost_runs(sunday, sunday)[0].contains("2027-05-28 that has already passed"));
         assert!(timetable.lost_runs(start_of("2027-05-28"), sunday).is_empty());
     }
 }

@@ -130,7 +130,7 @@ async fn a_backup_that_this_version_can_not_read_creates_no_journal() {
     assert!(format > FORMAT, "version 0.5.0 reads the format {FORMAT}, and knows no state rows");
     let newer = changed(&format!("\"format\":{format}"), &format!("\"format\":{}", format + 1));
     let error = BackupReader::open(newer.as_slice()).err().unwrap().to_string();
-    assert!(error.contains("relais 0 wrote it"), "{error}");
+    assert!(error.contains("it was written by relais 0"), "{error}");
     let journal = dir.path().join("new");
     for backup in [changed("\"rows\":2", "\"rows\":3"), backup[..backup.len() - 3].to_vec()] {
         let mut reader = BackupReader::open(backup.as_slice()).unwrap();

@@ -151,7 +151,7 @@ mod tests {
         assert!(check(json!([{"kind": "api", "role": "read"}])).detail.contains("no valid admin token"));
         assert_eq!(check(json!([{"kind": "api", "role": "admin", "queues": ["etl"]}])).level, Level::Warning);
         let soon = check(json!([admin, {"kind": "api", "name": "ci", "expires_at": "2026-11-24T10:00:00Z"}]));
-        assert!(soon.level == Level::Warning && soon.detail.contains("`ci` ends at 2026-11-24"), "{soon:?}");
+        assert!(soon.level == Level::Warning && soon.detail.contains("`ci` expires at 2026-11-24"), "{soon:?}");
         let expired = json!({"kind": "api", "role": "admin", "expires_at": "2026-11-20T10:00:00Z"});
         assert!(check(json!([expired])).detail.contains("no valid admin token"));
     }

@@ -268,7 +268,7 @@ mod tests {
     fn a_suspension_names_its_queue() {
         let findings = check_suspensions(&parse(json!({"name": "b", "suspended": [{"queue": "etl", "failures": 7}]})));
         assert_eq!(findings[0].level, Level::Warning);
-        assert!(findings[0].detail.starts_with("suspended for the queue `etl`, after 7 "), "{findings:?}");
+        assert!(findings[0].detail.starts_with("suspended for queue `etl` after 7 "), "{findings:?}");
     }
 
     #[test]
@@ -316,9 +316,9 @@ mod tests {
             why_not_asked(&node, &address.parse().unwrap(), &response).map(|finding| (finding.level, finding.detail))
         };
         let (level, detail) = why("other".into(), "127.0.0.1:7700", Some("a")).unwrap();
-        assert!(level == Level::Skipped && detail.contains("only on its own machine"), "{detail}");
+        assert!(level == Level::Skipped && detail.contains("only reachable from that node's machine"), "{detail}");
         assert!(why("other".into(), "127.0.0.1:7700", None).is_some(), "nothing is wrong with that node");
-        assert!(why("other".into(), "balancer.test:7700", Some("a")).unwrap().1.contains("node a responds"));
+        assert!(why("other".into(), "balancer.test:7700", Some("a")).unwrap().1.contains("reaches node a instead"));
         assert_eq!(why("other".into(), "127.0.0.1:7700", Some("b")), None, "a tunnel leads to it");
         assert_eq!(why(machine_id(), "127.0.0.1:7700", None), None, "it should respond, which is a warning");
     }

@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(excess(&sizes), None);
         sizes.extend(std::iter::repeat_n(("app/target/x/b", 1), 11_000));
         let why = excess(&sizes).unwrap();
-        assert!(why.contains("folders are app/target/ (") && why.contains("app/models/ ("), "{why}");
+        assert!(why.contains("directories are app/target/ (") && why.contains("app/models/ ("), "{why}");
     }
 
     #[test]

@@ -296,6 +296,6 @@ mod tests {
 
         let found = Finder::of_project(&root, IgnoredFiles::SentWithWarning).find(&app, "app", &excluded).unwrap();
         assert_eq!(paths(&found), ["app/.env", "app/a.log", "app/a.py", "app/keep.log"]);
-        assert!(found.warnings[0].contains("lists: app/.env, app/a.log;"), "{:?}", found.warnings);
+        assert!(found.warnings[0].contains("listed in .gitignore: app/.env, app/a.log;"), "{:?}", found.warnings);
     }
 }

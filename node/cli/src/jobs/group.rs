@@ -220,7 +220,7 @@ mod tests {
         let group: Group =
             serde_json::from_value(json!({"id": "x", "state": "running", "total": 60, "ended": 33, "counts": counts}))
                 .expect("a group");
-        assert_eq!((progress_text(&group).as_str(), has_ended(&group)), ("ended, 2 running, 3 failed", false));
+        assert_eq!((progress_text(&group).as_str(), has_ended(&group)), ("finished, 2 running, 3 failed", false));
     }
 
     #[test]

@@ -204,6 +204,6 @@ mod tests {
     fn arguments_look_like_a_call_and_other_payloads_stay_json() {
         assert_eq!(arguments(&json!({"args": [7, "a"], "kwargs": {"lang": "de"}})), r#"7, "a", lang="de""#);
         assert_eq!(arguments(&json!({"customer": 7})), r#"{"customer":7}"#);
-        assert!(arguments(&json!({"args": ["é".repeat(9_000)]})).ends_with("é… (`-o json` shows all)"));
+        assert!(arguments(&json!({"args": ["é".repeat(9_000)]})).ends_with("é… (use `-o json` to see everything)"));
     }
 }

@@ -114,7 +114,7 @@ mod tests {
         fs::write(&script, "mine").unwrap();
 
         let refusal = write_project(folder.path()).unwrap_err().to_string();
-        assert!(refusal.contains("report.sh exists already"), "{refusal}");
+        assert!(refusal.contains("report.sh already exists"), "{refusal}");
         assert_eq!(fs::read_to_string(script).unwrap(), "mine");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }

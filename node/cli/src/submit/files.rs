@@ -204,11 +204,11 @@ mod tests {
             added.expect_err("it is refused").to_string()
         };
         assert!(error(&[path("none")]).contains("none: No such file"));
-        assert!(error(&[folder.path().to_owned()]).contains("it is a link to a folder"));
+        assert!(error(&[folder.path().to_owned()]).contains("it is a symlink to a directory"));
         fs::write(path("big"), vec![b'x'; 17 << 20]).expect("a file");
-        assert!(error(&[path("big")]).contains("a file can have 16 MiB"));
+        assert!(error(&[path("big")]).contains("the limit is 16 MiB per file"));
         fs::write(path("a"), "").expect("a file");
-        assert!(error(&[path("a"), path("a")]).contains("two files `a`"));
-        assert!(error(&[PathBuf::from("/dev/null")]).contains("neither a file nor a folder"));
+        assert!(error(&[path("a"), path("a")]).contains("two files named `a`"));
+        assert!(error(&[PathBuf::from("/dev/null")]).contains("neither a file nor a directory"));
     }
 }

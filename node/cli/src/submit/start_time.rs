@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(parse("9:00"), expected("2026-12-20T08:00:00.000Z", "runs at 2026-12-20 09:00 CET"));
         assert_eq!(
             parse("2026-07-01"),
-            expected("2026-06-30T22:00:00.000Z", "runs at once: 2026-07-01 00:00 CEST is in the past")
+            expected("2026-06-30T22:00:00.000Z", "runs immediately, because 2026-07-01 00:00 CEST is in the past")
         );
         assert_eq!(parse("2026-12-19T10:00:00+01:00"), expected("2026-12-19T10:00:00+01:00", ""));
         assert_eq!(parse("2026-12-19 10:00 +0100"), expected("2026-12-19T09:00:00.000Z", ""));

@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(job["files"], json!([{"path": "back up.sh", "mode": "0755", "content": "#!/bin/sh\necho $1\n"}]));
         let job = read(&["--file", path, "--", path]).expect("a job");
         assert_eq!((&job["payload"]["command"], &job["files"][0]["path"]), (&json!([path]), &json!("back up.sh")));
-        for (text, expected) in [("#!/bin/sh\r\n", "Windows line ends"), ("echo\n", "like `#!/bin/sh`")] {
+        for (text, expected) in [("#!/bin/sh\r\n", "Windows line endings"), ("echo\n", "such as `#!/bin/sh`")] {
             std::fs::write(&script, text).expect("a file");
             let error = read(&[path]).expect_err("it is refused");
             assert!(error.contains(expected), "{error}");
@@ -274,9 +274,9 @@ mod tests {
         let table: [(&[&str], String); 6] = [
             (&["echo", "it's"], "before it: relais -- echo 'it'\\''s'".to_owned()),
             (&["--queue", "a b", "ls", "-l"], "before it: relais --queue 'a b' -- ls -l".to_owned()),
-            (&[&job], format!("is a job file, not a script; write relais --file {job}")),
+            (&[&job], format!("is a job file, not a script; use relais --file {job}")),
             (&["-f", &report], format!("relais submit --file {report} -- COMMAND")),
-            (&["-f", &job, "--queue", "q"], "write them into the file".to_owned()),
+            (&["-f", &job, "--queue", "q"], "set them in the file".to_owned()),
             (&[], "a job file with --file".to_owned()),
         ];
         for (words, expected) in table {

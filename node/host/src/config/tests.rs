@@ -60,7 +60,7 @@ fn files_of_windows_editors_are_read() {
     }
     std::fs::write(&path, b"name = \"a\"\n# f\xFCr\n").expect("a file");
     let error = StartConfig::load(Some(&path), std::iter::empty(), Layer::default(), "h").expect_err("it is no text");
-    assert!(error.to_string().contains("line 2 has the byte 0xFC"), "{error}");
+    assert!(error.to_string().contains("line 2 contains the byte 0xFC"), "{error}");
 }
 
 #[test]
@@ -118,10 +118,10 @@ fn errors_in_the_file_have_the_line_number() {
 fn errors_have_the_value_and_its_origin() {
     let table = [
         ("RELAIS_SLOTS", "-1", "slots `-1` (RELAIS_SLOTS) is not a number from 0 to 100000"),
-        ("RELAIS_CPU", "two", "cpu `two` (RELAIS_CPU) is not a number of cores"),
+        ("RELAIS_CPU", "two", "cpu `two` (RELAIS_CPU) is not a valid number of cores"),
         ("RELAIS_MEMORY", "much", "memory `much` (RELAIS_MEMORY) is not a size"),
         ("RELAIS_NAME", "N 1", "name `N 1` (RELAIS_NAME) is not a valid node name"),
-        ("RELAIS_HTTP", "7700", "http `7700` (RELAIS_HTTP) has no valid port"),
+        ("RELAIS_HTTP", "7700", "http `7700` (RELAIS_HTTP) has a missing or invalid port"),
         ("RELAIS_HTTP_TLS", "cert.pem", "http_tls `cert.pem` (RELAIS_HTTP_TLS) is neither `cluster` nor CERT,KEY"),
         ("RELAIS_LISTEN", "host:7800", "listen `host:7800` (RELAIS_LISTEN) is not an IP address"),
         (
@@ -132,11 +132,11 @@ fn errors_have_the_value_and_its_origin() {
         ("RELAIS_ADVERTISE_HTTP", "n1:7700", "advertise_http `n1:7700` (RELAIS_ADVERTISE_HTTP) is not a valid URL"),
         ("RELAIS_LOG_FORMAT", "xml", "log_format `xml` (RELAIS_LOG_FORMAT) is neither `text` nor `json`"),
         ("RELAIS_INSECURE_HTTP", "maybe", "insecure_http `maybe` (RELAIS_INSECURE_HTTP) is neither"),
-        ("RELAIS_LABELS", "zone", "label `zone` (RELAIS_LABELS) is not a valid label; write KEY=VALUE"),
+        ("RELAIS_LABELS", "zone", "label `zone` (RELAIS_LABELS) is not a valid label; use KEY=VALUE"),
         (
             "RELAIS_STOP_TIMEOUT",
             "soon",
-            "stop_timeout `soon` (RELAIS_STOP_TIMEOUT) is not a duration; write it like 30s",
+            "stop_timeout `soon` (RELAIS_STOP_TIMEOUT) is not a duration; use a value such as 30s",
         ),
         ("RELAIS_WITNESS", "maybe", "witness `maybe` (RELAIS_WITNESS) is neither `true` nor `false`"),
         ("RELAIS_JOIN", "10.0.0.5:7800", "--join needs the cluster's join token"),
@@ -173,7 +173,7 @@ fn a_witness_can_not_have_slots() {
     let config = load(None, &[("RELAIS_WITNESS", "true")], Layer::default()).unwrap();
     assert!(config.witness);
     let both = load(None, &[("RELAIS_WITNESS", "yes"), ("RELAIS_SLOTS", "2")], Layer::default()).unwrap_err();
-    assert!(both.starts_with("a witness runs no jobs"), "{both}");
+    assert!(both.starts_with("a witness doesn't run jobs"), "{both}");
 }
 
 #[test]

@@ -106,6 +106,6 @@ async fn the_buffer_of_a_proxy_is_not_filled() {
 
     let ended = carrier::carry(ClientBuilder::new().take_over(near), endless, |_| Ok(()), Duration::from_secs(9)).await;
 
-    assert_eq!(ended.unwrap_err().to_string(), "it is silent");
+    assert_eq!(ended.unwrap_err().to_string(), "the connection timed out");
     assert!((64..=80).contains(&taken), "{taken} KiB");
 }

@@ -58,7 +58,7 @@ async fn errors_and_panics_of_handlers_are_returned_to_the_caller() {
         let panicked = nodes[0].echo(&nodes[1], purpose, "panic").await.unwrap_err();
         assert!(panicked.to_string().contains("panicked"), "{panicked}");
         let flooded = nodes[0].echo(&nodes[1], purpose, "flood").await.unwrap_err();
-        assert!(flooded.to_string().contains("longer than the limit"), "{flooded}");
+        assert!(flooded.to_string().contains("exceeds the limit"), "{flooded}");
         assert_eq!(nodes[0].echo(&nodes[1], purpose, "fine").await.unwrap(), "fine");
     }
     eventually("datagrams arrive after a panic in the handler", || {

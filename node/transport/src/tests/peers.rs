@@ -75,7 +75,7 @@ async fn the_connection_dialled_by_the_lower_id_is_kept_and_no_call_is_lost() {
     // The call on the old connection completes, and no node reports a disconnect.
     assert_eq!(slow.await.unwrap().unwrap(), "slow");
     let refused = dial_once_more(&cluster, &high, &of_high, &low).await.unwrap_err();
-    assert!(refused.contains("already has"), "{refused}");
+    assert!(refused.contains("existing connection"), "{refused}");
     assert_eq!((dialled_by(&low, &high), dialled_by(&high, &low)), (Some(low.id), Some(low.id)));
     assert_eq!(low.echo(&high, Purpose::Journal, "x").await.unwrap(), "x");
     assert_eq!(

@@ -100,7 +100,7 @@ fn a_new_job_is_reassigned_before_an_old_one_on_the_same_node() {
     assert_eq!(state_of_silent(&fixture), NodeState::Offline);
 
     let why = fixture.ledger.explain_silent_node(&fixture.ledger.job(JOB).unwrap()).unwrap();
-    assert!(why.contains("after about 2m of silence"), "{why}");
+    assert!(why.contains("after about 2m without contact"), "{why}");
     assert_eq!(silence_until_loss_ms(&mut fixture), 90_000);
 }
 

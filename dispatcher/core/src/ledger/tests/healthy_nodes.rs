@@ -128,7 +128,7 @@ fn all_retries_of_a_job_share_its_allowance_even_across_a_restart() {
     let job = night.script("typo", 20);
     night.play(ATTEMPT_MS);
     let until = UnixMs(night.fixture.now + RETRY_ALLOWANCE_MS);
-    assert!(night.explanation(job).ends_with(&format!("at most until {until}")), "{}", night.explanation(job));
+    assert!(night.explanation(job).ends_with(&format!("(until {until} at the latest)")), "{}", night.explanation(job));
 
     let fixture = &mut night.fixture;
     fixture.rows.keep(&fixture.ledger.drain_changes());

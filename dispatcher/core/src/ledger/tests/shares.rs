@@ -42,7 +42,7 @@ fn shares_take_turns_within_a_priority_through_restarts() {
         fixture
             .ledger
             .explain_waiting(&fixture.job(301))
-            .contains("1 job is ahead of it in share `small`, in turn with 2")
+            .contains("1 job is ahead of it in share `small`, alternating with 2")
     );
 
     let mut order = Vec::new();

@@ -122,7 +122,7 @@ fn with_suspended_node() -> Fixture {
 #[test]
 fn a_retry_waits_for_an_untried_node_and_keeps_its_place() {
     let mut fixture = with_waiting_retry();
-    assert!(explanation(&fixture, 1).contains("it has failed on node n1"), "{}", explanation(&fixture, 1));
+    assert!(explanation(&fixture, 1).contains("it failed on node n1"), "{}", explanation(&fixture, 1));
 
     fixture.apply(submit(3, attempts(1)));
     fixture.apply(submit(4, attempts(1)));

@@ -31,7 +31,7 @@ fn a_job_waits_until_the_peer_is_given_up_and_other_jobs_pass_it() {
     });
     assert_eq!([1, 5, 6].map(|id| fixture.state(id)), [StateName::Queued, StateName::Queued, StateName::Running]);
     let why = fixture.ledger.explain_waiting(&fixture.ledger.job(JobId(1)).unwrap());
-    assert!(why.contains("node n2 is unreachable and may start it too"), "{why}");
+    assert!(why.contains("node n2 is unreachable and might also start it"), "{why}");
 
     fixture.restart();
     fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });

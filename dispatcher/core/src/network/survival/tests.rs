@@ -40,13 +40,13 @@ fn the_sentence_names_each_loss() {
     let cases = [
         ("+n1", "The cluster does not survive the loss of n1.", false),
         ("+n1 +n2", &format!("{ANY_ONE} The other node takes over after 3s."), true),
-        ("+n1 -n2", "Nothing: 1 of 2 voters is online, and more than half are needed.", false),
+        ("+n1 -n2", "Nothing: 1 of 2 voters is online, but more than half are needed.", false),
         ("-n1 -n2", "Nothing: no voter is known to be online.", false),
         ("+n1 +n2 +w1", ANY_ONE, true),
         ("+n1 -n2 +w1", "The cluster does not survive the loss of n1 or w1.", false),
         ("+n1 +n2 +n3", ANY_ONE, true),
         ("+n1 +n2 -n3", "The cluster does not survive the loss of n1 or n2.", false),
-        ("+n1 -n2 -n3", "Nothing: 1 of 3 voters is online, and more than half are needed.", false),
+        ("+n1 -n2 -n3", "Nothing: 1 of 3 voters is online, but more than half are needed.", false),
         ("+n1 +n2 +n3 .n4", "The cluster survives the loss of any one machine, but not of two with a vote.", true),
         ("+n1 +n2 +n3 +n4 +n5", "The cluster survives the loss of any two machines, but not of three.", true),
         ("+n1 +n2 +n3 +n4 -n5", ANY_ONE, true),
@@ -67,20 +67,20 @@ fn nodes_on_one_machine_fail_together() {
         ),
         (
             "+n1@a +n2@a +n3@b +n4@c +n5@d",
-            "The cluster survives the loss of any one machine, and of two except these: n1, n2 and n3; n1, n2 and n4; \
-             n1, n2 and n5.",
+            "The cluster survives the loss of any one machine, and of any two except these combinations: n1, n2 and \
+             n3; n1, n2 and n4; n1, n2 and n5.",
             true,
         ),
         (
             "+n1@a +n2@a +n3@a",
-            "All nodes share one machine, so the cluster does not survive its loss. It survives the loss of any one \
-             node, but not of two.",
+            "All nodes share one machine, which is a single point of failure. The cluster survives the loss of any \
+             one node, but not of two.",
             true,
         ),
         (
             "+n1@#r +n2@#r -n3@#s",
-            "All nodes share one failure domain, so the cluster does not survive its loss. It does not survive the \
-             loss of n1 or n2.",
+            "All nodes share one failure domain, which is a single point of failure. The cluster does not survive \
+             the loss of n1 or n2.",
             false,
         ),
     ];
@@ -98,7 +98,7 @@ fn nodes_on_one_machine_fail_together() {
 fn a_pair_survives_if_its_takeover_setting_allows_it() {
     for (takeover, expected, any_one) in [
         ("off", "does not survive the loss of n1 or n2. Takeover is off.", false),
-        ("tiebreak:gw:7", "The other node takes over after 3s if it reaches gw:7.", true),
+        ("tiebreak:gw:7", "The other node takes over after 3s if it can reach gw:7.", true),
         ("fence:ipmi off", "The other node takes over after 3s if the fence command succeeds.", true),
     ] {
         let mut settings = Settings::default();
@@ -115,13 +115,14 @@ fn a_promise_needs_good_links_between_the_voters_that_are_left() {
         (&[(1, 2, 600), (1, 3, 600), (2, 3, 600)], "survives the loss of any one machine, but not of two"),
         (
             &[(1, 2, 5), (1, 3, 5)],
-            "survives the loss of n2 or n3, but perhaps not of n1, because n2 and n3 don't reach each other",
+            "survives the loss of n2 or n3, but perhaps not of n1, because n2 and n3 can't reach each other",
         ),
         (
             &[(1, 2, 900), (1, 3, 900), (2, 3, 900)],
-            "may not survive the loss of n1 or n2 or n3, because the link between n1 and n2 is too poor",
+            "may not survive the loss of n1 or n2 or n3, because the connection between n1 and n2 is too slow or \
+             unreliable",
         ),
-        (&[], "may not survive the loss of n1 or n2 or n3, because it is not known whether n1 and n2 reach each other"),
+        (&[], "may not survive the loss of n1 or n2 or n3, because it is unknown whether n1 and n2 can reach each other"),
     ];
     for (pairs, sentence) in cases {
         let survival = survival(&nodes("+n1 +n2 +n3"), &connected(pairs), &Settings::default());

@@ -59,7 +59,7 @@ async fn a_failure_during_startup_is_an_error() {
     let error = timeout(TIMEOUT, supervisor.next()).await.unwrap().unwrap_err().to_string();
     assert_eq!(
         error,
-        "n1 ended with exit code 74 before the cluster had started: the disk is full; correct this and try again"
+        "n1 exited with code 74 before the cluster started: the disk is full; fix this and try again"
     );
 }
 

@@ -38,13 +38,13 @@ fn errors_have_the_position_of_the_invalid_job() {
         ("{\"a\":1}\n{\"b\":\n", "", "invalid JSON: EOF while parsing"),
         ("{\"a\":1}\n{oops}\n", "", "line 2"),
         ("{\"a\":1, // x\n\"b\": oops}\n", "json", "invalid JSON: expected value at line 2 column 6"),
-        ("{\"a\":1}\n17\n", "", "item 1 (from 0) is `17`, not a job spec"),
-        ("[{\"a\":1}, \"x\"]", "", "item 1 (from 0) is `\"x\"`, not a job spec"),
-        ("oops", "", "item 0 (from 0) is `oops`, not a job spec"),
-        ("- kind: noop\n- [a]\n", "yaml", "item 1 (from 0) is a list, not a job spec"),
+        ("{\"a\":1}\n17\n", "", "item 1 (counting from 0) is `17`, not a job spec"),
+        ("[{\"a\":1}, \"x\"]", "", "item 1 (counting from 0) is `\"x\"`, not a job spec"),
+        ("oops", "", "item 0 (counting from 0) is `oops`, not a job spec"),
+        ("- kind: noop\n- [a]\n", "yaml", "item 1 (counting from 0) is a list, not a job spec"),
         ("kind: noop\nname: a: b\n", "yaml", "invalid YAML: mapping values are not allowed in this context at line 2"),
-        ("kind: noop\nkind: exec\n", "yaml", "the key `kind` is there twice at line 2"),
-        ("kind: exec\nlabels: {a: !vault x}\n", "yaml", "the tag `!vault` has no meaning in a job"),
+        ("kind: noop\nkind: exec\n", "yaml", "duplicate key `kind` at line 2"),
+        ("kind: exec\nlabels: {a: !vault x}\n", "yaml", "the tag `!vault` is not supported"),
         ("a: &a\n  b: [*a]\n", "yaml", "an alias refers to a value that contains it at line 2"),
         ("kind = \"noop\"\nname = x\n", "toml", "at line 2; nothing was submitted"),
         ("jobs = 3\n", "toml", "write [[jobs]] before each job"),
@@ -167,14 +167,14 @@ fn anchors_and_merge_keys_repeat_values() {
     for n in 1..20 {
         bomb += &format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
     }
-    assert!(Input::parse(&bomb, "yaml").unwrap_err().contains("repeat more than 256 MiB at line 4"));
+    assert!(Input::parse(&bomb, "yaml").unwrap_err().contains("expand to more than 256 MiB at line 4"));
     let one_job: String = bomb.split_inclusive('\n').take(3).collect();
     assert!(Input::parse(&one_job, "yaml").unwrap_err().contains("longer than 64 MiB"));
     let mut deep = "a0: &a0 [x]\n".to_owned();
     for n in 1..200 {
         deep += &format!("a{n}: &a{n} [*a{}]\n", n - 1);
     }
-    assert!(Input::parse(&deep, "yaml").unwrap_err().contains("nested deeper than 127 levels at line 127"));
+    assert!(Input::parse(&deep, "yaml").unwrap_err().contains("nested more than 127 levels deep at line 127"));
 }
 
 #[test]
@@ -186,11 +186,11 @@ fn files_that_grow_without_end_are_refused_before_they_do() {
     merged_lists += "z: {<<: *a13}\n";
     let many_jobs = format!("- &job {{payload: {}}}\n{}", "x".repeat(100_000), "- *job\n".repeat(5_000));
     for text in [merged_lists, many_jobs] {
-        assert!(Input::parse(&text, "yaml").unwrap_err().contains("repeat more than 256 MiB"));
+        assert!(Input::parse(&text, "yaml").unwrap_err().contains("expand to more than 256 MiB"));
     }
     let dotted = format!("{} = {{", ["a"; 70].join("."));
     for (text, extension) in [("- ".repeat(100_000), "yaml"), (dotted.repeat(3) + "}}}", "toml")] {
-        assert!(Input::parse(&text, extension).unwrap_err().contains("nested deeper than 127 levels"), "{extension}");
+        assert!(Input::parse(&text, extension).unwrap_err().contains("nested more than 127 levels deep"), "{extension}");
     }
 }
 
