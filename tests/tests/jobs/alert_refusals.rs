@@ -76,7 +76,7 @@ fn a_message_that_is_refused_for_good_is_shortened_or_given_up() {
     send(&cluster, "PUT", "channels/ops", &json!({"type": "webhook", "url": receiver.url("/picky")}));
 
     fail(&cluster, "lottery", "nothing");
-    await_warning(&cluster, "missed an alert");
+    await_warning(&cluster, "did not receive an alert");
     fail(&cluster, "draw", "lottery");
     let taken = cluster.until("a shorter message", |_| {
         receiver.of("/picky").into_iter().find(|message| !message.body.contains("lottery"))
@@ -84,5 +84,5 @@ fn a_message_that_is_refused_for_good_is_shortened_or_given_up() {
     assert!(taken.body.contains("draw has failed") && taken.body.contains("code 1"), "{taken:?}");
 
     relais(&cluster, 0, &["channels", "test", "ops"]);
-    assert!(!get(&cluster, "cluster")["warnings"].to_string().contains("missed an alert"));
+    assert!(!get(&cluster, "cluster")["warnings"].to_string().contains("did not receive an alert"));
 }

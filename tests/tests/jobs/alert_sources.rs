@@ -116,7 +116,7 @@ fn an_expected_file_is_missed_until_it_comes_or_is_no_longer_expected() {
     hears(&cluster, &receiver, "/ops", "has not come");
     write(&cluster, "in/rates.csv", "1");
     hears(&cluster, &receiver, "/ops", "alert.recovered");
-    hears(&cluster, &receiver, "/ops", "the last one came at");
+    hears(&cluster, &receiver, "/ops", "the last file arrived at");
     define(Value::Null);
     hears(&cluster, &receiver, "/ops", "no longer expects");
 }

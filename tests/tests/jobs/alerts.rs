@@ -106,18 +106,22 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
         (is_sent && list["alerts"] == json!([])).then_some(())
     });
 
-    let by_http = [("/later", slack as fn(&Message) -> String), ("/teams", teams), ("/hook", webhook)];
-    for texts in by_http.map(|(path, read)| received(&receiver, path, read)).into_iter().chain([distinct(mail.mails())])
-    {
+    // A webhook's `summary` is worded differently from the headlines that people read.
+    for (texts, failed, recovered) in [
+        (received(&receiver, "/later", slack), "failed", "recovered"),
+        (received(&receiver, "/teams", teams), "failed", "recovered"),
+        (distinct(mail.mails()), "failed", "recovered"),
+        (received(&receiver, "/hook", webhook), "has failed", "has recovered"),
+    ] {
         // Work that keeps failing is counted again after two minutes.
         let texts: Vec<String> = texts.into_iter().filter(|text| !headline(text).starts_with("reminder: ")).collect();
         let of =
             |name: &str| texts.iter().map(|text| headline(text)).filter(|line| line.contains(name)).collect::<Vec<_>>();
-        assert_eq!(of("failing"), ["schedule failing has failed", "schedule failing has recovered"]);
-        assert_eq!(of("hanging"), ["schedule hanging is late", "schedule hanging has recovered"]);
+        assert_eq!(of("failing"), [format!("schedule failing {failed}"), format!("schedule failing {recovered}")]);
+        assert_eq!(of("hanging"), ["schedule hanging is late".to_owned(), format!("schedule hanging {recovered}")]);
         assert_eq!(of("missed"), ["schedule missed missed a run", "the missed runs of schedule missed succeeded"]);
         assert_eq!(texts.len(), 6, "{texts:#?}");
-        let failure = texts.iter().find(|text| text.contains("has failed")).unwrap();
+        let failure = texts.iter().find(|text| headline(text).ends_with(failed)).unwrap();
         assert!(
             ["code 1", "!channel", "/jobs/"].iter().all(|part| failure.contains(part)) && !failure.contains(SECRET),
             "{failure}"
@@ -141,15 +145,15 @@ fn a_test_says_why_a_channel_does_not_work() {
         (mail.channel(), 0, ""),
         (mail_with("ca", Value::Null), 1, "certificate"),
         (mail_with("ca", self_signed(true).0.into()), 1, "certificate"),
-        (mail_with("host", "127.0.0.1".into()), 1, "is not for 127.0.0.1"),
-        (teams, 1, "answered 410"),
+        (mail_with("host", "127.0.0.1".into()), 1, "is not valid for 127.0.0.1"),
+        (teams, 1, "returned 410"),
     ] {
         put(&cluster, "channels/ops", &channel);
         let output = cluster.nodes[0].relais(&["channels", "test", "ops"]);
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && said.contains(words) && !said.contains("/gone"), "{said}");
     }
-    assert_eq!(mail.mails().iter().map(|(_, text)| headline(text)).collect::<Vec<_>>(), ["test of the channel ops"]);
+    assert_eq!(mail.mails().iter().map(|(_, text)| headline(text)).collect::<Vec<_>>(), ["test message for channel ops"]);
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn a_retry_gets_the_last_checkpoint_unless_it_begins_from_the_start() {
         assert!(cluster.nodes[0].relais(&[&["retry", &id], flags].concat()).status.success());
         assert_eq!(cluster.await_state(&id, "failed")["checkpoint"], expected);
     }
-    for (command, why) in [("seq 2000", "longer than 4 KiB"), (r"printf '\377'", "not UTF-8")] {
+    for (command, why) in [("seq 2000", "larger than 4 KiB"), (r"printf '\377'", "not UTF-8")] {
         let id = cluster.nodes[0].submit(&shell(&format!("{command} > $RELAIS_CHECKPOINT_FILE")));
         let job = cluster.await_state(&id, "succeeded");
         assert!(job["checkpoint"].is_null() && job["attempts"][0]["output_tail"].to_string().contains(why), "{job}");

@@ -66,9 +66,9 @@ fn connections_are_checked_and_choose_the_nodes() {
     expect(&cluster, "connections test gone", false, "n1");
     expect(&cluster, "copy gone: from: --retries 0", false, "/no/such/folder");
     expect(&cluster, "connections set gone file path=/srv --node node=n9", true, "");
-    expect(&cluster, "copy from: gone:", false, "only for nodes with node=n9");
+    expect(&cluster, "copy from: gone:", false, "restricted to nodes with node=n9");
     let (_, findings) = run(&cluster, &format!("doctor -o json --data-dir {}", cluster.nodes[0].data_dir.display()));
-    assert!(findings.contains("from shares a disk with the journal"), "{findings}");
+    assert!(findings.contains("from is on the same disk as the journal"), "{findings}");
     expect(&cluster, "copy form: to:", false, "there is no connection `form`");
     let web = format!("connections set web http endpoint=http://{}", cluster.nodes[0].http);
     assert!(!expect(&cluster, &format!("{web} token=hush"), false, "secret").contains("hush"));
@@ -151,7 +151,7 @@ fn an_edit_of_a_schedule_keeps_its_mark_or_says_that_it_does_not() {
     };
     assert_eq!((set("a/", 1), copied()), ("null".to_owned(), json!(2)));
     assert_eq!((set("a/", 2), copied()), ("null".to_owned(), json!(0)));
-    assert!(set("b/", 2).contains("begins anew"));
+    assert!(set("b/", 2).contains("starts from the beginning"));
     assert_eq!(copied(), 2);
 }
 
@@ -199,7 +199,7 @@ fn copy_between_the_ends(cluster: &Cluster, small_files: usize) {
         copy(" --sync", "1 deleted");
         assert_equal(&from, &to.join(folder));
     }
-    expect(cluster, "copy from:none to: --retries 0", false, "check the path");
+    expect(cluster, "copy from:none to: --retries 0", false, "check that the path is correct");
     expect(cluster, "copy from:7 to:a/7 --move --retries 0", true, "1 deleted");
     assert!(!from.join("7").exists() && to.join("a/7").exists());
 }
@@ -212,7 +212,7 @@ fn a_copy_between_two_nodes_continues_when_each_returns() {
     let id = expect(&cluster, "copy from: to: --bandwidth 4MiB/s --retries 0 --no-wait", true, "");
     await_bytes(&cluster, &id, 24 << 20);
     cluster.nodes[1].kill();
-    cluster.await_row(id.trim(), "waiting", |job| job["progress"].to_string().contains("sees the connection `from`"));
+    cluster.await_row(id.trim(), "waiting", |job| job["progress"].to_string().contains("access to the connection `from`"));
     cluster.nodes[1].start();
     await_bytes(&cluster, &id, 48 << 20);
     cluster.nodes[2].signal(Signal::SIGTERM);

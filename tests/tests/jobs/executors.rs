@@ -161,7 +161,7 @@ fn assert_error(job: &Value, parts: &[&str]) {
 fn http_jobs_keep_their_request_and_trust_the_machines_authorities() {
     let shared = shared();
     shared.seen();
-    assert_error(&shared.http("POST", "/302"), &["302", "/there", "set `url`"]);
+    assert_error(&shared.http("POST", "/302"), &["302", "/there", "use it as `url`"]);
     assert_eq!(shared.seen().len(), 1);
     assert_eq!(shared.http("POST", "/307")["state"], "succeeded");
     let seen = shared.seen();
@@ -197,7 +197,7 @@ fn a_command_that_cannot_run_says_why() {
     let windows = shared.script("windows.sh", "#!/bin/bash\r\necho hello\r\n", 0o755);
     let plain = shared.script("plain.sh", "#!/bin/sh\n", 0o644);
     for (command, expected) in [
-        (vec![windows.as_str()], r"Windows line ends, so its first line names `/bin/bash\r`"),
+        (vec![windows.as_str()], r"Windows line endings, so its `#!` line specifies `/bin/bash\r`"),
         (vec![plain.as_str()], "chmod +x"),
         (vec!["./report.sh"], "relais submit --file FILE"),
         (vec!["sh", "report.sh"], "the script `report.sh` does not exist"),

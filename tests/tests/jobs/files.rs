@@ -40,7 +40,7 @@ fn every_node_has_the_files_of_a_job() {
     let has_none = |node: &Node| {
         let ready = node.read("/readyz?verbose")?;
         let journal = ready["parts"].as_array()?.iter().find(|part| part["name"] == "journal")?;
-        Some(journal["detail"].as_str()?.contains("has none"))
+        Some(journal["detail"].as_str()?.contains("not stored on this node"))
     };
     let spare = cluster.until("one node without a journal", |cluster| {
         let told: Option<Vec<bool>> = cluster.nodes.iter().map(has_none).collect();

@@ -50,7 +50,7 @@ fn pages_have_each_line_of_all_attempts_once() {
         format!("{job}::1:stdout:3:hit b\n{job}::2:stdout:3:hit b\n")
     );
     assert_eq!(relais(&cluster, 0, &["grep", "-l", "hit", "--state", "failed"]).trim(), job);
-    assert!(relais(&cluster, 0, &["grep", "-m", "2", "hit"]).contains("the rest was not searched"));
+    assert!(relais(&cluster, 0, &["grep", "-m", "2", "hit"]).contains("stopped searching at the limit"));
     assert_eq!(relais(&cluster, 1, &["grep", "-F", "h.t"]), "");
     assert!(relais(&cluster, 2, &["grep", "hit("]).contains("unclosed group"));
 }
@@ -110,8 +110,8 @@ fn output_that_the_disk_has_lost_is_not_taken_for_no_match() {
 
     let segment = cluster.nodes[0].data_dir.join(format!("output/{job}/1.out.0"));
     std::fs::File::options().write(true).open(&segment).unwrap().set_len(150_000).unwrap();
-    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("the end of its output is missing"));
+    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("the end of the output was lost"));
 
     std::fs::remove_file(segment).unwrap();
-    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("only its last 4 KiB were searched"));
+    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("only the last 4 KiB of output were searched"));
 }

@@ -26,7 +26,7 @@ fn post(at: SocketAddr, target: &str, body: &Value) -> Value {
     until(&format!("a node that accepts POST {target}"), LIMIT, || {
         let answer = Http::new(at, LIMIT).send("POST", target, &headers, body.as_bytes()).expect("an answer");
         // During a failover, the node itself repeats a retry.
-        let is_retried = target.ends_with(":retry") && answer.text().contains("the job is queued");
+        let is_retried = target.ends_with(":retry") && answer.text().contains("the job's state is queued");
         let is_done = answer.status < 300 || answer.status == 409 && (is_repeated || is_retried);
         assert!(is_done || answer.status == 503, "POST {target}: {} {}", answer.status, answer.text());
         is_repeated = true;

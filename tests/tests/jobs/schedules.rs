@@ -164,7 +164,7 @@ fn the_command_line_manages_schedules() {
     assert_eq!(relais(&["schedules", "pause", "nightly"]).1, "nightly is paused\n");
     let (_, shown, _) = relais(&["schedules", "show", "nightly"]);
     assert!(shown.contains("paused") && shown.contains(said.trim()), "{shown}");
-    assert_eq!(relais(&["schedules", "resume", "nightly"]).1, "nightly is resumed\n");
+    assert_eq!(relais(&["schedules", "resume", "nightly"]).1, "nightly was resumed\n");
     let (code, _, told) = relais(&["schedules", "set", "x", "--cron", "sometimes", "--", "true"]);
     assert!(code == Some(1) && told.contains("/cron"), "{code:?} {told}");
     assert_eq!(relais(&["schedules", "rm", "nightly"]).0, Some(0));

@@ -220,9 +220,9 @@ fn a_missing_or_forbidden_secret_is_refused_and_a_deleted_one_is_named() {
         403,
         "/on_complete/payload/env/A",
     );
-    refused(&json!({"kind": "exec", "payload": {"command": ["echo", {"secret": "db"}]}}), 400, "A secret can stand in");
+    refused(&json!({"kind": "exec", "payload": {"command": ["echo", {"secret": "db"}]}}), 400, "Secrets can be used in");
     (job["queue"], job["requires"]) = (json!("etl-1"), cluster.requires_node(0));
-    refused(&job, 403, "only for nodes with node=n2");
+    refused(&job, 403, "restricted to nodes with node=n2");
     job["requires"] = Value::Null;
     let ids = cluster.submit_all(&vec![job.clone(); 4]);
     ids.iter().for_each(|id| assert_eq!(cluster.await_state(id, "succeeded")["node"], "n2"));
@@ -230,7 +230,7 @@ fn a_missing_or_forbidden_secret_is_refused_and_a_deleted_one_is_named() {
     assert!(ids.iter().any(|id| listed.contains(id)) && listed.contains("node=n2"), "{listed}");
 
     let changes = [
-        ("PUT", json!({"value": NAMED, "nodes": {"node": "n1"}}), "the secret `db` is now only for nodes"),
+        ("PUT", json!({"value": NAMED, "nodes": {"node": "n1"}}), "the secret `db` is now restricted to nodes"),
         ("DELETE", Value::Null, "the secret `db` was deleted"),
     ];
     for (method, body, why) in changes {

@@ -90,7 +90,7 @@ fn said(cast: &Cast) -> Vec<(&'static str, String)> {
         ("limited", "queue `few` is at its limit of 1".to_owned()),
         ("paused", "queue `shut` is paused".to_owned()),
         ("nowhere", "gpu=yes".to_owned()),
-        ("later", "it starts at 2".to_owned()),
+        ("later", "it will start no earlier than 2".to_owned()),
         ("retrying", "1 of 3 attempts failed".to_owned()),
         ("failed", "exit code 3 in attempt 1 on n".to_owned()),
         ("cancelled", "wrong input".to_owned()),
@@ -98,7 +98,7 @@ fn said(cast: &Cast) -> Vec<(&'static str, String)> {
         ("quick", "succeeded".to_owned()),
         ("blocked", id("through")),
         ("also blocked", id("paused")),
-        ("through", format!("it runs on n{}", cast.there + 1)),
+        ("through", format!("it is running on n{}", cast.there + 1)),
     ]
 }
 

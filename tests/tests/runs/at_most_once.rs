@@ -91,7 +91,7 @@ fn a_run_that_has_acted_on_the_failure_waits_for_a_person() {
         assert_eq!(finish(&mut cluster), [""; 0]);
         assert_eq!(step(&cluster, run, "pay").state.name(), StateName::Succeeded);
         let error = job(&cluster, run).error.unwrap().message;
-        assert!(error.contains("`pay` succeeded, but its result only arrived after `undo`"), "{error}");
+        assert!(error.contains("`pay` succeeded, but its result arrived after the failure handler `undo`"), "{error}");
 
         retry(&mut cluster, run);
         let repeated = finish(&mut cluster);

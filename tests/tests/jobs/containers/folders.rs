@@ -20,10 +20,10 @@ fn a_container_has_its_working_folder_and_the_mounts_that_the_node_allows() {
     assert_eq!(podman.shell("cat 'out, put/small'"), "weights\n");
 
     for (field, value, reason) in [
-        ("cwd", json!(podman.path("missing")), "would vanish"),
+        ("cwd", json!(podman.path("missing")), "would be lost"),
         ("mounts", json!([podman.path("image")]), "--container-mounts"),
-        ("command", json!(["no-such-tool"]), "no program `no-such-tool`"),
-        ("command", json!(null), "no command of its own"),
+        ("command", json!(["no-such-tool"]), "`no-such-tool` is missing from the image"),
+        ("command", json!(null), "no default command"),
     ] {
         let mut spec = in_container("true");
         spec["payload"][field] = value;

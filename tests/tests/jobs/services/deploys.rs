@@ -31,10 +31,10 @@ fn apply_waits_and_a_rollback_brings_back_files_and_hidden_values() {
     apply(0, "one", "exec sleep 600");
     apply(0, "two", "exec sleep 600");
     let said = apply(1, "three", "sleep 1; exit 7");
-    assert!(said.contains("web | file three") && said.contains("going back to deploy 2"), "{said}");
+    assert!(said.contains("web | file three") && said.contains("rolling back to deploy 2"), "{said}");
 
-    assert!(relais(&cluster, 0, &["services", "rollback", "web", "--wait"]).contains("by itself"));
-    assert!(relais(&cluster, 0, &["services"]).contains("deploy 3 has failed and was rolled back"));
+    assert!(relais(&cluster, 0, &["services", "rollback", "web", "--wait"]).contains("automatically, so nothing was changed"));
+    assert!(relais(&cluster, 0, &["services"]).contains("deploy 3 failed and was rolled back"));
     for job in get(&cluster, "jobs?state=cancelled,failed")["jobs"].as_array().expect("jobs") {
         let path = format!("/v1/jobs/{}", job["id"].as_str().expect("an id"));
         assert_eq!(cluster.nodes[0].ask("DELETE", &path, "").expect("an answer").status, 204);
@@ -85,7 +85,7 @@ fn instances_with_an_older_value_of_a_secret_are_shown_until_a_restart() {
     assert_eq!(healthy(&cluster, "web")["outdated_secrets"], json!([]));
 
     send(&cluster, "PUT", "secrets/db", &json!({"value": "second value"}));
-    assert!(relais(&cluster, 0, &["services"]).contains("older value of the secret `db`"));
+    assert!(relais(&cluster, 0, &["services"]).contains("old value of the secret `db`"));
     relais(&cluster, 0, &["services", "restart", "web", "--wait"]);
     assert_eq!(healthy(&cluster, "web")["outdated_secrets"], json!([]));
 }

@@ -63,7 +63,7 @@ fn an_unhealthy_instance_is_restarted_then_moved_and_does_not_move_back() {
     let moved = await_service(&cluster, "web", "moved", has_moved)["instances"][0].take();
     assert_eq!(lines(&cluster, "starts")[..2], [home, home]);
     let job = cluster.row(first["job"].as_str().expect("a job"));
-    assert!(job["state"] == "failed" && job["error"].to_string().contains("it has become unhealthy"), "{job}");
+    assert!(job["state"] == "failed" && job["error"].to_string().contains("it became unhealthy"), "{job}");
     std::fs::remove_file(broken).expect("a file");
     send(&cluster, "POST", "services/web:restart", &json!({}));
     let last = successor(&cluster, "web", &moved);
@@ -89,7 +89,7 @@ fn a_node_whose_health_command_fails_gives_up_its_role_and_its_services() {
         let is_limited = |node: &serde_json::Value| node["status"] == "limited";
         let node =
             cluster.until("a limited node", |cluster| Some(get(cluster, &format!("nodes/{name}"))).filter(is_limited));
-        assert!(node["reason"].to_string().contains("fails with exit code 7"), "{node}");
+        assert!(node["reason"].to_string().contains("failed with exit code 7"), "{node}");
     }
     cluster.until("another dispatcher", |cluster| (!sick.contains(&cluster.dispatcher().0)).then_some(()));
     cluster.until("a move", |cluster| (!sick.contains(&node_of(cluster, &healthy(cluster, "web")))).then_some(()));

@@ -58,7 +58,7 @@ fn another_service_that_takes_the_port_later_does_not_pass_the_check() {
     set(&cluster, "other", &format!("exec python3 -m http.server --bind 127.0.0.1 {port}"), &json!({}));
     await_service(&cluster, "web", "refused", |service| {
         assert_eq!(service["healthy"], 0);
-        service["instances"][0]["error"].to_string().contains("another program has its port")
+        service["instances"][0]["error"].to_string().contains("another program is using port")
     });
 }
 
@@ -69,7 +69,7 @@ fn a_program_that_had_the_port_before_does_not_pass_a_command_either() {
     let port = other.local_addr().expect("an address").port();
     let health = json!({"command": ["true"], "every": "100ms", "timeout": "1m"});
     set(&cluster, "web", "exec sleep 600", &json!({"port": port, "health": health}));
-    assert!(relais(&cluster, 1, &["services", "start", "web", "--wait"]).contains("another program has its port"));
+    assert!(relais(&cluster, 1, &["services", "start", "web", "--wait"]).contains("another program is using port"));
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn a_mistake_is_named_with_its_place_and_nothing_changes() {
     let said = relais(&cluster, 2, &["apply", &write(&cluster, "all.yaml", text)]);
     assert!(said.contains("all.yaml:20:13: steps.b.needs") && said.contains("`first`"), "{said}");
     let said = relais(&cluster, 2, &["apply", "no-such.yaml"]);
-    assert!(said.contains("can't read no-such.yaml: No such file") && said.contains("name a YAML file"), "{said}");
+    assert!(said.contains("can't read no-such.yaml: No such file") && said.contains("specify a readable YAML file"), "{said}");
     assert_eq!(get(&cluster, "schedules")["schedules"], json!([]));
     assert_eq!(get(&cluster, "channels")["channels"], json!([]));
 }
@@ -86,7 +86,7 @@ fn sending_a_folder_loses_no_document() {
 
     sends("more");
     assert!(relais(&cluster, 2, &["apply", &project, "--prune"]).contains("would delete the queue `etl`"));
-    assert!(relais(&cluster, 0, &["apply", &project]).contains("`etl` is not applied"));
+    assert!(relais(&cluster, 0, &["apply", &project]).contains("`etl` was not applied"));
 
     sends("../p");
     write(&cluster, "p/more/queue.yaml", "queue: etl\nconcurrency: [");
@@ -113,5 +113,5 @@ fn the_commands_name_the_users_of_a_deleted_secret() {
     assert!(relais(&cluster, 0, &["workflows", "show", "w"]).contains("the secret `key`"));
 
     let findings = cluster.nodes[0].relais(&["doctor", "-o", "json"]).stdout;
-    assert!(String::from_utf8_lossy(&findings).contains("it lacks the secret `key`"));
+    assert!(String::from_utf8_lossy(&findings).contains("it is missing the secret `key`"));
 }

@@ -115,7 +115,7 @@ fn a_trial_moves_a_cursor_only_when_told_to_and_names_it_first() {
 
     assert_eq!(send(&cluster, "POST", "runs:preview", &json!({"definition": definition}))["cursors"], json!([]));
     let preview = send(&cluster, "POST", "runs:preview", &json!({"definition": definition, "move_cursors": true}));
-    assert_eq!(preview["cursors"], json!(["`inbox` of the step `w.fetch`"]));
+    assert_eq!(preview["cursors"], json!(["`inbox` of step `w.fetch`"]));
 
     arrive(&cluster, "b", 1);
     let mut edited = definition.clone();

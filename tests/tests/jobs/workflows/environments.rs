@@ -71,7 +71,7 @@ fn check_names_the_mistakes_that_apply_names_in_every_environment() {
 
     write(&cluster, "p/wrong.yaml", "workflow: x\nsteps: {a: {run: ':', env: {A: {secret: key}}}}");
     write(&cluster, "p/relais.yaml", PROJECT.replace("limit: 4", "limt: 4"));
-    assert!(relais(&cluster, 0, &["check", &project]).contains("must have the secret `key`"));
+    assert!(relais(&cluster, 0, &["check", &project]).contains("the secret `key` must already exist"));
     assert!(relais(&cluster, 2, &["check", &project, "--strict"]).contains("`limt`"));
     write(&cluster, "p/relais.yaml", PROJECT.replace("-1mo", "yesterday"));
     assert!(relais(&cluster, 2, &["check", &project]).contains("(with --env prod)"));

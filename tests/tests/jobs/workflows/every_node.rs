@@ -35,7 +35,7 @@ fn only_a_success_on_the_failed_node_mends_a_run() {
 
     send(&cluster, "POST", "nodes/n2:drain", &json!({}));
     let second = ended(&cluster, &start(&cluster, &definition));
-    assert_eq!(second["steps"]["backup"]["reason"], "it has not run everywhere: node n2 was drained");
+    assert_eq!(second["steps"]["backup"]["reason"], "it didn't run on every node: node n2 was drained");
     assert_eq!(open_alerts(), 2);
 
     std::fs::write(&starts, "").expect("a file");

@@ -25,7 +25,7 @@ fn a_wait_leaves_its_slot_to_others_and_says_what_was_missing() {
 
     let run = ended(&cluster, &start(&cluster, &json!({"steps": steps})));
     assert_eq!(states(&run), "failed: comes succeeded, never failed, writes succeeded");
-    assert!(run["error"].to_string().contains("share:out/w.ok has timed out after 2s"), "{run}");
+    assert!(run["error"].to_string().contains("timed out waiting for share:out/w.ok after 2s"), "{run}");
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn large_files_need_the_clusters_store_or_one_that_their_queue_may_use() {
 
     let named = json!({"keep_in": "store:other", "steps": {"a": large_step()}});
     let refused = cluster.nodes[0].ask("PUT", "/v1/workflows/w", &named.to_string()).expect("an answer");
-    assert!(refused.status >= 400 && refused.text().contains("may not use"), "{}", refused.text());
+    assert!(refused.status >= 400 && refused.text().contains("aren't allowed to use"), "{}", refused.text());
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_large_file_is_verified_and_the_next_dispatcher_deletes_it_with_its_run() {
     let stored = std::fs::read_dir(folder_of(&cluster, &id)).expect("a folder").flatten().next().expect("a file");
     std::fs::File::options().write(true).open(stored.path()).expect("a file").write_all_at(b"x", 9).expect("a write");
     gate.open();
-    assert_fails(&cluster, &id, "changed in the store");
+    assert_fails(&cluster, &id, "modified in the artifact store");
 
     cluster.fail_over_after(|cluster| {
         relais(cluster, 0, &["delete", &id]);

@@ -21,7 +21,7 @@ fn the_examples_run() {
         let id = relais(&cluster, 0, &["run", "release", "-p", "version=2", "-p", "target=production"]);
         await_step(&cluster, id.trim(), "check", "waiting");
         relais(&cluster, 0, &[answer, id.trim(), "check"]);
-        assert!(relais(&cluster, 1, &["approve", id.trim(), "check"]).contains("no answer any more"));
+        assert!(relais(&cluster, 1, &["approve", id.trim(), "check"]).contains("can no longer be approved"));
         assert_eq!(states(&ended(&cluster, id.trim())), end);
     }
 }
@@ -49,7 +49,7 @@ fn a_continued_run_repeats_only_what_has_failed() {
     let id = start(&cluster, &definition("false"));
     let run = ended(&cluster, &id);
     assert_eq!(states(&run), "failed: alarm succeeded, first succeeded, load skipped, parts failed");
-    assert!(run["error"].as_str().is_some_and(|why| why.contains("1 of 4 items have failed; item 3")), "{run}");
+    assert!(run["error"].as_str().is_some_and(|why| why.contains("1 of 4 items failed; item 3")), "{run}");
     assert_eq!(done(), "1 2 2 3 alarm first");
 
     write(&cluster, "log.ok", "");
@@ -63,7 +63,7 @@ fn a_continued_run_repeats_only_what_has_failed() {
     let run = again(&["--latest"]);
     assert_eq!(states(&run), "succeeded: alarm skipped, first succeeded, load succeeded, parts succeeded");
     assert_eq!((&run["steps"]["load"]["result"], done()), (&json!([1, 2, 2, 3]), String::new()));
-    assert!(relais(&cluster, 1, &["retry", &id]).contains("has succeeded"));
+    assert!(relais(&cluster, 1, &["retry", &id]).contains("already succeeded"));
     assert_eq!((&again(&["--from", "parts"])["state"], done()), (&json!("succeeded"), "1 2 2 3".to_owned()));
 }
 

@@ -25,7 +25,7 @@ fn a_scheduled_run_that_fails_is_reported() {
         &json!({"on": {"schedule": {"every": "1s"}}, "alert": {"to": ["ops"]}, "steps": steps}),
     );
     let told = cluster.until("an alert", |_| Some(receiver.of("/hook").first()?.body.clone()));
-    assert!(told.contains("the step `a` has failed") && told.contains("no route to host"), "{told}");
+    assert!(told.contains("step `a` failed") && told.contains("no route to host"), "{told}");
     assert_eq!(get(&cluster, "workflows/w")["status"], "failing");
     assert_eq!(get(&cluster, "schedules")["schedules"], json!([]));
 }

@@ -38,7 +38,7 @@ fn a_control_table_names_only_the_tables_that_the_author_allows() {
 
     relais(&cluster, 3, &["run", "w", "-p", "tables=salaries", "-p", "tables=shop lines", "--wait"]);
     let refused = run(3, "tables=shop lines, salaries");
-    assert!(relais(&cluster, 0, &["logs", &format!("{refused}/report")]).contains("`salaries` is not among"));
+    assert!(relais(&cluster, 0, &["logs", &format!("{refused}/report")]).contains("`salaries` doesn't match"));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_file_that_was_replaced_since_the_run_has_seen_it_is_not_deleted() {
     let id = start(&cluster, &json!({"steps": steps}));
     assert_eq!(ended(&cluster, &id)["state"], "succeeded");
     assert_eq!(paths.map(|path| fs::exists(path).unwrap()), [false, true, false, true]);
-    assert!(relais(&cluster, 0, &["logs", &id]).contains("warning: in/new stays"));
+    assert!(relais(&cluster, 0, &["logs", &id]).contains("warning: in/new was not deleted"));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn two_items_never_share_a_cursor() {
     });
 
     let run = ended(&cluster, &start(&cluster, &json!({"steps": {"pull": {"for_each": items, "copy": copy}}})));
-    assert!(run["error"].to_string().contains("an earlier item has the cursor"), "{run}");
+    assert!(run["error"].to_string().contains("an earlier item already uses cursor"), "{run}");
 }
 
 #[test]

@@ -26,8 +26,8 @@ fn a_child_comes_from_the_project_with_the_values_of_the_trial() {
     assert!(relais(&cluster, 0, &["runs"]).contains("child (trial)"));
 
     std::fs::remove_file(child).expect("the file is there");
-    assert!(relais(&cluster, 2, &["run", &parent, "--env", "dev"]).contains("never calls a stored workflow"));
-    assert!(relais(&cluster, 2, &["run", "child", "--dry-run"]).contains("only for a file"));
+    assert!(relais(&cluster, 2, &["run", &parent, "--env", "dev"]).contains("never call stored workflows"));
+    assert!(relais(&cluster, 2, &["run", "child", "--dry-run"]).contains("only work with a file"));
 }
 
 #[test]
@@ -42,12 +42,12 @@ fn an_environment_goes_only_to_its_cluster() {
     let file = write(&cluster, "p/w.yaml", "workflow: w\nsteps: {a: {run: echo}}");
 
     for command in ["apply", "diff", "run"] {
-        assert!(relais(&cluster, 2, &[command, &file, "--env", "dev"]).contains("is for the cluster `test`"));
+        assert!(relais(&cluster, 2, &[command, &file, "--env", "dev"]).contains("`dev` to the cluster `test`"));
         assert!(!relais(&cluster, 0, &[command, &file, "--env", "prod"]).contains("warning"));
     }
 
     write(&cluster, "p/relais.yaml", "project: shop\nenvironments: {prod: {cluster: spark, db: live}}");
-    assert!(relais(&cluster, 2, &["apply", &file, "--env", "prod"]).contains("is for the cluster `spark`"));
+    assert!(relais(&cluster, 2, &["apply", &file, "--env", "prod"]).contains("`prod` to the cluster `spark`"));
 
     write(&cluster, "p/w.yaml", "workflow: w\nsteps: {a: {command: [echo, 'on ${{ vars.cluster }}']}}");
     assert!(relais(&cluster, 0, &["run", &file, "--env", "prod", "--follow"]).contains("on spark"));
@@ -141,11 +141,11 @@ fn a_run_does_not_repeat_the_commit_of_its_trial_unasked() {
     send(&cluster, "PUT", "workflows/w", &insert("dwh", "orders"));
 
     try_out(&cluster, &json!({"definition": insert("erp", "orders"), "continues": real}));
-    assert!(!relais(&cluster, 0, &["retry", &real, "--latest", "--dry-run"]).contains("has committed"));
+    assert!(!relais(&cluster, 0, &["retry", &real, "--latest", "--dry-run"]).contains("already committed"));
 
     try_out(&cluster, &json!({"definition": insert("dwh", "orders"), "continues": real, "step": "merge"}));
-    assert!(relais(&cluster, 1, &["retry", &real, "--latest"]).contains("has committed `merge`"));
-    assert!(relais(&cluster, 0, &["retry", &real, "--from", "merge", "--dry-run"]).contains("has committed `merge`"));
+    assert!(relais(&cluster, 1, &["retry", &real, "--latest"]).contains("already committed `merge`"));
+    assert!(relais(&cluster, 0, &["retry", &real, "--from", "merge", "--dry-run"]).contains("already committed `merge`"));
 
     relais(&cluster, 0, &["runs", "mark-done", &real, "merge", "--note", "the trial has done it"]);
     assert_eq!(ended(&cluster, &real)["state"], "succeeded");
