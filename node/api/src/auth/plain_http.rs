@@ -88,7 +88,8 @@ mod tests {
         let machine = |n: u32| IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + n));
         assert!(clients.record(machine(1), start) && !clients.record(machine(1), start + REPORT_TIME / 2));
         let warning = clients.warning("n1", start + REPORT_TIME).expect("a warning");
-        assert!(warning.starts_with("node `n1` gets unencrypted requests from 10.0.0.1; use https://"), "{warning}");
+        let expected = "node `n1` is receiving unencrypted requests from 10.0.0.1; switch those clients to https://";
+        assert!(warning.starts_with(expected), "{warning}");
         assert_eq!(clients.warning("n1", start + REPORT_TIME * 2), None);
         assert!(clients.record(machine(1), start + REPORT_TIME * 2), "it is logged again");
     }

@@ -180,7 +180,7 @@ async fn only_the_first_api_token_comes_with_a_warning() {
     let server = TestServer::with_slots(0);
     let first = server.post("/v1/tokens", r#"{"role":"read"}"#).await.json();
     let warning = first["warning"].as_str().unwrap();
-    assert!(warning.contains("every request needs one") && warning.contains("--role admin"), "{warning}");
+    assert!(warning.contains("every request requires a token") && warning.contains("--role admin"), "{warning}");
     let owner = server.api.create_local_access("/data".as_ref());
     let second = with(&server, &owner, "POST", "/v1/tokens", r#"{"role":"admin"}"#).await.json();
     assert!(second["token"].is_string() && second.get("warning").is_none(), "{second}");

@@ -33,7 +33,7 @@ async fn children_may_precede_their_parents() {
     assert_eq!(child["depends_on"][0]["id"], results[1]["id"]);
     assert_eq!(child["depends_on"][1]["id"], results[2]["id"]);
     let why = server.get(&format!("/v1/jobs/{}/explain", results[0]["id"].as_str().unwrap())).await.json();
-    assert!(why["why"].as_str().unwrap().contains("waits for 2 jobs"), "{why}");
+    assert!(why["why"].as_str().unwrap().contains("is waiting for 2 jobs"), "{why}");
 }
 
 #[actix_web::test]

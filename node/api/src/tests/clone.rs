@@ -179,5 +179,5 @@ async fn the_clone_of_an_incremental_copy_warns_that_it_begins_anew() {
     let run = server.post("/v1/schedules/pull:trigger", "{}").await.json();
 
     let clone = server.post(&format!("/v1/jobs/{}:clone", run["id"].as_str().unwrap()), "{}").await;
-    assert!(clone.status == 201 && clone.text.contains("begins anew"), "{}", clone.text);
+    assert!(clone.status == 201 && clone.text.contains("starts from the beginning"), "{}", clone.text);
 }

@@ -165,7 +165,7 @@ async fn a_team_knows_only_its_own_cursors_and_the_trail_has_its_changes() {
     assert_eq!(names(&server, &team, "").await, ["orders"]);
     for (name, advice) in [("order", "did you mean `orders`?"), ("salarys", "GET /v1/cursors lists all")] {
         let problem = with(&server, &team, "GET", &format!("/v1/cursors/{name}"), "").await.problem(404).to_string();
-        assert!(problem.contains(advice) && problem.contains("the first run"), "{problem}");
+        assert!(problem.contains(advice) && problem.contains("first uses it"), "{problem}");
     }
 
     assert_eq!(with(&server, &team, "POST", "/v1/cursors/orders:reset", "").await.json()["set_by"], "team");

@@ -117,6 +117,6 @@ async fn a_port_in_the_host_of_a_connection_is_refused() {
     let at = |host: &str| json!({"type": "postgres", "host": host, "database": "erp", "user": "etl"});
 
     let refused = server.send_json("PUT", "/v1/connections/erp", &at("db.example.org:5433")).await;
-    assert!(refused.status == 400 && refused.text.contains("the number as `port`"), "{}", refused.text);
+    assert!(refused.status == 400 && refused.text.contains("the port number in `port`"), "{}", refused.text);
     assert!(server.send_json("PUT", "/v1/connections/erp", &at("::1")).await.status < 300);
 }

@@ -45,7 +45,7 @@ async fn the_warning_of_a_token_names_the_next_step_until_its_limits_hold() {
     {
         assert_eq!(warning(harmless).await, "null");
     }
-    assert!(warning(team()).await.contains("can read the keys of node n1"));
+    assert!(warning(team()).await.contains("can read the private keys stored on node n1"));
 
     send("PATCH", "/v1/cluster/settings", json!({"isolation": "required"})).await;
     assert!(warning(team()).await.contains("no node is isolated"));
@@ -53,7 +53,7 @@ async fn the_warning_of_a_token_names_the_next_step_until_its_limits_hold() {
     let labels = [(ISOLATED_LABEL.to_owned(), "true".to_owned())].into();
     let facts = NodeFacts { name: "n1".into(), slots: 1, labels, ..NodeFacts::default() };
     server.node.apply(vec![Record::NodeUp { node: NodeId(1), incarnation: Incarnation(1), facts: Box::new(facts) }]);
-    assert!(warning(team()).await.contains("tie them to a user"));
+    assert!(warning(team()).await.contains("assign a user to each queue"));
 
     send("PUT", "/v1/queues/shop", json!({"user": "sam"})).await;
     assert_eq!(warning(team()).await, "null");

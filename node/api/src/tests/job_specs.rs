@@ -230,15 +230,15 @@ fn the_cause_of_an_error_is_named() {
     let table = [
         (r#""run_at":"2099-12-24 08:00""#, "write 2099-12-24T08:00:00Z for UTC"),
         (r#""run_at":"24.12.2099""#, "the year first"),
-        (r#""run_at":4102444800"#, "Unix time; write 2100-01-01"),
+        (r#""run_at":4102444800"#, "Unix timestamp; write 2100-01-01"),
         (r#""labels":{"gpu":true}"#, "is true, but must be a string"),
         (r#""priority":true"#, "must be a whole number"),
         (r#""priority":"1,000""#, "such as 1000"),
         (r#""priority":1,"priority":2"#, "duplicate field `priority`"),
-        (r#""timeout":NaN"#, "no such number"),
+        (r#""timeout":NaN"#, "doesn't support NaN or infinity"),
         (r#""timeout":60,"#, "trailing comma"),
         (r#""name":'x'"#, "double quotes"),
-        (r#""name":"x" // why"#, "no comments"),
+        (r#""name":"x" // why"#, "doesn't allow comments"),
     ];
     for (field, cause) in table {
         let text = format!("{{\"kind\":\"noop\",\"payload\":{{}},{field}\n}}");
@@ -357,7 +357,7 @@ fn deeply_nested_json_is_refused() {
             let problem = check(text.as_bytes(), None).unwrap_err();
             // The deeper text also exceeds the size limit, and this error comes first.
             if depth == 130 {
-                assert!(problem.to_json(None).contains("nested deeper than 128"), "{field}");
+                assert!(problem.to_json(None).contains("nested more than 128 levels deep"), "{field}");
             }
             assert_eq!(pointers(&problem), [pointer]);
         }

@@ -22,5 +22,5 @@ async fn a_user_that_no_node_can_become_gets_a_warning() {
 
     let schedule = json!({"cron": "0 3 * * *", "job": job("postgres")});
     let stored = server.send_json("PUT", "/v1/schedules/vacuum", &schedule).await.json();
-    assert!(stored["warnings"].to_string().contains("n1 runs jobs only as batch"), "{stored}");
+    assert!(stored["warnings"].to_string().contains("n1 can only run jobs as batch"), "{stored}");
 }

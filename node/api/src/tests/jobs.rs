@@ -171,7 +171,7 @@ async fn the_state_of_a_job_is_explained() {
     let running = server.job(NOOP).await;
     let queued = server.job(NOOP).await;
     let later = server.job(r#"{"kind":"noop","payload":{},"delay":"1h"}"#).await;
-    for (id, why) in [(&running, "it runs on n1"), (&queued, "it is next"), (&later, "at the earliest")] {
+    for (id, why) in [(&running, "it is running on n1"), (&queued, "it is next"), (&later, "no earlier than")] {
         let response = server.get(&format!("/v1/jobs/{id}/explain")).await.json();
         assert!(response["why"].as_str().unwrap().contains(why), "{response}");
     }
@@ -258,8 +258,8 @@ async fn the_end_of_a_job_is_explained() {
     let lost = server.job(r#"{"kind":"noop","payload":{},"retry":{"max_lost":0}}"#).await;
     server.node.finish(&lost, AttemptOutcome::Lost);
     let response = why(&lost).await;
-    let told = "outcome unknown: 1 attempts were lost, `max_lost` is 0; of the last: exit code 3; the last one was attempt 1 on n1";
-    let advice = format!("check whether it did its work before you use `relais retry {lost}`");
+    let told = "outcome unknown: 1 attempts were lost, `max_lost` is 0; of the last: exit code 3; attempt 1 on n1 was the last to start";
+    let advice = format!("before you run `relais retry {lost}`, check whether the work was already done");
     assert!(response.starts_with(told) && response.ends_with(&advice), "{response}");
     let gone = server.job(r#"{"kind":"noop","payload":{},"delay":"1h"}"#).await;
     server.post(&format!("/v1/jobs/{gone}:cancel"), r#"{"reason":"enough"}"#).await;

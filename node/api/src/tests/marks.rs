@@ -69,12 +69,12 @@ async fn no_mark_passes_an_approval_or_an_open_step() {
     let run =
         failed_run(&server, json!({"ask": {"approval": {"text": "Go?"}}, "ship": {"needs": ["ask"], "run": ":"}}))
             .await;
-    assert_refused(&server, &run, "ask", "has not ended").await;
+    assert_refused(&server, &run, "ask", "hasn't finished").await;
 
     send(&server, "POST", &format!("{run}:reject"), json!({"step": "ask"})).await;
     advance(&server, None);
     assert_refused(&server, &run, "ask", "is an approval").await;
-    assert_refused(&server, &run, "ship", "has not started").await;
+    assert_refused(&server, &run, "ship", "hasn't started").await;
 
     let shown = server.get(&run).await.json();
     assert!(shown["duration_ms"].is_null(), "the wait for an answer is no duration: {shown}");
@@ -85,11 +85,11 @@ async fn later_steps_do_not_miss_results_or_files_in_silence() {
     let server = TestServer::current(4);
     let keeps =
         failed_run(&server, json!({"a": {"run": ":", "keep": ["out"]}, "b": {"needs": ["a"], "run": ":"}})).await;
-    assert_refused(&server, &keeps, "a", "`b` lacks files").await;
+    assert_refused(&server, &keeps, "a", "`b` would be missing the artifacts").await;
 
     let reader = json!({"needs": ["a"], "command": ["echo", "${{ steps.a.result.rows }} rows"]});
     let run = failed_run(&server, json!({"a": {"run": ":"}, "b": reader})).await;
-    assert_refused(&server, &run, "a", "`b` gets null").await;
+    assert_refused(&server, &run, "a", "`b` would receive null").await;
 
     let body = json!({"steps": ["a"], "note": "counted", "results": {"a": {"rows": 41}}});
     send(&server, "POST", &format!("{run}:mark-done"), body).await;

@@ -229,7 +229,7 @@ async fn a_hash_gives_only_the_files_of_own_queues() {
         ("PUT", "/v1/schedules/b", json!({"cron": "@daily", "job": by_hash})),
     ] {
         let problem = limited.ask(method, path, &body).await.problem(409);
-        assert!(problem["detail"].as_str().unwrap().contains("is not stored"), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains("was never uploaded"), "{problem}");
     }
     let batch = limited.ask("POST", "/v1/jobs:batch", &json!([plain, by_hash, plain])).await.json();
     assert_eq!([0, 1, 2].map(|at| batch["results"][at]["status"].as_u64().unwrap()), [201, 409, 201]);

@@ -55,7 +55,7 @@ async fn many_runs_go_on_and_each_refusal_is_named() {
 
     let outcome = send(&server, "POST", "/v1/runs:retry", json!({"ids": ids})).await;
     assert_eq!([&outcome["continued"], &outcome["refused"]], [2, 2]);
-    assert!(outcome["runs"][0]["refusal"].to_string().contains("has not ended"), "{outcome}");
+    assert!(outcome["runs"][0]["refusal"].to_string().contains("hasn't finished"), "{outcome}");
     assert!(outcome["runs"][1]["refusal"].to_string().contains("done twice"), "{outcome}");
 
     advance(&server, Some(&json!(1)));

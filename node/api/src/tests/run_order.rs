@@ -89,7 +89,7 @@ async fn two_branches_that_change_one_file_fail_the_step_after_them() {
     advance(&server, Some(&json!(1)));
 
     let error = server.get(&run).await.json()["error"].to_string();
-    assert!(error.contains("`edit` and `index` keep different versions of `site/a/notes`"), "{error}");
+    assert!(error.contains("`edit` and `index` produced different versions of artifact `site/a/notes`"), "{error}");
 }
 
 #[actix_web::test]
@@ -108,7 +108,7 @@ async fn a_success_that_the_new_version_cannot_keep_is_not_repeated_in_silence()
     assert_eq!(plain["newer_version"], stored["version"]);
 
     for (body, why) in [
-        (json!({"latest": true, "keep_succeeded": true}), "the success of `pay` can't stay"),
+        (json!({"latest": true, "keep_succeeded": true}), "`pay` succeeded, but its result can't be reused"),
         (json!({"latest": true, "version": plain["version"]}), "has changed since the preview"),
     ] {
         let refused = server.send_json("POST", &format!("{run}:retry"), &body).await;
@@ -204,12 +204,12 @@ async fn a_preview_warns_of_work_that_is_dropped_cleaned_up_or_done_by_another_r
 
     let preview = format!("/v1/runs/{}:preview-retry", run["id"].as_str().unwrap());
     let warnings = send(&server, "POST", &preview, json!({})).await["warnings"].to_string();
-    assert!(warnings.contains("`down` has cleaned up") && !warnings.contains("twice"), "{warnings}");
+    assert!(warnings.contains("`down` cleaned up") && !warnings.contains("twice"), "{warnings}");
 
     send(&server, "PUT", "/v1/workflows/w", json!({"steps": {"up": {"run": ":"}}})).await;
     backfill(&server).await;
     let warnings = send(&server, "POST", &preview, json!({"latest": true})).await["warnings"].to_string();
-    assert!(warnings.contains("`load` has not succeeded") && warnings.contains("twice"), "{warnings}");
+    assert!(warnings.contains("`load` didn't succeed") && warnings.contains("twice"), "{warnings}");
 }
 
 #[actix_web::test]

@@ -77,7 +77,7 @@ async fn an_incremental_copy_continues_if_its_path_was_stored_as_a_number() {
         server.send_json("PUT", PATH, &schedule(&stored)).await;
         let changed = server.send_json("PUT", PATH, &schedule(&given)).await;
         assert_eq!(changed.json()["job"]["payload"]["from"]["path"], if continues { stored } else { given });
-        assert_eq!(changed.text.contains("begins anew"), !continues, "{}", changed.text);
+        assert_eq!(changed.text.contains("starts from the beginning"), !continues, "{}", changed.text);
     }
 }
 
@@ -111,7 +111,7 @@ async fn a_holiday_is_a_warning_until_its_run_is_moved() {
     let server = TestServer::with_slots(0);
     let wages = json!({"cron": "0 18 LW * *", "skip_dates": ["2026-11-30"], "job": {"kind": "noop", "payload": {}}});
     let lost = server.send_json("PUT", PATH, &wages).await.json();
-    assert!(lost["warnings"].to_string().contains("November 2026 loses"), "{lost}");
+    assert!(lost["warnings"].to_string().contains("November 2026 will have no run"), "{lost}");
 
     let change = json!({"move_skipped": "before"});
     server.send_json("PATCH", PATH, &change).await;

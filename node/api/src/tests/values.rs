@@ -47,7 +47,7 @@ async fn text_in_an_old_code_page_is_refused_with_its_cause() {
         server.send(server.request("POST", path).header("content-type", "application/json").body(body))
     };
     let problem = send("/v1/jobs", job.clone()).await.problem(400);
-    assert!(problem["detail"].as_str().unwrap().contains("0xFC, which is not UTF-8"), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("0xFC is not valid UTF-8"), "{problem}");
     // An invalid line of a batch does not affect the others.
     let results = send("/v1/jobs:batch", [NOOP.as_bytes(), b"\n", &job].concat()).await.json()["results"].clone();
     assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(201), &json!(400)));
@@ -105,14 +105,14 @@ async fn a_misspelt_queue_is_compared_with_the_known_ones() {
     server.job(r#"{"kind":"noop","payload":{},"queue":"payments"}"#).await;
     let in_queue = |queue: &str| json!({"kind": "noop", "payload": {}, "queue": queue}).to_string();
     let job = server.post("/v1/jobs", &in_queue("paymnts")).await.json();
-    let detail = "there was no queue `paymnts` before; did you mean `payments`?";
+    let detail = "the queue `paymnts` didn't exist before; did you mean `payments`?";
     assert_eq!(job["warnings"], json!([{"pointer": "/queue", "detail": detail}]));
     for (action, queue, near) in [("pause", "paymentz", true), ("resume", "mail", false), ("purge", "paiments", true)] {
         let response = server.post(&format!("/v1/queues/{queue}:{action}"), "").await;
         let warnings = response.json()["warnings"].clone();
         let detail = warnings[0]["detail"].as_str().unwrap().to_owned();
         assert_eq!((response.status, detail.contains("did you mean `paym")), (200, near), "{warnings}");
-        assert!(detail.contains(&format!("no queue `{queue}`")), "{detail}");
+        assert!(detail.contains(&format!("queue `{queue}` didn't exist")), "{detail}");
     }
     assert_eq!(server.post("/v1/queues/payments:pause", "").await.json().get("warnings"), None);
     assert_eq!(server.get("/v1/queues/paymentz").await.json()["paused"], true);
@@ -121,7 +121,7 @@ async fn a_misspelt_queue_is_compared_with_the_known_ones() {
 #[actix_web::test]
 async fn explain_says_that_a_job_without_max_attempts_is_not_retried() {
     let server = TestServer::with_slots(1);
-    let never = "it is not retried, because `retry.max_attempts` is 1";
+    let never = "it won't be retried, because `retry.max_attempts` is 1";
     for (retry, before, after) in [
         (r#"{"initial_interval":"5s"}"#, true, true),
         (r#"{"initial_interval":"1s"}"#, false, true),

@@ -16,7 +16,7 @@ async fn a_job_is_started_unless_it_waits_for_others_or_has_ended() {
         assert_eq!(server.post(&format!("/v1/jobs/{parent}:start"), "").await.json()["state"], "queued");
     }
     let blocked = server.post(&format!("/v1/jobs/{child}:start"), "").await.problem(409);
-    assert!(blocked["detail"].as_str().unwrap().contains("waits for other jobs"), "{blocked}");
+    assert!(blocked["detail"].as_str().unwrap().contains("is waiting for other jobs"), "{blocked}");
 
     server.post(&format!("/v1/jobs/{parent}:cancel"), "").await;
     server.post(&format!("/v1/jobs/{parent}:start"), "").await.problem(409);

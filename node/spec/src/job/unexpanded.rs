@@ -194,7 +194,7 @@ mod tests {
             (
                 JobKind::Exec,
                 json!({"command": ["sh", "-c", "echo ${{ run.date }}"]}),
-                "only workflows have expressions",
+                "only workflows support expressions",
             ),
             (JobKind::Copy, json!({"to": {"path": "day-$RELAIS_DATE/"}}), "use `{date}`"),
             (JobKind::Http, json!({"url": "http://a/{{ day }}"}), "/payload/url `{{ day }}`"),

@@ -51,7 +51,7 @@ fn a_cycle_is_spelt_out() {
 
 #[test]
 fn wrong_types_are_found_before_a_run() {
-    refused(&json!({"run": "true", "if": "params.count > 1"}), "/if", "true or false");
+    refused(&json!({"run": "true", "if": "params.count > 1"}), "/if", "expected a boolean");
     refused(&json!({"run": "true", "if": "${{ params.region > 50 }}"}), "/if", "a string and a number");
     refused(&json!({"run": "true", "for_each": "${{ params.region }}"}), "/for_each", "a list");
     refused(&json!({"run": "true", "timeout": "soon"}), "/timeout", "");
@@ -68,13 +68,13 @@ fn a_value_chooses_no_code_host_or_right() {
         [&["sh", "-c"][..], &["/bin/bash", "-eo", "pipefail", "-c"], &["python3.11", "-c"], &["ssh", "a"], &["env"]]
     {
         let command = [before, &[VALUE]].concat();
-        refused(&json!({"command": command}), "/command", "would become code");
+        refused(&json!({"command": command}), "/command", "would run as code");
     }
-    refused(&json!({"command": ["sh"], "stdin": VALUE}), "/stdin", "would become code");
+    refused(&json!({"command": ["sh"], "stdin": VALUE}), "/stdin", "would run as code");
     refused(&json!({"run": "true", "env": {"A": {"secret": VALUE}}}), "/env/A", "secret");
     refused(&json!({"http": {"url": format!("https://example.org{VALUE}")}}), "/http/url", "the host");
     for field in ["user", "queue", "cwd"] {
-        refused(&json!({"run": "true", field: VALUE}), &format!("/{field}"), "can't have an expression");
+        refused(&json!({"run": "true", field: VALUE}), &format!("/{field}"), "can't contain an expression");
     }
     let allowed = json!({"a": {"command": ["sh", "-c", "echo \"$1\" '{{.Names}}'", "script", VALUE]}});
     assert_eq!(read(&allowed).map(drop), Ok(()));
@@ -91,7 +91,7 @@ fn a_folder_to_watch_is_checked() {
     let file = json!({"file": {}});
     assert_eq!(errors(&file, &json!({"connection": "share", "modified": {"since": "2026-01-01T00:00:00Z"}})), None);
     for (params, files, words) in [
-        (&json!({}), json!({"connection": "share"}), "/on/files: needs a parameter"),
+        (&json!({}), json!({"connection": "share"}), "/on/files: requires a parameter"),
         (&json!({"file": {}, "day": {}}), json!({"connection": "share"}), "/on/files/params/day: is missing"),
         (&json!({"file": {"type": "date"}}), json!({"connection": "share"}), "must be a string"),
         (&file, json!({"path": "in/"}), "/on/files/connection"),

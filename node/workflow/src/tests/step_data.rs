@@ -22,7 +22,7 @@ fn a_value_in_sql_becomes_one_quoted_name_or_is_refused() {
     assert_eq!(sent.unwrap(), r#"select "a --b".* from "raw"."a --b_7","a --b""#);
 
     for value in ["a\"b", "a]", "a`", "a'", "a}", "a*/", "a\nb", "a\\", ""] {
-        assert!(sent_to_postgres("select 1 from ${{ item }}", value).unwrap_err().contains("is no name"), "{value}");
+        assert!(sent_to_postgres("select 1 from ${{ item }}", value).unwrap_err().contains("is not a valid table or column name"), "{value}");
     }
     assert!(sent_to_postgres("do $$ ${{ item }} $$", "$$ x $$").unwrap_err().contains("inside quotes"));
 }
@@ -38,7 +38,7 @@ fn a_free_name_needs_the_list_of_its_author() {
         (json!(["a"]), None, "delete from ${{ params[item] }}", Some("allowed_names")),
         (json!(["a"]), None, "delete from t where a = ${{ item }}", Some("write `:name`")),
         (json!(["a"]), None, "select '${{ item }}'", Some("inside quotes")),
-        (json!(["a"]), Some(["a"]), "select 1", Some("only limits")),
+        (json!(["a"]), Some(["a"]), "select 1", Some("only applies to")),
     ] {
         let sql = json!({"connection": "db", "query": query});
         match (read(&json!({"a": {"for_each": items, "allowed_names": allowed, "sql": sql}})), refusal) {

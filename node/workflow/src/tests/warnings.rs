@@ -24,7 +24,7 @@ fn a_path_around_an_approval_is_named() {
         (json!({"needs": {"mail": "ran"}}), ""),
         (json!({"needs": {"mail": "finished"}}), "`sign` is rejected, or the run is cancelled"),
         (json!({"needs": {"sign": "ran"}}), "`sign` is rejected;"),
-        (json!({"needs": {"mail": "finished"}, "if": "${{ steps.sign.state != 'failed' }}"}), "still waits"),
+        (json!({"needs": {"mail": "finished"}, "if": "${{ steps.sign.state != 'failed' }}"}), "is still pending"),
         (json!({"needs": {"mail": "finished"}, "if": "${{ params.dry and steps.sign.state == 'succeeded' }}"}), ""),
         (json!({"needs": {"mail": "finished", "sign": "succeeded"}}), ""),
         (json!({"needs": {"mail": "finished"}, "without_approval": true}), ""),
@@ -45,14 +45,14 @@ fn a_condition_that_is_decided_before_the_run_is_named() {
         ("params.size != 'big'", "`choices`"),
         ("'big' == params.size", "`choices`"),
         ("params.size not in ['small', 'larg']", "\"larg\" never"),
-        ("params.dry in ['true']", "true or false"),
-        ("params.tag | lower == 'Main'", "lower case"),
+        ("params.dry in ['true']", "a boolean"),
+        ("params.tag | lower == 'Main'", "lowercase"),
         ("steps.a.state in ['succeeded', 'skiped']", "`skipped`"),
         ("steps.a.result != 'failure'", "`steps.a.state`"),
         ("steps.a.state == 'failed'", "never start"),
         ("params.tag == 'a' and steps.a.result.ok and params.tag == 'b'", "never start"),
         ("params.count > 3 and params.count < 4", "never start"),
-        ("params.tag != 'a' or params.tag != 'b'", "always holds"),
+        ("params.tag != 'a' or params.tag != 'b'", "is always true"),
         ("params.count > 3 and params.count < 5", ""),
         ("params.count > 3 and params.count % 50 == 0", ""),
         ("params.tag | default('') == 'a'", ""),
@@ -68,8 +68,8 @@ fn a_condition_that_is_decided_before_the_run_is_named() {
 #[test]
 fn needs_that_exclude_each_other_are_named() {
     for (needs, words) in [
-        (json!(["wet", "dry"]), "never hold together"),
-        (json!(["wet", "undo"]), "`first` has failed and has not"),
+        (json!(["wet", "dry"]), "can't all be true at once"),
+        (json!(["wet", "undo"]), "`first` both to fail and not to fail"),
         (json!({"wet": "not_failed", "dry": "not_failed"}), ""),
         (json!({"wet": "failed", "first": "succeeded"}), ""),
     ] {
@@ -182,7 +182,7 @@ fn a_load_must_not_replace_the_rows_that_another_has_staged() {
 fn files_that_would_be_doubled_or_moved_away_get_a_warning() {
     let mut steps = staging("select 1", &json!({"name": "a", "commit": "run"}), "call merge()");
     steps["pull"]["copy"]["to"] = json!({"connection": "lake", "path": "${{ run.date }}/", "format": "csv"});
-    warns(&steps, "two files have them");
+    warns(&steps, "end up in two files");
 
     let from = json!({"connection": "lake", "path": "in/", "format": "csv", "modified": {"since": "last_success"}});
     let archive = json!({"from": {"connection": "lake", "path": "in/"}, "to": {"path": "/done/"}, "mode": "move"});
@@ -199,7 +199,7 @@ fn a_merge_in_another_workflow_gets_a_warning() {
     let child = read("child", json!({"pull": {"copy": steps["pull"]["copy"]}}));
     let parent =
         read("parent", json!({"clear": steps["clear"], "pull": {"workflow": "child"}, "merge": steps["merge"]}));
-    assert!(crate::links::check(&[&parent, &child])[0].detail.contains("moves before `etl.stage` is merged"));
+    assert!(crate::links::check(&[&parent, &child])[0].detail.contains("advances before `etl.stage` is merged"));
     assert!(crate::links::check(&[&parent, &read("child", steps)]).is_empty());
 }
 
@@ -245,7 +245,7 @@ fn a_cursor_must_not_move_with_a_second_staging_table() {
     let mut steps = staging("truncate stage", &json!({"name": "a", "commit": {"after": "merge"}}), refill);
     warns(&steps, "");
     steps["publish"] = json!({"needs": ["merge"], "run": "./publish.sh"});
-    warns(&steps, "replaces the rows of `clean`");
+    warns(&steps, "replaces the rows in `clean`");
 }
 
 #[test]

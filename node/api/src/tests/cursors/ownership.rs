@@ -133,5 +133,5 @@ async fn a_name_stays_unique_while_the_cluster_can_roll_back() {
     deploy(&server, "etl-orders", "etl", "erp").await;
     deploy(&server, "shop-orders", "shop", "web").await;
     load(&server, "etl-orders", "100").await.unwrap();
-    assert!(load(&server, "shop-orders", "7").await.unwrap_err().contains("finish the cluster's upgrade"));
+    assert!(load(&server, "shop-orders", "7").await.unwrap_err().contains("finish upgrading the cluster"));
 }

@@ -51,7 +51,7 @@ async fn a_continued_run_repeats_only_what_has_failed_in_its_descendants() {
     let server = family().await;
     let run = start(&server, "group", "03-01T22:00").await;
     work(&server, Some("nara"));
-    assert_says(&get(&server, &run).await["error"], "the step `check` has failed");
+    assert_says(&get(&server, &run).await["error"], "step `check` failed");
 
     let mut mended = shop();
     mended["steps"]["book"]["run"] = json!("true");
@@ -104,7 +104,7 @@ async fn a_timeout_fails_a_run_and_begins_anew_in_the_next_round() {
 
     let ended = get(&server, &run).await;
     assert_eq!(ended["state"], "failed");
-    assert_says(&ended["error"], "timeout of 1h; the step `all`");
+    assert_says(&ended["error"], "timed out after 1h; step `all`");
 
     act(&server, &run, "retry").await;
     work(&server, None);
@@ -152,10 +152,10 @@ async fn mistakes_between_workflows_are_found_when_they_are_applied() {
     let server = family().await;
     let mistakes = [
         ("shop", json!({"workflow": "group"}), "`shop` calls `group`, which calls `chain`, which calls `shop`"),
-        ("shop", json!({"wait": {"workflow": "chain"}}), "makes a cycle"),
+        ("shop", json!({"wait": {"workflow": "chain"}}), "creates a cycle"),
         ("other", json!({"workflow": "shop"}), "`city` of `shop` is missing"),
-        ("other", json!({"workflow": "${{ run.id }}"}), "can't choose the workflow"),
-        ("other", json!({"workflow": "chain", "retry": {"max_attempts": 2}}), "put it into the steps"),
+        ("other", json!({"workflow": "${{ run.id }}"}), "workflow name can't be an expression"),
+        ("other", json!({"workflow": "chain", "retry": {"max_attempts": 2}}), "set it on the sub-workflow's steps"),
         ("other", json!({"wait": {"workflow": "chain", "shift": "yesterday"}}), "/steps/a/wait/shift"),
     ];
     for (name, step, why) in mistakes {

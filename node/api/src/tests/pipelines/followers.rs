@@ -137,8 +137,8 @@ async fn wrong_options_of_a_followed_workflow_are_refused() {
     let server = following(("0 3 * * *", "UTC"), ("0 1 * * *", "UTC")).await;
     for (after, part) in [
         (json!([{"workflow": "orders", "shift": "-1d"}]), "without `shift`"),
-        (json!([{"workflow": "orders", "shift": "-1d"}, "orders"]), "two shifts"),
-        (json!([{"workflow": "orders", "shift": "soon"}, "rates"]), "no amount of time"),
+        (json!([{"workflow": "orders", "shift": "-1d"}, "orders"]), "two different shifts"),
+        (json!([{"workflow": "orders", "shift": "soon"}, "rates"]), "not a valid time offset"),
         (json!([{"workflow": "orders", "params": "all"}]), "a map or `any`"),
         (json!([{"workflow": "orders", "params": {"shop": 1}}]), "parameter"),
     ] {

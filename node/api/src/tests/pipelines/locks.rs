@@ -89,7 +89,7 @@ async fn an_interrupted_merge_is_no_success_and_is_not_repeated_unasked() {
     assert_eq!(get(&server, &second).await["state"], "succeeded");
     let first = get(&server, &first).await;
     assert_eq!(first["state"], "failed");
-    assert_says(&first["error"], "check its destination");
+    assert_says(&first["error"], "check the destination, then retry this run");
 }
 
 fn load_with(merge: &str) -> Value {

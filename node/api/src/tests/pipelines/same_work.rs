@@ -35,7 +35,7 @@ async fn a_run_with_other_parameters_neither_starts_nor_holds_up_a_follower() {
 
     let plan = get(&server, "workflows/plan").await;
     assert_says(&plan["awaited"][0]["time"], "2021-03-01T12:00");
-    assert_says(&plan["awaited"][0]["reason"], "other parameters");
+    assert_says(&plan["awaited"][0]["reason"], "different parameters");
     assert_eq!(plan["passed_over"][0]["workflow"], "usage");
 
     succeed(&server, &[("usage", "03-01T12:00"), ("usage", "03-02T12:00")]).await;
@@ -92,7 +92,7 @@ async fn a_follower_is_late_until_it_starts_or_is_paused() {
     assert_eq!(status_after_check(&server, "plan").await, "new");
     server.node.pass(2 * DAY_MS);
     assert_eq!(status_after_check(&server, "plan").await, "late");
-    assert_says(&get(&server, "alerts").await, "still waits for the success of `rates`");
+    assert_says(&get(&server, "alerts").await, "still waiting for a successful run of `rates`");
 
     let now = json!({"time": server.node.now().rfc3339()});
     for (name, status) in [("rates", "late"), ("usage", "ok")] {

@@ -64,7 +64,7 @@ async fn a_trial_never_becomes_real_work() {
 
     assert_eq!(history(&server, "").await.len(), 1);
     assert_eq!(history(&server, "with_trials=true").await.iter().filter(|run| run["trial"] == true).count(), 1);
-    assert_refused(&server, &format!("{trial}:retry"), json!({"latest": true}), "never takes a stored version").await;
+    assert_refused(&server, &format!("{trial}:retry"), json!({"latest": true}), "can't be retried with a stored version").await;
     let in_prod = json!({"definition": orders("mended"), "continues": id_of(&trial), "environment": "prod"});
     assert_refused(&server, "runs", in_prod, "--env dev").await;
 
@@ -99,7 +99,7 @@ async fn children_are_trials_and_keep_the_items_and_steps_that_have_succeeded() 
     let real = start(&server, "all", "03-01T02:00").await;
     work(&server, Some("nara"));
 
-    assert_refused(&server, "runs", json!({"definition": parent, "children": []}), "lacks `orders`").await;
+    assert_refused(&server, "runs", json!({"definition": parent, "children": []}), "is missing `orders`").await;
     let body = json!({"definition": parent, "children": [orders("edited")], "continues": id_of(&real)});
     let trial = try_out(&server, body).await;
     assert_eq!(work(&server, Some("stored")), ["orders.load", "orders.send"]);

@@ -22,7 +22,7 @@ async fn a_wait_outlasts_a_failure_of_the_run_for_its_shifted_time() {
     let awaited = start(&server, "rates", "03-01T18:00").await;
     server.node.pass(60_000);
     work(&server, Some("rates"));
-    assert_says(&get(&server, &report).await["steps"]["ready"]["reason"], "has ended as failed");
+    assert_says(&get(&server, &report).await["steps"]["ready"]["reason"], "finished with state failed");
 
     act(&server, &awaited, "retry").await;
     work(&server, None);
@@ -45,7 +45,7 @@ async fn a_summary_is_enough_and_a_timeout_says_what_was_missing() {
     assert_eq!(get(&server, &march).await["state"], "succeeded");
     assert_says(
         &get(&server, &april).await["error"],
-        "2h has passed while it waited for the success of `rates` for 2021-04-01",
+        "timed out after 2h while waiting for a successful run of `rates` for 2021-04-01",
     );
 }
 

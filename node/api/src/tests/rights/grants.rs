@@ -38,7 +38,7 @@ async fn a_kind_is_refused_wherever_a_job_can_be_described() {
     ];
     for (request, body) in attempts {
         let response = ask(&server, &web, request, body).await;
-        assert!(response.text.contains("may not submit jobs of the kind"), "{request}: {}", response.text);
+        assert!(response.text.contains("isn't allowed to submit `"), "{request}: {}", response.text);
     }
     assert_eq!(server.node.jobs(), 1);
 }

@@ -85,16 +85,16 @@ async fn a_project_gives_identical_objects_whoever_applies_it() {
 async fn files_without_a_clear_owner_get_a_question() {
     let server = with_teams().await;
     for token in APPLIERS {
-        assert_asks(&server, token, project(json!([connection()])), "which queues may use the connection `erp`?").await;
+        assert_asks(&server, token, project(json!([connection()])), "which queues may use the connection `erp`,").await;
     }
     let of_two_teams = json!([channel(), schedule("a", Some("lab")), schedule("b", Some("shop"))]);
     for token in ["root", "both"] {
-        assert_asks(&server, token, project(of_two_teams.clone()), "which queues may use the channel `chat`?").await;
+        assert_asks(&server, token, project(of_two_teams.clone()), "which queues may use the channel `chat`,").await;
     }
     assert_asks(&server, "lab", project(json!([schedule("a", None)])), "Add `queues: [lab]` to relais.yaml").await;
 
     let limit = json!([{"queue": "lab", "concurrency": 16}]);
-    assert_asks(&server, "root", project(limit.clone()), "should this change the ceiling").await;
+    assert_asks(&server, "root", project(limit.clone()), "should change the ceiling").await;
     done(&server, "root", "POST apply", owned_by(json!([]), limit)).await;
     assert_eq!(objects(&server).await["limits"], json!([16, null, 1]));
 }
@@ -120,7 +120,7 @@ async fn the_owner_is_stored_and_only_changes_with_rights_to_all_its_queues() {
 async fn a_teams_files_never_change_the_ceiling() {
     let server = with_teams().await;
     let with_queue = |queue: Value| project(json!([queue, schedule("nightly", Some("lab"))]));
-    assert_asks(&server, "root", with_queue(json!({"queue": "lab", "concurrency": 9})), "exceeds the ceiling of 8")
+    assert_asks(&server, "root", with_queue(json!({"queue": "lab", "concurrency": 9})), "exceeds the limit of 8")
         .await;
 
     let mut strict = with_queue(json!({"queue": "lab"}));
@@ -193,5 +193,5 @@ async fn a_team_can_name_the_clusters_store_without_access_to_its_connection() {
     ask(&server, "lab", "PUT workflows/model", workflow("store:elsewhere")).await.problem(403);
 
     let opened = done(&server, "root", "PUT connections/store", store("lab")).await;
-    assert!(opened["warnings"].to_string().contains("teams can copy them"), "{opened}");
+    assert!(opened["warnings"].to_string().contains("any team can use it to read them"), "{opened}");
 }

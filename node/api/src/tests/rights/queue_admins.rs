@@ -30,12 +30,12 @@ async fn a_team_lowers_and_restores_a_limit_but_never_exceeds_the_ceiling() {
     let lowered = done(&server, "etl", "PATCH queues/etl-a", json!({"concurrency": 2})).await;
     assert_eq!([&lowered["concurrency"], &lowered["ceiling"]["concurrency"], &lowered["weight"]], [2, 8, 2]);
     for beyond in [json!(9), Value::Null] {
-        refused(&server, "PATCH queues/etl-a", json!({"concurrency": beyond}), "at most 8").await;
+        refused(&server, "PATCH queues/etl-a", json!({"concurrency": beyond}), "maximum set by a cluster admin is 8").await;
     }
     for fixed in [json!({"weight": 3}), json!({"user": null}), json!({"trusted": true})] {
-        refused(&server, "PATCH queues/etl-a", fixed, "only the cluster's admin").await;
+        refused(&server, "PATCH queues/etl-a", fixed, "only a cluster admin").await;
     }
-    refused(&server, "DELETE queues/etl-a", Value::Null, "only they may delete it").await;
+    refused(&server, "DELETE queues/etl-a", Value::Null, "only a cluster admin can delete it").await;
 
     done(&server, "root", "PATCH queues/etl-a", json!({"weight": 5})).await;
     let restored = done(&server, "etl", "PUT queues/etl-a", json!({})).await;
@@ -78,7 +78,7 @@ async fn a_team_reaches_neither_the_nodes_files_nor_a_shared_secret() {
         ("PATCH secrets/own", json!({"queues": []})),
     ];
     for (request, body) in attempts {
-        refused(&server, request, body, "only the cluster's admin").await;
+        refused(&server, request, body, "only a cluster admin").await;
     }
 }
 
@@ -88,7 +88,7 @@ async fn a_token_of_a_team_has_no_more_rights_than_its_creator() {
     let made = done(&server, "etl", "POST tokens", json!({"role": "admin", "name": "deploy"})).await;
     assert_eq!([&made["queues"], &made["created_by"]], [&json!(["etl-*"]), &json!("etl")]);
 
-    refused(&server, "POST tokens", json!({"role": "read", "queues": ["e*"]}), "can't give rights").await;
+    refused(&server, "POST tokens", json!({"role": "read", "queues": ["e*"]}), "can't grant access").await;
     refused(&server, "POST tokens", json!({"role": "read", "name": "Root"}), "choose another name").await;
     ask(&server, "etl", "POST tokens", json!({"kind": "join"})).await.problem(403);
 
@@ -138,7 +138,7 @@ async fn a_project_has_the_name_of_no_other_teams_project() {
     done(&server, "shop", "POST apply", project("shop")).await;
 
     refused(&server, "POST apply", project("etl-a"), "choose another name").await;
-    assert!(ask(&server, "both", "POST apply", project("etl-a")).await.text.contains("delete the whole project"));
+    assert!(ask(&server, "both", "POST apply", project("etl-a")).await.text.contains("delete the entire project"));
     done(&server, "shop", "GET schedules/shop", Value::Null).await;
 }
 
@@ -153,5 +153,5 @@ async fn a_strict_first_apply_has_a_connection_with_its_sql_and_leaves_out_the_c
 
     let applied =
         done(&server, "etl", "POST apply", json!({"project": "etl", "strict": true, "documents": documents})).await;
-    assert!(applied["warnings"].to_string().contains("stays at 4"), "{applied}");
+    assert!(applied["warnings"].to_string().contains("keeps the value 4"), "{applied}");
 }

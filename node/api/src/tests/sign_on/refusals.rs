@@ -19,16 +19,16 @@ async fn wrong_claims_are_refused_and_nothing_is_written() {
         (json!({"nonce": "other"}), "nonce"),
         (json!({"nonce": null}), "nonce"),
         (json!({"exp": world.now_s() - 1}), "expired"),
-        (json!({"nbf": world.now_s() + 3_600}), "has not come yet"),
-        (json!({"email_verified": false}), "no verified e-mail"),
-        (json!({"email_verified": null}), "no verified e-mail"),
-        (json!({"email": "schedule/nightly"}), "can't be a name"),
-        (json!({"email": "group:staff"}), "can't be a name"),
-        (json!({"email": "@me"}), "can't be a name"),
+        (json!({"nbf": world.now_s() + 3_600}), "is not valid yet"),
+        (json!({"email_verified": false}), "didn't send a verified email"),
+        (json!({"email_verified": null}), "didn't send a verified email"),
+        (json!({"email": "schedule/nightly"}), "can't be used as a name"),
+        (json!({"email": "group:staff"}), "can't be used as a name"),
+        (json!({"email": "@me"}), "can't be used as a name"),
         (json!({"groups": ["guests"]}), "guests"),
         (json!({"groups": null}), "sent no groups"),
         (json!({"groups": null, "_claim_names": {"groups": "src1"}}), "too many groups"),
-        (json!({"groups": null, "sub": "2"}), "another subject"),
+        (json!({"groups": null, "sub": "2"}), "a different subject"),
     ] {
         assert_refused(&world.sign_in(changes).await, 401, words);
     }
@@ -44,13 +44,13 @@ async fn only_the_present_keys_of_the_provider_can_sign() {
 
     let flow = world.begin().await;
     let shared = hmac::Key::new(hmac::HMAC_SHA256, CLIENT_SECRET.as_bytes());
-    for id_token in [
-        signed(&flow.claims, 2),
-        jwt("none", &flow.claims, |_| Vec::new()),
-        jwt("HS256", &flow.claims, |text| hmac::sign(&shared, text).as_ref().to_vec()),
+    for (id_token, words) in [
+        (signed(&flow.claims, 2), "signature"),
+        (jwt("none", &flow.claims, |_| Vec::new()), "signed with the unsupported algorithm"),
+        (jwt("HS256", &flow.claims, |text| hmac::sign(&shared, text).as_ref().to_vec()), "signed with the unsupported algorithm"),
     ] {
         world.provider.issue(&id_token);
-        assert_refused(&world.finish(&flow.body).await, 401, "signature");
+        assert_refused(&world.finish(&flow.body).await, 401, words);
     }
 
     world.provider.publish_key(2);
