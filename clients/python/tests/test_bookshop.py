@@ -159,7 +159,7 @@ def test_a_refused_card_gives_one_error_and_one_connected_trace(shop):
     assert [span.name for span in spans.values() if span.status.message] == ["run orders.tasks.charge"]
 
     error = until("the error in Sentry", lambda: shop.receiver.sentry_errors)[0]
-    assert error["exception"]["values"][-1]["value"] == "the bank refuses to pay 20.29"
+    assert error["exception"]["values"][-1]["value"] == "the bank declined the payment of 20.29"
     assert error["tags"]["relais.job"] == job["id"]
 
     def is_connected_in_sentry():

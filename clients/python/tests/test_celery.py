@@ -252,7 +252,7 @@ def test_other_clients_call_a_task_by_its_name(celery_client):
 
 def test_remote_control_answers_a_ping_and_refuses_the_rest():
     until("the worker", lambda: app.control.inspect().ping() == {"oven": {"ok": "pong"}})
-    with pytest.raises(NotImplementedError, match="no remote control"):
+    with pytest.raises(NotImplementedError, match="doesn't support the remote control command"):
         app.control.rate_limit("bakery.add", "1/s")
 
 

@@ -165,7 +165,7 @@ def test_an_option_that_is_not_json_is_left_out_with_a_warning(deploy, caplog):
     app = deploy("production")
     result = app.tasks["till.options"].apply_async(clerk="Ada", drawer=object())
     assert result.get(timeout=WAIT)[0] == "Ada"
-    assert "the option 'drawer' won't reach the task" in caplog.text
+    assert "option 'drawer' won't be passed to task" in caplog.text
 
 
 def test_a_revocation_only_yields_to_a_state_that_was_stored_before_it(cluster, name):

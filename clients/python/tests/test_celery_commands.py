@@ -160,16 +160,16 @@ def test_a_worker_names_the_settings_without_effect_and_obeys_the_others(cluster
     assert len(unused) == 4 and "hush" not in said, said
     for word in ("broker_url", "visibility_timeout", "worker_prefetch_multiplier", "result_expires"):
         assert any(word in line for line in unused)
-    assert "runs 3 at a time" in said
+    assert "will run up to 3 of these tasks at a time" in said
 
 
 @pytest.mark.parametrize(
     ("arguments", "settings", "advice"),
     [
         (["bakery:app"], {}, "add --celery"),
-        (["--celery", "shop:app"], {}, "must be made by `Celery()`"),
-        (["--celery", "bakery:oven"], {}, "after a colon"),
-        (["--celery", "nowhere.celery:app"], {}, "there is no module"),
+        (["--celery", "shop:app"], {}, "requires a `Celery` instance"),
+        (["--celery", "bakery:oven"], {}, "application as MODULE:APP"),
+        (["--celery", "nowhere.celery:app"], {}, "module nowhere.celery not found"),
         (["--celery", "bakery:app"], {"broker_transport": "memory"}, "set broker_transport"),
         (["--celery", "bakery:app"], {"result_backend": "rpc://"}, "set result_backend"),
     ],

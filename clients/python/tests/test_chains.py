@@ -90,14 +90,14 @@ def test_no_delay_applies_without_a_cluster():
 def test_a_delay_has_the_forms_that_the_cluster_reads():
     assert {seconds(text) for text in ("5400", "1h30m", "1 Hour 30 mins", "PT1.5H", "P0DT90M")} == {5400}
     for wrong in ("", "P", "1M", "P1M", "1h 30", "soon"):
-        with pytest.raises(ValueError, match="no duration"):
+        with pytest.raises(ValueError, match="not a valid duration"):
             seconds(wrong)
 
 
 def test_a_masked_result_is_not_passed_on(cluster):
     cluster.relais("secrets", "set", "database", input="warehouse")
     assert chain(table.bind("orders"), table.bind()).submit().result(60) == "orders"
-    with pytest.raises(JobFailed, match="a secret is masked"):
+    with pytest.raises(JobFailed, match="a secret, which was masked"):
         chain(table.bind("warehouse_orders"), table.bind()).submit().result(60)
 
 
@@ -161,7 +161,7 @@ def test_a_retry_by_hand_counts_anew(cluster):
 def test_a_task_that_waits_for_a_task_is_warned():
     job = impatient.submit()
     job.result(60)
-    assert "billing.impatient waits for another job" in job.output()
+    assert "billing.impatient is waiting for another job" in job.output()
 
 
 def test_schedules_come_and_go_with_their_tasks(cluster):
@@ -182,7 +182,7 @@ def test_schedules_come_and_go_with_their_tasks(cluster):
 
     with pytest.raises(RelaisError, match=r"books\.close: cron"):
         schedules.apply(declaring("at night"), "books")
-    assert schedules.apply(declaring([]), "other") == ["no task has a schedule"]
+    assert schedules.apply(declaring([]), "other") == ["no tasks have schedules"]
 
     cluster.relais("schedules", "pause", "books.close")
     assert sorted(schedules.apply(declaring("0 4 1 1 *"), "books")) == ["delete books.close-2", "update books.close"]

@@ -84,10 +84,10 @@ def test_a_value_arrives_and_returns_as_it_was(app, hint, value):
     ("hint", "value", "said"),
     [
         (str, ID, "would arrive as str"),
-        (Cents, Cents(2), "would arrive changed"),
-        (dict, {"day": DAY}, r"\['day'\] has the type date"),
-        (date, datetime(2030, 1, 1, 12), "does not fit"),
-        (Order, Order(orderId=ID, password=pydantic.SecretStr("x")), "password would arrive changed"),
+        (Cents, Cents(2), "would arrive with a different value"),
+        (dict, {"day": DAY}, r"\['day'\] has type date"),
+        (date, datetime(2030, 1, 1, 12), "doesn't match its type annotation"),
+        (Order, Order(orderId=ID, password=pydantic.SecretStr("x")), "password would arrive with a different value"),
     ],
 )
 def test_a_value_that_would_arrive_changed_is_refused(app, hint, value, said):
@@ -115,13 +115,13 @@ def test_the_unset_fields_of_a_model_stay_unset(app):
 
 def test_a_chain_is_refused_if_a_result_would_lose_its_type(app):
     double = app.task(lambda amount: amount * 2)
-    with pytest.raises(TypeError, match="bare JSON"):
+    with pytest.raises(TypeError, match="raw JSON"):
         chain(echo_for(app, Decimal).bind(Decimal(1)), double.bind()).submit()
 
 
 def test_a_wrong_argument_from_elsewhere_fails_without_a_retry(app):
     job = app.call(echo_for(app, UUID).name, ["seven"], retries=3)
-    with pytest.raises(JobFailed, match="the argument value does not fit"):
+    with pytest.raises(JobFailed, match="argument `value` doesn't match"):
         job.result()
     assert len(job.info()["attempts"]) == 1
 
@@ -147,7 +147,7 @@ def test_no_submit_runs_another_function_of_the_same_name(app, tmp_path, monkeyp
     monkeypatch.syspath_prepend(tmp_path)
     twice = importlib.import_module("twice")
     first, second = app.task(twice.first), app.task(twice.work)
-    with pytest.raises(ValueError, match="a later function"):
+    with pytest.raises(ValueError, match="another function was later registered"):
         first.submit()
     app.task(importlib.reload(twice).work)
     assert second.submit().result() == 2

@@ -39,7 +39,7 @@ def test_no_other_cluster_is_used(relais_node):
     for client in [production, Relais("127.0.0.1:9"), Relais()]:
         job = client.submit({"kind": "noop", "payload": {}})
         relais_node.run("wait", job.id)
-    with pytest.raises(pytest.fail.Exception, match="exited with 7"):
+    with pytest.raises(pytest.fail.Exception, match="exited with code 7"):
         relais_node.run("submit", "--wait", "--", "sh", "-c", "exit 7")
 
 def test_clients_have_their_own_addresses_again():

@@ -39,7 +39,7 @@ from relais_jobs import JobFailed
 from tasks import empty
 
 def refused(alias, reason):
-    with pytest.raises(JobFailed, match=f"may not use the database '{alias}'.*{reason}"):
+    with pytest.raises(JobFailed, match=f"isn't allowed to use database '{alias}'.*{reason}"):
         empty.submit(alias).result(60)
 
 def test_before_django_is_set_up(relais_node):
@@ -55,7 +55,7 @@ def test_with_test_databases(relais_node):
     for alias in ("default", "replica"):
         connection.cursor().execute("INSERT INTO books VALUES ('Emma'), ('Persuasion')")
         assert empty.submit(alias).result(60) == 2
-    refused("memory", "in the memory of pytest")
+    refused("memory", "in memory, so only pytest")
     refused("unused", "no test database")
 
 def test_in_a_transaction(relais_node):

@@ -101,11 +101,11 @@ def test_a_task_may_ask_for_json_or_build_a_class_from_it(app):
 
 
 def test_a_result_does_not_become_another_class(app):
-    with pytest.raises(TypeError, match="takes Loan, but the part before it returns Return"):
+    with pytest.raises(TypeError, match="accepts Loan, but the previous part of the chain returns Return"):
         chain(giving(app, Return, Return("Emma")).bind(), taking(app, Loan).bind()).submit()
 
     either = giving(app, Return | Loan, Return("Emma"))
-    with pytest.raises(JobFailed, match="has the type Return, but would arrive as Loan"):
+    with pytest.raises(JobFailed, match="has type Return, but would arrive as Loan"):
         chain(either.bind(), taking(app, Loan).bind()).submit().result()
 
 

@@ -19,7 +19,7 @@ def test_tasks_run_at_their_submit_as_they_would_in_a_cluster(tmp_path, monkeypa
         with pytest.raises(JobFailed, match="KeyError"):
             misbehave.submit("error").result()
         assert len(jobs[-1]["attempts"]) == 3
-        with pytest.raises(RelaisError, match="never ends without a cluster"):
+        with pytest.raises(RelaisError, match="can't finish without a cluster"):
             app.command(["true"]).result()
         assert jobs[-1]["payload"]["command"] == ["true"]
     assert add(1, 2) == 3

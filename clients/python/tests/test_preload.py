@@ -97,7 +97,7 @@ def test_fresh_processes_come_from_one_import(start, tmp_path):
     assert len({number for look in looks for number in look["numbers"]}) == 10
     assert len({look["descriptors"] for look in looks}) == 1
     assert all(look["has_scratch"] and look["keeper_leads"] and not look["notify"] for look in looks)
-    assert "the import has left" not in (tmp_path / "log").read_text()
+    assert "importing the app" not in (tmp_path / "log").read_text()
 
 
 OUTPUT = """
@@ -148,7 +148,7 @@ def test_without_its_template_the_worker_exits_after_its_tasks(start, tmp_path):
     succeeding, crashing = call("gated"), call("gated", 7)
     runner_of(crashing)
     os.kill(parent(parent(runner_of(succeeding))), signal.SIGKILL)
-    until("the error", lambda: "preloaded app has died" in (tmp_path / "log").read_text())
+    until("the error", lambda: "preloaded app died" in (tmp_path / "log").read_text())
 
     (tmp_path / "gate").touch()
     assert succeeding.result(90) == 0
@@ -164,7 +164,7 @@ def test_a_frozen_template_does_not_hang_the_worker(start, tmp_path):
     (tmp_path / "gate").touch()
 
     assert process.wait(90) == 1
-    assert "preloaded app does not answer" in (tmp_path / "log").read_text()
+    assert "preloaded app isn't responding" in (tmp_path / "log").read_text()
     until("the end of the template", lambda: not is_alive(template))
 
 
@@ -202,8 +202,8 @@ def test_django_is_disconnected_and_other_leftovers_are_named(start, tmp_path):
 
     assert (tmp_path / "connected").read_text() == "False\n"
     log = (tmp_path / "log").read_text()
-    assert f"share: to 127.0.0.1:{port}; open them in a function with @app.on_process_start" in log
-    assert "have: ticker; start them" in log
+    assert f"share: to 127.0.0.1:{port}; open them in an @app.on_process_start hook" in log
+    assert "in task processes: ticker; start them" in log
 
 
 def test_a_node_spares_the_programs_of_tasks(cluster, tmp_path):
@@ -216,7 +216,7 @@ def test_a_node_spares_the_programs_of_tasks(cluster, tmp_path):
     job = call("gated")
     until("the program", (tmp_path / "begun").exists)
     cluster.relais("services", "stop", "mill")
-    until("the SIGTERM", lambda: "stopping when" in (tmp_path / "log").read_text())
+    until("the SIGTERM", lambda: "waiting for running tasks" in (tmp_path / "log").read_text())
 
     (tmp_path / "gate").touch()
     assert job.result(90) == 0

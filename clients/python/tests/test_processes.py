@@ -77,7 +77,7 @@ class TestOneWorker:
         job = submit(name, "never", soft_timeout=0.1)
         with pytest.raises(JobFailed, match="failed: SoftTimeout"):
             job.result(90)
-        assert f"{job.id} (workshop.{name}) has failed with SoftTimeout" in (cluster.folder / "worker.log").read_text()
+        assert f"{job.id} (workshop.{name}) failed with SoftTimeout" in (cluster.folder / "worker.log").read_text()
 
     @pytest.mark.parametrize(
         ("call", "options"),

@@ -115,7 +115,7 @@ def test_reports_shrink_to_the_limit_of_a_proxy(proxy, worker):
     assert job.output().split() == [str(line) for line in range(20_000)]
 
     if IS_LONG:
-        with pytest.raises(JobFailed, match="a proxy has refused the result"):
+        with pytest.raises(JobFailed, match="a proxy rejected the task's result"):
             add.submit("a" * 30_000, "b").result(90)
 
 
@@ -166,6 +166,6 @@ def test_the_variables_choose_the_proxy(monkeypatch, address, no_proxy, is_direc
 
 def test_a_wrong_proxy_is_named_without_its_password(monkeypatch):
     monkeypatch.setenv("HTTPS_PROXY", "socks5://ann:hidden@proxy.invalid")
-    with pytest.raises(RelaisError, match="HTTPS_PROXY must be like") as raised:
+    with pytest.raises(RelaisError, match="HTTPS_PROXY must be a URL") as raised:
         proxy_for(Address.parse("https://relais.invalid"))
     assert "hidden" not in str(raised.value)

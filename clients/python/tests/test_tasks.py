@@ -61,7 +61,7 @@ def test_a_value_that_json_cannot_hold_is_refused_at_the_submit(value):
 def test_other_mistakes_are_named():
     with pytest.raises(TypeError, match="'c'"):
         add.submit(1, c=2)
-    with pytest.raises(TypeError, match="'countdown' is not an option"):
+    with pytest.raises(TypeError, match="unknown option 'countdown'"):
         add.options(countdown=3)
     with pytest.raises(RequestRefused, match="/timeout"):
         add.options(timeout="soon").submit(1)
@@ -79,9 +79,9 @@ def test_an_error_arrives_with_its_traceback():
     ("how", "retries", "said"),
     [
         ("final", 2, "Fail: no such customer"),
-        ("set", 2, "the result has the type set"),
+        ("set", 2, "the result has type set"),
         ("nan", 2, "the result is nan"),
-        ("large", 2, "may have 64 KiB"),
+        ("large", 2, "the limit is 64 KiB"),
         ("exit", 0, "SystemExit"),
         ("crash", 0, "signal 9"),
     ],
@@ -130,7 +130,7 @@ def test_a_time_limit_ends_a_task():
 def test_a_task_that_no_worker_offers_waits_and_says_so(cluster):
     add.submit(1).result(60)
     job = app.call("shop.new")
-    with pytest.raises(TimeoutError, match="no worker offers this task"):
+    with pytest.raises(TimeoutError, match="no worker handles the task"):
         job.result(0.2)
     [listed] = json.loads(cluster.relais("workers", "-o", "json"))["workers"]
     assert listed["name"] == "w1" and "shop.add" in listed["tasks"] and job.info()["attempts"] == []

@@ -25,7 +25,7 @@ def test_only_the_last_debounced_task_runs_on_a_worker_that_can_only_work(token,
     assert last.result(60) == 4
     assert (first.info()["replaced_by"], last.info()["share"]) == (last.id, "7")
 
-    with pytest.raises(RequestRefused, match="kind `exec`"):
+    with pytest.raises(RequestRefused, match="submit `exec` jobs"):
         app.transport.send("POST", "jobs", b'{"kind": "exec", "payload": {"command": ["true"]}}')
 
 

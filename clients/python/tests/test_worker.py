@@ -90,7 +90,7 @@ def test_heartbeats_do_not_depend_on_the_task(worker):
     job = hang.submit("never", "hold the interpreter")
     started(job)
     attempt = job.info()["attempt"]
-    with pytest.raises(TimeoutError, match="runs on the external worker"):
+    with pytest.raises(TimeoutError, match="is running on the external worker"):
         job.result(7)
     assert job.info()["attempt"] == attempt
     job.cancel()
@@ -100,10 +100,10 @@ def test_heartbeats_do_not_depend_on_the_task(worker):
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["shop.py"], "write shop.tasks:app"),
-        (["nothing:app"], "there is no module nothing"),
-        (["shop:other"], "name the app after a colon"),
-        (["shop:add"], "must be made by"),
+        (["shop.py"], "use shop.tasks:app"),
+        (["nothing:app"], "module nothing not found"),
+        (["shop:other"], "specify the app as MODULE:APP"),
+        (["shop:add"], "must be a `Relais` instance"),
         (["shop:app", "--queue", "A B"], "/lease/queues/0"),
     ],
 )

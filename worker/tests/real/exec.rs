@@ -46,7 +46,7 @@ async fn exit_codes_and_signals_are_reported() {
 
     let ended = node.run(node.shell("kill -USR1 $$")).await;
     assert_eq!((ended.outcome, ended.exit_code, ended.signal), (Outcome::Failed, None, Some(10)));
-    assert_eq!(error(&ended), (ErrorKind::Signal, "ended by signal 10 (SIGUSR1)"));
+    assert_eq!(error(&ended), (ErrorKind::Signal, "killed by signal 10 (SIGUSR1)"));
 
     let ended = node.run(node.task("exec", json!({"command": ["bash", "-c", "kill -40 $$"]}))).await;
     assert_eq!((ended.outcome, ended.signal), (Outcome::Failed, Some(40)));
@@ -123,7 +123,7 @@ async fn the_error_for_a_missing_working_folder_names_it() {
     assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("`/no/such/folder` does not exist on node `n1`"), "{message}");
     let ended = node.run(node.task("exec", json!({"command": ["true"], "cwd": "/etc/passwd"}))).await;
-    assert!(error(&ended).1.contains("is not a folder"), "{ended:?}");
+    assert!(error(&ended).1.contains("is not a directory"), "{ended:?}");
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ async fn an_answer_without_2xx_fails() {
     let ended = node.run(node.task("http", json!({"url": format!("{}?token=secret", server.url)}))).await;
     let (error_type, message) = ended.error.unwrap();
     assert_eq!((ended.outcome, error_type), (Outcome::Failed, ErrorKind::Http));
-    assert!(message.contains("was answered with 500") && !message.contains("secret"), "{message}");
+    assert!(message.contains("returned 500") && !message.contains("secret"), "{message}");
     assert_eq!(ended.output.tail, b"oh");
 }
 
@@ -163,15 +163,15 @@ async fn a_post_that_would_become_a_get_fails() {
     let ended = node.run(node.task("http", json!({"method": "POST", "url": server.url, "body": "x"}))).await;
     let (error_type, message) = ended.error.unwrap();
     assert_eq!((ended.outcome, error_type, server.asked.lock().len()), (Outcome::Failed, ErrorKind::Http, 1));
-    assert!(message.contains("/login") && message.contains("set `url`") && !message.contains("secret"), "{message}");
+    assert!(message.contains("/login") && message.contains("use it as `url`") && !message.contains("secret"), "{message}");
 }
 
 #[tokio::test]
 async fn a_request_that_was_taken_fails_for_good_without_its_result() {
     for (method, sent, cause) in [
-        ("POST", answer("201 Created", "made"), "no JSON"),
+        ("POST", answer("201 Created", "made"), "not JSON"),
         ("PATCH", answer("200 OK\r\nContent-Encoding: br", "x"), "Content-Encoding: br"),
-        ("POST", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[".to_vec(), "broke off"),
+        ("POST", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[".to_vec(), "was cut off"),
         ("GET", answer("200 OK", &"1".repeat(70_000)), "64 KiB"),
     ] {
         let node = Node::start();
@@ -180,7 +180,7 @@ async fn a_request_that_was_taken_fails_for_good_without_its_result() {
 
         let (error_type, message) = ended.error.unwrap();
         assert_eq!(error_type, ErrorKind::WorkerFinal);
-        assert!(message.contains("was taken") && message.contains(cause), "{message}");
+        assert!(message.contains("was accepted") && message.contains(cause), "{message}");
         assert_eq!(message.contains("`copy`"), method == "GET", "{message}");
     }
 }

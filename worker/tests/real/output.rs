@@ -165,7 +165,7 @@ async fn a_disk_error_loses_output_but_does_not_fail_the_job() {
     let ended = node.run(node.shell("echo hello; head -c 1000000 /dev/zero; printf END")).await;
     assert_eq!(ended.outcome, Outcome::Succeeded);
     assert!(ended.output.tail.ends_with(b"END"));
-    assert!(ended.output.problem.unwrap().starts_with("failed to store the output"));
+    assert!(ended.output.problem.unwrap().starts_with("failed to store the job's output"));
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ async fn if_the_spawner_dies_its_jobs_are_lost_and_it_is_restarted() {
     let ended = ended.await.unwrap();
     let (error_type, message) = ended.error.unwrap();
     assert_eq!((ended.outcome, error_type), (Outcome::NodeFault, ErrorKind::Spawn));
-    assert!(message.contains("spawner process of this node died"), "{message}");
+    assert!(message.contains("this node's spawner process died"), "{message}");
     until("its processes are killed", || !pids(&seen).into_iter().any(is_alive)).await;
     assert_eq!(node.run(node.shell("exit 0")).await.outcome, Outcome::Succeeded);
     assert_ne!(node.spawner.pid(), before);

@@ -20,7 +20,7 @@ async fn a_timeout_sends_sigterm() {
         ended.error,
         Some((
             ErrorKind::Timeout,
-            "stopped after its time-out of 200ms; if the job needs more time, increase `timeout`".to_owned()
+            "timed out after 200ms; if the job needs more time, increase `timeout`".to_owned()
         ))
     );
     assert!(

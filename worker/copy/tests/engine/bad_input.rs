@@ -46,12 +46,12 @@ fn hostile_names_stay_out_of_the_target_and_the_terminal() {
 fn the_skip_policy_covers_only_the_source() {
     let (reasons, target) = (["missing", "forbidden", "changed"], Folder::new());
     let copy = || Copy::new(&bucket_of(&reasons), &target.end()).set("limits.files", 1);
-    copy().run().fails(1, "changed while it was read");
+    copy().run().fails(1, "changed while it was being read");
     copy().set("skip", json!({"when": reasons, "max": 2})).run().fails(1, "`skip.max`");
     let ended = copy().set("skip.when", reasons).run().ok();
     assert_eq!(reasons.map(|reason| ended.paths(reason)), reasons.map(|reason| [reason]));
     assert!(ended.result["problems"].as_array().unwrap().len() == 3 && target.names().is_empty());
-    for (name, code, words) in [("forbidden", 2, "403"), ("full", 1, "free some space"), ("y", 1, "other bytes")] {
+    for (name, code, words) in [("forbidden", 2, "403"), ("full", 1, "free some space"), ("y", 1, "doesn't match what was sent")] {
         let source = Folder::of(&[name]);
         Copy::new(&source.end(), &bucket_of(&[]))
             .set("mode", "move")
@@ -154,7 +154,7 @@ fn wrong_connections_to_servers_say_what_to_do() {
         read(server.end.with(place, "absent")).fails(2, &format!("create the {place}"));
     }
     let (server, other) = (servers::sftp(&folder), servers::ssh_keys());
-    read(server.end.with("path", json!(folder.join("absent")))).fails(2, "has no folder");
+    read(server.end.with("path", json!(folder.join("absent")))).fails(2, "doesn't exist on the server");
     read(server.end.with("host_key", other.read("host.pub"))).fails(2, "`host_key`");
-    read(server.end.secret("private_key", &other.read("user"))).fails(2, "refused the login");
+    read(server.end.secret("private_key", &other.read("user"))).fails(2, "rejected the login");
 }

@@ -64,8 +64,8 @@ fn credentials_that_may_only_upload_work() {
             false => answer("403 Forbidden", ""),
         });
         let copy = |from: &str, to: &str| Copy::new(&source.end().at(from), &server.via(only_writes).at(to));
-        copy("", "drop/").run().fails(2, "to a request to list").fails(2, "`existing` to overwrite");
-        copy("", "drop/").set("existing", "overwrite").set("mode", "move").run().fails(2, "to a request to list");
+        copy("", "drop/").run().fails(2, "for a list request").fails(2, "`existing` to overwrite");
+        copy("", "drop/").set("existing", "overwrite").set("mode", "move").run().fails(2, "for a list request");
         assert_eq!(copy("", "drop/").set("existing", "overwrite").run().ok().result["verified"]["md5"], 2);
         copy("a", "drop/a").set("existing", "overwrite").run().ok();
         server.end.at("drop/").fetch().assert_equals(&source);
@@ -148,5 +148,5 @@ fn an_object_that_google_would_unpack_arrives_as_it_is_stored() {
     });
     assert_eq!(bucket_at("gcs", port).at("packed").fetch().read("packed"), "stored");
     let target = Folder::new();
-    Copy::new(&bucket_at("gcs", port).at("sizeless"), &target.end()).run().fails(2, "does not tell the size");
+    Copy::new(&bucket_at("gcs", port).at("sizeless"), &target.end()).run().fails(2, "didn't report the file's size");
 }

@@ -35,8 +35,8 @@ fn sync_guards_the_target() {
     let target = Folder::of(&["a", "b", "c", "d/e"]);
     let sync = |source: &Folder| Copy::new(&source.end(), &target.end()).set("mode", "sync");
     sync(&Folder::new()).set("delete.max", "100%").run().fails(2, "the source is empty");
-    sync(&Folder::of(&["a", "new"])).run().fails(2, "would delete 3 of the target's 4");
-    sync(&Folder::of(&["a", "b"])).set("delete.max", 1).run().fails(2, "may delete only 1");
+    sync(&Folder::of(&["a", "new"])).run().fails(2, "would delete 3 of the destination's 4");
+    sync(&Folder::of(&["a", "b"])).set("delete.max", 1).run().fails(2, "the limit is 1");
     sync(&Folder::of(&["a", "b", "bad\n"])).run().fails(2, "control character");
     sync(&Folder::of(&["a", "b", "c", "d/e"])).set("from.modified.until", "1h").run().ok();
     assert_eq!(target.names(), ["a", "b", "c", "d/e"]);
@@ -73,7 +73,7 @@ fn filters_and_layout_choose_and_place_files() {
     copy.run().ok();
     assert_eq!(target.names(), ["2020/a.csv", "2020/b.csv"]);
     source.write("y/a.csv", "other", THEN);
-    assert_eq!(copy.run().fails(2, "as that of another file").paths("failed"), ["y/a.csv"]);
+    assert_eq!(copy.run().fails(2, "conflicts with another file's name").paths("failed"), ["y/a.csv"]);
     copy.set("mode", "move").run().fails(2, "several files would move");
     assert_eq!(target.read("2020/a.csv"), "a.csv");
 }
@@ -136,7 +136,7 @@ fn a_merge_joins_files_in_the_order_of_their_paths(ends: &[End]) {
         assert_eq!(merge(&end.at("merged/all")).run().ok().count("same"), 1);
         assert!(content(&end.at("merged/").fetch(), "all") == whole);
     }
-    merge(&source.end().at("all")).run().fails(2, "one of its sources");
-    merge(&source.end().at("all.out")).set("from.include", ["none"]).run().fails(1, "no file to merge");
+    merge(&source.end().at("all")).run().fails(2, "one of its own inputs");
+    merge(&source.end().at("all.out")).set("from.include", ["none"]).run().fails(1, "no files to merge");
     merge(&source.end().at("all.out")).set("mode", "move").run().fails(2, "can't delete");
 }

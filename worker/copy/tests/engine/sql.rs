@@ -93,17 +93,17 @@ fn any_failure_rolls_back_all_statements() {
         run(&database, json!({"query": insert.repeat(2)})).fails(2, "line 2");
         run(&database, json!({"query": format!("{insert}COMMIT; SELECT 1")})).fails(2, "transaction: false");
         run(&database, json!({"query": format!("{insert}SELECT n, n FROM t")})).fails(2, "two columns");
-        run(&database, json!({"query": query, "max_rows": 1})).fails(2, "too many rows");
+        run(&database, json!({"query": query, "max_rows": 1})).fails(2, "result is too large");
         run(&database, json!({"query": format!("{insert}SELECT :x AS x FROM t"), "params": {"x": "x".repeat(40_000)}}))
             .fails(2, "60 KiB");
         for expect in [json!("empty"), json!({"changed": 1}), json!({"n": {"max": 1}}), json!({"typo": 1})] {
-            run(&database, json!({"query": query, "expect": expect})).fails(1, "`expect` has failed");
+            run(&database, json!({"query": query, "expect": expect})).fails(1, "`expect` failed");
         }
         let some_row = database.or_tsql("count(*) > 0", "CAST(count(*) AS bit)");
         run(&database, json!({"query": format!("SELECT {some_row} AS some_row FROM t"), "expect": true}))
             .fails(1, "some_row");
         run(&database, json!({"query": "SELECT n FROM t", "expect": {"n": 1}})).fails(1, "no row");
-        run(&database, json!({"query": "SELECT 5 AS changed", "expect": {"changed": 0}})).fails(1, "another name");
+        run(&database, json!({"query": "SELECT 5 AS changed", "expect": {"changed": 0}})).fails(1, "rename the column");
         run(&database, json!({"query": format!("{query}; SELECT 1"), "expect": true})).fails(2, "only the last");
 
         run(&database, json!({"query": query, "max_rows": 2, "expect": {"rows": 2, "n": {"min": 1}}})).ok();
@@ -129,7 +129,7 @@ fn a_lost_attempt_changes_nothing_twice() {
 
         let loose = task(&database.end, json!({"query": query, "transaction": false}));
         attempt(&loose).ok();
-        attempt(&after_loss(&loose)).fails(2, "may have made its changes");
+        attempt(&after_loss(&loose)).fails(2, "can't tell whether its changes were applied");
         assert_eq!(database.sql("SELECT n FROM t"), "3");
     }
 }
@@ -147,7 +147,7 @@ fn first_attempts_with_one_receipt_commit_once_and_refuse_other_work() {
         });
 
         job.receipt_check.work = Some(2);
-        attempt(&job).fails(2, "the work has changed");
+        attempt(&job).fails(2, "the job was modified");
         assert_eq!(database.sql("SELECT n FROM t"), "1");
     }
 }
@@ -183,7 +183,7 @@ fn without_a_receipt_a_person_decides() {
 
     let database = mysql();
     let query = "CREATE PROCEDURE p() BEGIN SELECT 1 AS n; SIGNAL SQLSTATE '45000'; END; CALL p()";
-    run(&database, json!({"query": query})).fails(2, "earlier changes may stay");
+    run(&database, json!({"query": query})).fails(2, "earlier changes may have been committed");
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn sqlite_stays_in_its_file() {
     let database = sqlite();
     for query in ["SELECT 1; /* */ attach 'other' AS o", "VACUUM INTO 'other'", "PRAGMA \"temp_store_directory\" = '.'"]
     {
-        run(&database, json!({"query": query, "transaction": false})).fails(2, "another file");
+        run(&database, json!({"query": query, "transaction": false})).fails(2, "a file other than the connection's");
     }
     run(&database, json!({"query": "SELECT load_extension('none')"})).fails(2, "not authorized");
     run(&database, json!({"query": "SELECT @unbound"})).fails(2, "has no value");

@@ -32,7 +32,7 @@ fn a_folder_is_mirrored_with_and_without_ranges() {
         let server = serve(&source);
         assert_eq!(sync(&server.end).paths("copied"), ["a"]);
         assert_eq!(Copy::new(&server.end, &target.end()).set("mode", "check").run().ok().count("same"), 6);
-        Copy::new(&server.end, &target.end()).set("mode", "move").run().fails(2, "can't delete");
+        Copy::new(&server.end, &target.end()).set("mode", "move").run().fails(2, "can't be deleted");
 
         let part = Folder::new();
         Copy::new(&server.end, &part.end()).set("from.exclude", ["d/**", "large", "empty"]).run().ok();
@@ -87,7 +87,7 @@ fn a_login_form_is_no_empty_folder() {
 fn folders_without_end_fail_the_job_unless_they_are_excluded() {
     let site = site_at(web_server(|_, _| answer(PAGE, &links(&["left/", "right/"]))));
     let target = Folder::new();
-    Copy::new(&site, &target.end()).run().fails(2, "more than 100 folders deep");
+    Copy::new(&site, &target.end()).run().fails(2, "more than 100 directories deep");
     Copy::new(&site, &target.end()).set("from.exclude", ["left/**", "right/**"]).run().ok();
 }
 

@@ -256,17 +256,17 @@ mod tests {
         let elf = |machine: u8| [&b"\x7fELF\x02\x01"[..], &[0; 12], &[machine, 0]].concat();
         let (no_entry, no_exec) = (Errno::ENOENT as i32, Errno::ENOEXEC as i32);
         for (content, errno, expected) in [
-            (&b"#!/bin/bash\r\necho"[..], no_entry, r"Windows line ends, so its first line names `/bin/bash\r`"),
+            (&b"#!/bin/bash\r\necho"[..], no_entry, r"Windows line endings, so its `#!` line specifies `/bin/bash\r`"),
             (
                 b"#! /no/such/ruby -w\n",
                 no_entry,
-                "the interpreter `/no/such/ruby`, which does not exist there; install",
+                "the interpreter `/no/such/ruby`, which does not exist on the node; install",
             ),
             (&elf(62), no_entry, "C library"),
-            (&elf(22), no_exec, "a program for s390x processors"),
+            (&elf(22), no_exec, "built for s390x processors"),
             (b"echo hello\n", no_exec, "#!/bin/sh"),
             (b"\xef\xbb\xbf#!/bin/sh\n", no_exec, "byte order mark"),
-            (b"MZ\x90", no_exec, "a program for Windows"),
+            (b"MZ\x90", no_exec, "a Windows program"),
             (b"", no_exec, "#!/bin/sh"),
         ] {
             let reason = explain(content, Failure::Refused(Some(errno))).unwrap();
@@ -278,7 +278,7 @@ mod tests {
     fn exit_codes_are_explained_if_the_script_could_not_run() {
         let reason = |content: &str, code| explain(content.as_bytes(), Failure::ExitCode(code));
         let windows = reason("#!/usr/bin/env bash\r\n", 127).unwrap();
-        assert!(windows.contains(r"names `/usr/bin/env bash\r`; convert it"), "{windows}");
+        assert!(windows.contains(r"specifies `/usr/bin/env bash\r`; convert it"), "{windows}");
         let missing = reason("#!/usr/bin/env no-such-python\n", 127).unwrap();
         assert!(missing.contains("`no-such-python`, which is not installed"), "{missing}");
         assert_eq!(reason("#!/usr/bin/env sh\nexit 127\n", 127), None);

@@ -147,13 +147,13 @@ mod tests {
         std::fs::set_permissions(cwd.join("python3"), std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = cwd.to_string_lossy().into_owned();
         for (name, next_step) in [
-            ("python", "`python3` is installed there"),
-            ("ls -l", "each argument as an item of its own"),
+            ("python", "use `python3` instead, which is installed"),
+            ("ls -l", "each argument as separate items"),
             ("run.sh", "relais submit --file FILE"),
-            ("./run.sh", "begins at the job's working folder"),
+            ("./run.sh", "relative to the job's working directory"),
             ("/no/run.sh", "relais submit --file FILE"),
             ("./plain", "chmod +x"),
-            ("/etc", "is a folder"),
+            ("/etc", "is a directory"),
         ] {
             let reason = reason(name, &path, cwd);
             assert!(reason.contains(next_step) && reason.contains("n1"), "{name}: {reason}");

@@ -152,7 +152,7 @@ mod tests {
         let chain: Vec<Url> = (0..=REDIRECTS_MAX).map(|n| url(&format!("http://a/{n}"))).collect();
         let refused = |to: &str| refusal(StatusCode::FOUND, &Method::GET, &chain, &url(to)).unwrap();
         assert!(refused("http://a/9").contains("in a loop: http://a/9 → http://a/10 → http://a/9;"));
-        assert!(refused("http://a/new?token=1").contains("redirects to http://a/new, but 10 redirects"));
+        assert!(refused("http://a/new?token=1").contains("redirects to http://a/new, but the limit of 10 redirects"));
     }
 
     #[test]

@@ -116,6 +116,6 @@ fn only_the_parts_of_a_host_name_have_a_short_limit() {
     let (part, long) = ("a".repeat(63), "x".repeat(500));
     assert!(parse_url(&format!("https://{long}:{long}@{part}.{part}:8443/{long}?{long}")).is_ok());
     for url in [format!("http://{part}a/"), format!("http:{}", "ü".repeat(64)), format!("http:/\t/u@a.{long}")] {
-        assert!(parse_url(&url).unwrap_err().contains("more than 63 characters"), "{url}");
+        assert!(parse_url(&url).unwrap_err().contains("longer than 63 characters"), "{url}");
     }
 }

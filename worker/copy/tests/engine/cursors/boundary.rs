@@ -140,7 +140,7 @@ fn a_row_that_changes_without_its_time_is_upserted_or_reported_but_never_doubled
         load.insert(4, NOON);
         let (rows, warning) = load.run();
         assert_eq!(
-            (rows, warning.starts_with("left out 1 row ")),
+            (rows, warning.starts_with("skipped 1 row that ")),
             if route == Route::Upsert { (2, false) } else { (1, true) }
         );
         load.assert_copies(0);
@@ -162,7 +162,7 @@ fn rows_beyond_the_remembered_ones_are_upserted_or_counted() {
         if route == Route::Upsert {
             load.assert_equal();
         } else {
-            assert!(rows == 0 && warning.starts_with("left out 2 rows "), "{warning}");
+            assert!(rows == 0 && warning.starts_with("skipped 2 rows that "), "{warning}");
         }
         load.assert_copies(0);
     }
@@ -227,7 +227,7 @@ fn values_that_are_all_spelt_differently_are_not_taken_for_late_rows() {
 
     load.database.sql("UPDATE source SET changed = '2020-01-01 11:00:00'");
     let (rows, warning) = load.run();
-    assert!(rows == 0 && warning.contains("left out 3 rows"), "{warning}");
+    assert!(rows == 0 && warning.contains("skipped 3 rows that "), "{warning}");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn late_rows_of_a_large_day_are_counted() {
     load.insert_many("'2020-01-01'");
     load.assert_copies(6_000);
     load.insert(1, "'2020-01-01'");
-    assert!(load.run().1.starts_with("left out 1 row "));
+    assert!(load.run().1.starts_with("skipped 1 row that "));
 }
 
 /// Writes in transactions of up to two seconds. Each row gets the second in which it is written, long before it commits.

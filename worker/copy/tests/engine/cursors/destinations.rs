@@ -36,7 +36,7 @@ fn another_or_a_restored_warehouse_stops_the_load_until_its_cursor_is_reset() {
         use_warehouse(&pipeline, &snapshot(&pipeline, "moved"));
         pipeline.night();
 
-        for (warehouse, cause) in [(empty, "has fed another database"), (restored, "as after a restore")] {
+        for (warehouse, cause) in [(empty, "used with a different database"), (restored, "restored from a backup")] {
             use_warehouse(&pipeline, &warehouse);
             let said = pipeline.said("run orders --wait");
             assert!(said.contains(cause) && said.contains("relais cursors reset orders-north"), "{way:?}: {said}");
@@ -94,7 +94,7 @@ fn a_repeated_backfill_does_not_pretend_to_reload() {
     pipeline.definition["steps"]["report"] = json!({"needs": "merge", "run": "echo $RELAIS_DATE"});
     pipeline.apply();
     pipeline.nodes[0].run(backfill);
-    assert!(pipeline.said(backfill).contains("warning: `pull` continues from its cursor"));
+    assert!(pipeline.said(backfill).contains("warning: `pull` resumes from its cursor"));
 }
 
 #[test]

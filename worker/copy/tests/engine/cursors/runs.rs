@@ -41,7 +41,7 @@ fn a_continued_run_keeps_its_rows_unless_another_run_has_had_the_table() {
     pipeline.ended(&pipeline.start("south"));
     let warning = pipeline.said(&format!("retry {run} --yes --from merge"));
     assert!(warning.contains("`--from clear`"), "{warning}");
-    assert!(pipeline.ended(&run)["steps"]["pull"]["reason"].to_string().contains("has not moved"));
+    assert!(pipeline.ended(&run)["steps"]["pull"]["reason"].to_string().contains("didn't advance"));
     pipeline.night();
     assert_eq!(pipeline.ids("orders"), "1 2 3");
 }
@@ -149,7 +149,7 @@ fn a_position_is_not_used_for_another_column_or_another_team() {
     let mut pipeline = after_first_night(Way::Table);
     pipeline.copy()["from"]["since"]["column"] = json!("id");
     pipeline.apply();
-    assert!(pipeline.said("run orders --wait").contains("has gone by the column `changed`"));
+    assert!(pipeline.said("run orders --wait").contains("tracks the column `changed`, but"));
     pipeline.nodes[0].run("cursors set orders-north 1 --yes");
     assert_eq!(pipeline.night()["range"], json!({"from": "1", "to": "2"}));
 

@@ -54,7 +54,8 @@ fn a_step_goes_on_after_the_upgrade_and_after_it_gets_a_name() {
                 pipeline.night();
             } else {
                 pipeline.copy()["from"]["connection"] = other_connection(way);
-                assert!(pipeline.apply().contains("this edit starts its cursor anew"));
+                let said = pipeline.apply();
+                assert!(said.contains("this edit resets the cursor") && said.contains("position, add `"), "{said}");
             }
 
             finish_upgrade(&pipeline);

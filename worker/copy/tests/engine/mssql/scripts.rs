@@ -43,7 +43,7 @@ fn an_error_in_the_middle_of_a_batch_leaves_nothing() {
     }
 
     let query = "INSERT INTO t VALUES (1); WHILE @@TRANCOUNT > 0 COMMIT; SELECT 1 / 0";
-    run(&database, json!({"query": query})).fails(2, "earlier changes may stay");
+    run(&database, json!({"query": query})).fails(2, "earlier changes may have been committed");
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_transaction_in_a_script_commits_only_with_the_job() {
     database.tsql("CREATE TABLE t (n int)");
     let query = "BEGIN TRAN; INSERT INTO t VALUES (1); COMMIT; SELECT n FROM t";
 
-    run(&database, json!({"query": query, "expect": "empty"})).fails(1, "`expect` has failed");
+    run(&database, json!({"query": query, "expect": "empty"})).fails(1, "`expect` failed");
     run(&database, json!({"query": query})).ok();
     assert_eq!(database.tsql("SELECT count(*) FROM t"), "1");
 }

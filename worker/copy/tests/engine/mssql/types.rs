@@ -143,7 +143,7 @@ fn an_offset_is_lost_only_if_that_is_allowed() {
     let folder = Folder::new();
     let file = folder.end().at("a.parquet");
     fill(&database, &columns);
-    database.export("t", &file).run().fails(2, "would lose its offset");
+    database.export("t", &file).run().fails(2, "would lose its time zone offset");
     assert!(folder.names().is_empty());
 
     database.export("t", &file).set("to.allow_inexact", true).run().ok();

@@ -84,7 +84,7 @@ fn a_zone_that_would_have_no_effect_is_refused() {
     let payload = |zone: &str| json!({"query": "SELECT 1", "time_zone": zone});
     run(&sqlite(), payload(CHICAGO)).fails(2, "SQLite has no time zone");
     run(&mysql(), payload("Asia/Tokyo")).fails(2, "mysql_tzinfo_to_sql");
-    run(&mysql(), payload("+02:00")).fails(2, "not a time zone");
+    run(&mysql(), payload("+02:00")).fails(2, "not a valid time zone");
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn a_row_that_does_not_fit_fails_the_copy_or_is_put_aside() {
     source.sql("CREATE TABLE a (n text); INSERT INTO a VALUES ('1'), ('two')");
     source.copy("a", &target, "b").run().fails(2, "no such table");
     target.sql("CREATE TABLE b (n int)");
-    source.copy("a", &target, "b").run().fails(2, "\"two\" in the column \"n\"");
+    source.copy("a", &target, "b").run().fails(2, "\"two\" in column \"n\"");
     assert_eq!(target.sql("SELECT count(*) FROM b"), "0");
     let mut copy = source.copy("a", &target, "b").set("to.bad_rows", folder.to_str().unwrap());
     assert_eq!(copy.run().ok().result["bad_rows"], 1);

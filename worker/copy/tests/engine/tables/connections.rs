@@ -19,7 +19,7 @@ fn a_server_must_prove_its_name_and_accept_the_password() {
         }
         verifying.with("ca", ()).test().fails(2, "`ca`");
         end.with("database", "absent").test().fails(2, "absent");
-        end.with("password", "hunter2").test().fails(2, "holds no credentials");
+        end.with("password", "hunter2").test().fails(2, "credentials can't be stored");
         assert!(!end.secret("password", "hunter2").test().fails(2, "password").message.contains("hunter2"));
         let query = match end.kind() {
             "postgres" => "SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()",
@@ -34,7 +34,7 @@ fn a_server_must_prove_its_name_and_accept_the_password() {
             assert_eq!(folder.read("a.csv").contains("TLS"), is_encrypted);
         }
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        end.with("port", silent.local_addr().unwrap().port()).with("timeout", "1s").test().fails(1, "no answer");
+        end.with("port", silent.local_addr().unwrap().port()).with("timeout", "1s").test().fails(1, "didn't respond");
     }
 }
 
@@ -55,11 +55,11 @@ fn fields_that_do_not_fit_are_refused() {
     let file = folder.end().at("a.csv");
     for (mut copy, words) in [
         (Copy::new(&database.end, &file), "is a database"),
-        (Copy::new(&folder.end(), &file).set("from.table", "t"), "has no tables"),
+        (Copy::new(&folder.end(), &file).set("from.table", "t"), "connection is not a database"),
         (Copy::new(&file, &file).set("to.format", "csv"), "only to tables"),
-        (database.export("t", &database.end).set("to.format", "csv"), "name its `table`"),
+        (database.export("t", &database.end).set("to.format", "csv"), "specify a `table` (--into)"),
         (database.export("t", &folder.end()), "set `format`"),
-        (database.export("t", &file).set("from.split.column", "id"), "several files"),
+        (database.export("t", &file).set("from.split.column", "id"), "multiple files"),
         (database.export("t", &file).set("mode", "move"), "does not apply"),
         (database.export("t", &file).set("to.format.compression", "zstd"), "/to/format/compression"),
         (database.load(&file, "t").set("to.bad_rows", "../up"), "/to/bad_rows"),

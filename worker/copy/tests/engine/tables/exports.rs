@@ -124,7 +124,7 @@ fn a_lost_export_is_not_loaded_and_its_next_attempt_cleans_up() {
     running.until("some files are stored", |_| ids(&folder) == [1, 2, 3]);
     running.process.signal(Signal::KILL);
     running.wait();
-    database.load(&folder.end(), "t").set("from.format", "csv").run().fails(1, "has not finished");
+    database.load(&folder.end(), "t").set("from.format", "csv").run().fails(1, "hasn't finished");
     database.sql("DELETE FROM t WHERE id <> 2");
     copy.run().ok();
     assert_eq!((ids(&folder), folder.names().len()), (vec![2], 1));
@@ -139,7 +139,7 @@ fn an_answer_that_breaks_off_is_not_taken_for_the_whole_table() {
         let (port, file) = (cut_after(database.port(), 300_000), folder.end().at("a.csv"));
         let copy = Copy::new(&database.end.with("port", port), &file);
         let long = database.or_tsql("repeat('x', 100000)", "replicate(CAST('x' AS varchar(max)), 100000) AS x");
-        copy.set("from.query", format!("SELECT {long} FROM t")).run().fails(1, "no connection");
+        copy.set("from.query", format!("SELECT {long} FROM t")).run().fails(1, "database connection failed");
         let fails_late = "SELECT (SELECT b.id FROM t b WHERE b.id = a.id OR a.id = 15) AS id FROM t a";
         database.query(fails_late, &file).run().fails(2, "more than");
         assert!(folder.names().is_empty());

@@ -101,9 +101,9 @@ fn an_export_says_when_its_column_could_hide_new_rows() {
                 "(1, '2020-01-01 10:00:00'), (2, '2962-01-01 10:00:00')",
                 "(3, '2020-01-01 11:00:00')",
                 &[1, 3],
-                "in the future",
+                "a future timestamp",
             ),
-            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "begun again"),
+            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "values were reset"),
         ] {
             let (folder, mut schedule) = (Folder::new(), Schedule::default());
             let export =

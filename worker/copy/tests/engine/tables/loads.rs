@@ -54,7 +54,7 @@ fn jobs_with_one_receipt_load_once_and_refuse_other_work() {
         let work = u64::MAX >> 1;
         load("step", work).run().ok();
         assert_eq!(load("step", work).run().ok().result["rows"], 2);
-        load("step", work - 1).run().fails(2, "the work has changed");
+        load("step", work - 1).run().fails(2, "the job was modified");
 
         let mut upgraded = load("new", work);
         upgraded.task.receipt_check.former_keys.push("step".to_owned());
@@ -62,7 +62,7 @@ fn jobs_with_one_receipt_load_once_and_refuse_other_work() {
         assert_eq!(database.sql("SELECT count(*) FROM t"), "2");
 
         database.sql("DELETE FROM t");
-        load("step", work).run().fails(2, "was emptied since");
+        load("step", work).run().fails(2, "has since been emptied");
     }
 }
 
@@ -97,7 +97,7 @@ fn bad_rows_fail_the_whole_load_or_are_put_aside() {
         );
         let load = || database.load(&folder.end(), "t").set("from.format", "csv").set("to.replace", true);
         let tolerant = || load().set("to.bad_rows", "rejected/");
-        load().run().fails(2, r#""a.csv": line 4: "x" in the column "id" is not a whole number"#);
+        load().run().fails(2, r#""a.csv": line 4: "x" in column "id" is not a whole number"#);
         tolerant().set("to.max_bad_rows", 4).run().fails(2, "more than 4 rows");
         assert_eq!(tolerant().set("dry_run", true).run().ok().result["bad_rows"], 2);
         assert_eq!((database.sql("SELECT id FROM t").as_str(), folder.names().len()), ("9", 1));
@@ -109,7 +109,7 @@ fn bad_rows_fail_the_whole_load_or_are_put_aside() {
         assert_eq!(database.sql("SELECT * FROM t ORDER BY id"), "1|a\nb\n4|f");
         if database.end.kind() == "mysql" {
             database.sql("ALTER TABLE t ENGINE = MyISAM");
-            load().run().fails(2, "no transactions");
+            load().run().fails(2, "doesn't support transactions");
         }
     }
 }
@@ -137,7 +137,7 @@ fn the_runs_of_a_schedule_load_each_file_once() {
     }
     let load =
         |pattern| database.load(&folder.end(), "t").set("from.format", "csv").set("from.include", json!([pattern]));
-    load("*.tsv").run().fails(1, "no file to load");
+    load("*.tsv").run().fails(1, "no files to load");
     let mut last_success = None;
     for now in [THEN, THEN + 100, THEN + 200].map(|time| UnixMs(time * 1_000)) {
         let mut copy = load("*.csv").set("from.modified.since", "last_success");

@@ -168,5 +168,5 @@ fn a_load_fails_if_all_its_rows_are_bad() {
     assert!(folder.names().iter().any(|name| name.contains("_bad-rows-")));
 
     folder.write("b.csv", "id\n3\n", THEN);
-    assert!(load().run().ok().warning().contains("all rows of a file"));
+    assert!(load().run().ok().warning().contains("every row in one of the files"));
 }

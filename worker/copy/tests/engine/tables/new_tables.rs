@@ -93,10 +93,10 @@ fn keys_that_are_written_differently_stay_apart() {
             assert_eq!(database.sql(&format!("SELECT count(*) FROM {table}")), "3", "{table}");
         }
 
-        load("numbers", "a.csv", "k\n2.0\n").run().fails(2, "another key");
+        load("numbers", "a.csv", "k\n2.0\n").run().fails(2, "key is written differently");
         load("numbers", "a.csv", "k\n2.0\n").set("to.allow_inexact", true).run().ok();
         database.sql("CREATE TABLE chosen (id decimal(5, 2) PRIMARY KEY)");
-        assert!(load("chosen", "a.csv", "k\n2.50\n").run().ok().warning().contains("are one key"));
+        assert!(load("chosen", "a.csv", "k\n2.50\n").run().ok().warning().contains("count as the same key"));
     }
 }
 

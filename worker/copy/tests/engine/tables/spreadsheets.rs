@@ -49,7 +49,7 @@ fn text_is_compressed_and_unpacked() {
         let bytes = std::fs::read(folder.join(name)).unwrap();
         assert_eq!(bytes[0], first_byte);
         std::fs::write(folder.join(name), &bytes[..bytes.len() - 3]).unwrap();
-        load(name).run().fails(2, "damaged or cut off");
+        load(name).run().fails(2, "corrupt or truncated");
     }
     for compression in ["none", "zstd", "gzip"] {
         database

@@ -119,7 +119,7 @@ fn what_parquet_cannot_hold_is_refused_or_put_aside() {
     let file = folder.end().at("a.parquet");
     database.export("t", &file).run().fails(2, "\"amount\" (numeric without a precision)");
     let mut copy = database.export("t", &file).set("to.allow_inexact", true);
-    copy.run().fails(2, "\"infinity\" in the column \"day\"");
+    copy.run().fails(2, "\"infinity\" in column \"day\"");
     assert!(folder.names().is_empty());
     let mut copy = copy.set("to.bad_rows", "bad/");
     assert_eq!(bad_rows(&folder, &copy.run().ok())[0]["row"]["amount"], "22");

@@ -66,7 +66,7 @@ fn known_rows_are_updated_although_the_file_lacks_a_required_column() {
             let twice_and_unchanged = "amount,item,counted,site\n4,-1,,n\n0,2,,n\n5,-1,2026-01-02,n\n6,2,,s'w\n";
             assert_eq!(load(twice_and_unchanged).run().ok().result["rows"], 4);
             load("site,item\nn,2\n").run().ok();
-            load("site,item,amount\nn,2,1\nw,9,1\n").run().fails(2, "line 3: its key is new");
+            load("site,item,amount\nn,2,1\nw,9,1\n").run().fails(2, "line 3: no existing row has this key");
             load("site,item,amount\nn,2,1\nn,-1,-1\nn,2,2\n").run().fails(2, "line 3");
             assert_eq!(stored(), "top|5|2026-01-02\nlow|0|NULL\nmid|6|NULL");
 

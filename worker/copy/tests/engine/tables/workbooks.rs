@@ -45,7 +45,7 @@ fn several_sheets_need_a_choice() {
     let database = sqlite();
     let folder = workbook("['id'], [1]", "book.copy_worksheet(sheet)['A2'] = 2");
     let load = || database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true);
-    load().run().fails(2, "several sheets");
+    load().run().fails(2, "several non-empty sheets");
     load().set("from.format.sheet", "other").run().fails(2, "Sheet Copy");
     load().set("from.format.sheet", "sheet copy").run().ok();
     assert_eq!(database.sql("SELECT id FROM t"), "2");
@@ -79,7 +79,7 @@ fn no_cell_is_lost_in_silence() {
     assert!(ended.warning().contains("merged cells"));
 
     let bad = bad_rows(&folder, &ended);
-    for (index, words) in ["B3 has an error", "B4 has a formula", "C5 is in a column"].into_iter().enumerate() {
+    for (index, words) in ["B3 contains an error", "B4 contains a formula", "C5 is in a column"].into_iter().enumerate() {
         assert!(bad[index]["error"].as_str().unwrap().contains(words), "{bad:?}");
     }
     assert_eq!(database.sql("SELECT * FROM t"), "1|NULL");
@@ -91,21 +91,21 @@ fn other_files_and_exports_are_refused() {
     let (database, folder) = (sqlite(), workbook("['id'], [1]", ""));
     database.sql("CREATE TABLE t (id int)");
     let whole = std::fs::read(folder.join("a.xlsx")).unwrap();
-    for (bytes, words) in [(&whole[..whole.len() / 2], "damaged"), (b"\xd0\xcf\x11\xe0".as_slice(), "old .xls")] {
+    for (bytes, words) in [(&whole[..whole.len() / 2], "corrupt"), (b"\xd0\xcf\x11\xe0".as_slice(), "old .xls")] {
         std::fs::write(folder.join("a.xlsx"), bytes).unwrap();
         database.load(&folder.end().at("a.xlsx"), "t").run().fails(2, words);
     }
-    database.export("t", &folder.end()).set("to.format", "xlsx").run().fails(2, "can't write workbooks");
+    database.export("t", &folder.end()).set("to.format", "xlsx").run().fails(2, "can't write Excel workbooks");
 }
 
 #[test]
 #[ignore = "needs sqlite3 and openpyxl"]
 fn totals_and_formulas_that_were_never_calculated_are_named() {
     for (formula, rows, words) in [
-        ("SUBTOTAL(109,[n])", 2, "left out"),
-        ("SUM(A2:A3)", 3, "adds up"),
-        ("ROUND(A2+A3,2)", 3, "adds up"),
-        ("1+2", 3, "result 0"),
+        ("SUBTOTAL(109,[n])", 2, "was skipped"),
+        ("SUM(A2:A3)", 3, "sums a column"),
+        ("ROUND(A2+A3,2)", 3, "sums a column"),
+        ("1+2", 3, "result of 0"),
     ] {
         let folder = workbook(&format!("['n'], [10], [20], ['={formula}']"), WITH_ZEROS);
         let database = sqlite();
@@ -119,7 +119,7 @@ fn totals_and_formulas_that_were_never_calculated_are_named() {
 #[ignore = "needs sqlite3 and openpyxl"]
 fn the_declared_totals_row_of_a_table_is_left_out_whatever_it_contains() {
     let rows = "['item', 'n'], ['a', 1], ['b', 2], ['All', 3], ['late', 4]";
-    for (range, loaded, words) in [("A1:B4", "1\n2\n4", "left out"), ("A1:A4", "1\n2\n3\n4", "adds up")] {
+    for (range, loaded, words) in [("A1:B4", "1\n2\n4", "was skipped"), ("A1:A4", "1\n2\n3\n4", "sums a column")] {
         let script = format!(
             "book.create_sheet('Empty', 0)
 sheet.add_table(openpyxl.worksheet.table.Table(displayName='Stock', ref='{range}', totalsRowCount=1))"
