@@ -23,9 +23,9 @@ fn fields(object: &Object, cluster: &Cluster) -> Vec<String> {
     let answer = send(object, cluster, &object.with(none, &json!(1)));
     check(&answer, &format!("{}/{none}", object.at));
     let detail = answer.json()["errors"][0]["detail"].as_str().expect("a detail").to_owned();
-    // ``unknown field `zzz`, expected one of `a`, `b` ``, or `…; it has a, b`.
+    // ``unknown field `zzz`, expected one of `a`, `b` ``, or `…; the valid fields are a, b`.
     let quoted: Vec<String> = detail.split('`').skip(1).step_by(2).map(str::to_owned).collect();
-    let listed = detail.split("it has ").nth(1).or_else(|| detail.split("there are ").nth(1));
+    let listed = detail.split("the valid fields are ").nth(1).or_else(|| detail.split("the settings are ").nth(1));
     let names = listed.map_or(quoted, |list| list.split(", ").map(str::to_owned).collect());
     names.into_iter().filter(|name| name != none).collect()
 }

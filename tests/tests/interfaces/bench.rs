@@ -42,7 +42,7 @@ fn a_bench_measures_and_cleans_up() {
     let refused = bench(&cluster, &fixed);
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(1), "{why}");
-    assert!(why.contains("in use by another bench"), "{why}");
+    assert!(why.contains("another benchmark is using queue"), "{why}");
 }
 
 #[test]

@@ -137,11 +137,11 @@ fn errors_name_the_next_step() {
     let nobody = free_address().to_string();
     let table: [(&str, &[&str], i32, &str); 12] = [
         (&address, &["job", "0196ffff"], 1, "`relais jobs`"),
-        (&address, &["job", "not-an-id"], 2, "give an id"),
+        (&address, &["job", "not-an-id"], 2, "use an id"),
         (&address, &["submit", "--queue", "Not A Queue", "--", "true"], 1, "/queue"),
         (&address, &["submit", "--priority", "101", "--", "true"], 2, "0..=100"),
         (&address, &["submit", "-f", "/nowhere/job.json"], 2, "/nowhere/job.json"),
-        (&address, &["queues", "set", "q", "concurency=4"], 2, "a queue has concurrency"),
+        (&address, &["queues", "set", "q", "concurency=4"], 2, "the settings are concurrency"),
         (&address, &["cluster", "handover", "--to", "nobody"], 1, "nobody"),
         (&address, &["node", "drain", "nobody"], 1, "`relais nodes`"),
         (&address, &["schedules", "rm", "nothing"], 1, "`relais schedules list`"),
@@ -206,7 +206,7 @@ fn doctor_does_not_blame_the_clocks_for_a_node_that_does_not_respond() {
     let cluster = Cluster::start(3, Options { env: env(2), ..Options::default() });
     let found = until("an answer of the other nodes", LIMIT, || {
         let (_, found) = findings(&cluster.nodes[0].http.to_string());
-        let mut unheard = found.iter().filter(|finding| finding.to_string().contains("does not respond"));
+        let mut unheard = found.iter().filter(|finding| finding.to_string().contains("isn't responding"));
         (unheard.next().is_some_and(|finding| finding["what"] == "node n3") && unheard.next().is_none())
             .then_some(found)
     });
@@ -313,7 +313,7 @@ fn waiting_jobs_are_changed_and_ended_ones_are_deleted_by_a_filter() {
     let id = said(&["job", "submit", "--queue", "mail", "--delay", "24h", "-o", "quiet", "--", "true"]);
     let id = id.lines().next().expect("an id");
 
-    assert!(said(&["job", "update", id, "--priority", "90"]).contains("has the priority 90"));
+    assert!(said(&["job", "update", id, "--priority", "90"]).contains("now has priority 90"));
     said(&["jobs", "start", id]);
     said(&["jobs", "wait", id]);
 

@@ -52,7 +52,7 @@ fn a_cursor_is_shown_set_reset_and_deleted() {
     says(0, "cursors show inbox", "by job");
     says(1, "cursors show inbx", "did you mean `inbox`?");
     says(1, "cursors --workflow nightly", "there is no workflow `nightly`");
-    says(2, "cursors --workflow nightly reset inbox", "only filters the list");
+    says(2, "cursors --workflow nightly reset inbox", "only applies when listing cursors");
     let listed: Value = serde_json::from_str(&relais(&cluster, 0, &["cursors", "-o", "json"])).expect("JSON");
     assert_eq!(listed["cursors"][0]["name"], "inbox");
 

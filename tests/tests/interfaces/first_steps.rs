@@ -61,7 +61,9 @@ fn the_id_of_an_array_is_shown_explained_and_retried() {
     let id = said(&cluster, &["submit", "--array", "1-3", "--", "sh", "-c", script]);
     assert_eq!(run(&cluster, "", &["wait", &id]).0, 3);
     assert!(said(&cluster, &["job", &id]).contains("1 of 3 jobs succeeded, 2 failed"));
-    assert!(said(&cluster, &["explain", &id]).contains("is failed: exit code 1"));
+    let explained = said(&cluster, &["explain", &id]);
+    let mut after_ids = explained.lines().filter_map(|line| Some(line.split_once(' ')?.1));
+    assert!(after_ids.any(|rest| rest.starts_with("failed: exit code 1")), "{explained}");
     assert_eq!(said(&cluster, &["logs", &id]), "job 1\njob 2\njob 3");
     assert_eq!(said(&cluster, &["retry", &id]), "2 jobs queued again");
     said(&cluster, &["wait", &id]);

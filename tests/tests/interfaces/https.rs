@@ -96,9 +96,9 @@ fn one_port_serves_https_and_plain_http() {
 
     assert!(!cluster.nodes[0].log().contains("unencrypted"));
     let (status, body) = curl(None, &http);
-    let warning = format!("gets unencrypted requests from {}", own_addresses()[0]);
+    let warning = format!("is receiving unencrypted requests from {}", own_addresses()[0]);
     assert!(status == 200 && body.contains(&warning), "{status}: {body}");
-    let is_logged = || cluster.nodes[0].log().contains("another machine sends unencrypted requests");
+    let is_logged = || cluster.nodes[0].log().contains("another machine is sending unencrypted requests");
     until("a line in the log", LIMIT, || is_logged().then_some(()));
     assert!(user.prints(&["doctor", "--addr", &near]).contains("unencrypted"));
 
@@ -128,7 +128,7 @@ fn an_own_certificate_is_read_again_when_it_changes() {
     fs::write(&key, "damaged").expect("a file");
     until("a line in the log", LIMIT, || {
         assert_eq!(curl(Some(&authority), &url).0, 200, "the last certificate stays");
-        cluster.nodes[0].log().contains("HTTPS goes on with the last certificate").then_some(())
+        cluster.nodes[0].log().contains("HTTPS continues to use the previous certificate").then_some(())
     });
     put(&second);
     until("the new certificate", LIMIT, || (curl(Some(&authority), &url).0 == 200).then_some(()));
@@ -138,7 +138,7 @@ fn an_own_certificate_is_read_again_when_it_changes() {
     let data = folder.path().join("data");
     let mut start = User::of(&cluster).command(&["start", "--http", "127.0.0.1:0", "--listen", "127.0.0.1:0"]);
     let output = start.args(["--http-tls", &given, "--data-dir"]).arg(&data).output().expect("the binary runs");
-    assert!(!output.status.success() && text(&output.stderr).contains("the key must belong"), "{output:?}");
+    assert!(!output.status.success() && text(&output.stderr).contains("the key must match"), "{output:?}");
     assert!(!data.exists());
 }
 
@@ -154,7 +154,7 @@ fn login_stores_address_token_and_authority() {
     let unknown = user.types(&["login", &address], &token);
     assert!(text(&unknown.stderr).contains(&trusted.join(" ")), "{unknown:?}");
     let wrong = user.types(&["login", &address, "--ca-fingerprint", &"AB:".repeat(32)], &token);
-    assert!(text(&wrong.stderr).contains("and not the given one"), "{wrong:?}");
+    assert!(text(&wrong.stderr).contains("doesn't match --ca-fingerprint"), "{wrong:?}");
     let denied = user.types(&[&["login", &address], &trusted[..]].concat(), "rlt_wrong\n");
     assert_eq!(denied.status.code(), Some(77), "{denied:?}");
     assert_eq!(user.prints(&["context", "ls", "-o", "quiet"]), "", "nothing was stored");
@@ -170,7 +170,7 @@ fn login_stores_address_token_and_authority() {
     user.prints(&["context", "rm", "other"]);
     user.prints(&["submit", "--wait", "--", "true"]);
     let doctor = text(&user.relais(&["doctor"]).stdout);
-    assert!(doctor.contains(&format!("https://{address}")) && !doctor.contains("does not respond"), "{doctor}");
+    assert!(doctor.contains(&format!("https://{address}")) && !doctor.contains("isn't responding"), "{doctor}");
 
     // Flags come before variables, and variables before the context in use. No other server gets its token.
     let nobody = free_address().to_string();

@@ -70,7 +70,7 @@ impl SmallNode {
         tier::assert_within(&what, self.0.nodes[0].cpu_time() - before, CPU_LIMIT);
         let text = answer.text();
         // With 401, or with a body over the limit, the request would not have reached its handler.
-        assert!(![401, 500].contains(&answer.status) && !text.contains("limit of this route"), "{what}: {text:.500}");
+        assert!(![401, 500].contains(&answer.status) && !text.contains("this route's limit"), "{what}: {text:.500}");
         let bytes_max = match answer.status {
             400.. => 256 << 10,
             _ if target == BATCH => 16 << 20,

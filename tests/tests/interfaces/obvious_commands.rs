@@ -71,7 +71,7 @@ fn a_renamed_workflow_is_reported_until_it_is_pruned() {
         user.fails(
             &format!("apply {path} --strict"),
             2,
-            "`draft` is no longer in the project's files, but it still runs",
+            "`draft` is no longer in the project's files, but is still active",
         );
     }
     assert_eq!(user.output("workflows -o quiet"), "draft");
@@ -98,10 +98,10 @@ fn a_schedule_is_run_and_read_by_its_name() {
     assert_eq!(user.output("schedules logs report"), "2026-12-24");
     assert_eq!(user.output("runs --schedule report -o quiet").lines().count(), 2);
 
-    user.fails("delete report", 2, "needs an id");
+    user.fails("delete report", 2, "requires an id");
     user.fails("run report -p a=1", 2, "has no parameters");
     user.fails("run report --key once", 2, "--key");
-    user.fails("logs reprot", 2, "is called `reprot`");
+    user.fails("logs reprot", 2, "is named `reprot`");
 }
 
 #[test]

@@ -194,8 +194,8 @@ fn silence_is_explained(cluster: &Cluster) {
     let silent = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": {"command": ["true"]}}));
     cluster.await_state(&silent, "succeeded");
     for (id, parts) in [
-        (&later, ["is scheduled: it starts at", "`relais logs -f"]),
-        (&silent, ["there is no output;", "is succeeded: attempt 1"]),
+        (&later, ["is scheduled: it will start no earlier than", "`relais logs -f"]),
+        (&silent, ["there is no output;", " succeeded: attempt 1"]),
     ] {
         let printed = cluster.nodes[2].relais(&["logs", id]);
         let said = String::from_utf8(printed.stderr).expect("text");

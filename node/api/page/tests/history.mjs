@@ -77,7 +77,7 @@ async function markAStep({ page, click, shows, check }) {
   await shows("125%");
 
   await click("Mark as done…");
-  await shows("report gets null as the result of count");
+  await shows("report would receive null as the result of count");
   await click("Mark as done and resume");
   await shows("Add a note");
   await page.getByLabel("Note").fill(MARKUP);
@@ -124,7 +124,7 @@ async function continueTheOthers({ node, page, open, click, tab, shows, has, che
 async function summary({ node, page, open, shows, has, check }) {
   const [run] = (await ask(node, "/v1/runs")).runs;
   await page.route(`**/v1/runs/${run.id}*`, (route) =>
-    route.fulfill({ status: 404, json: { detail: "only its summary is left" } }),
+    route.fulfill({ status: 404, json: { detail: "its summary is still available" } }),
   );
   await open(`/runs/${run.id}`);
   await shows("Run summary");

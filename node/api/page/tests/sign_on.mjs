@@ -224,7 +224,7 @@ async function terminal(world) {
   assert.equal(JSON.parse(submitted.stdout).submitted_by, "ada@example.com");
   await assert.rejects(relais(world, ["submit", "--queue", "mail", "--", "true"]), { code: 77 });
 
-  assert.match((await relais(world, ["logout"])).stdout, /the login has ended/);
+  assert.match((await relais(world, ["logout"])).stdout, /the session is no longer valid/);
   await assert.rejects(relais(world, ["jobs"]), { code: 77 });
   await relais(world, ["login"], world.token);
   assert.match((await relais(world, ["whoami"])).stdout, /API token/);
@@ -290,7 +290,7 @@ async function outages(world) {
   await close(page);
 
   world.provider.stop();
-  await assert.rejects(relais(world, ["login"]), /the provider does not answer/);
+  await assert.rejects(relais(world, ["login"]), /the provider isn't responding/);
   const shown = await world.asAdmin(["sign-on", "show", "-o", "json"]);
   await world.asAdmin(["sign-on", "set", "-f", "-"], shown.stdout);
 

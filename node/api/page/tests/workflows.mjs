@@ -49,7 +49,7 @@ async function children(given) {
   const { context, seen } = await given.watched({});
   const page = await context.newPage();
   await page.goto(new URL("/workflows/outlook", node.url).href);
-  await page.locator(".note", { hasText: /Still needs chain for .* has ended as failed/ }).waitFor();
+  await page.locator(".note", { hasText: /Still needs chain for .* finished with state failed/ }).waitFor();
   await page.goto(new URL("/workflows", node.url).href);
   const follows = page.locator(".workflow-links", { hasText: "Upstream" }).getByRole("link", { name: "chain" });
   await follows.waitFor();
@@ -164,7 +164,7 @@ export async function workflows(given) {
       return (await answer.json()).version;
     }, JSON.stringify(mended));
     await click("Retry");
-    assert.match(await page.innerText(".planned-steps"), /publish: it comes after/);
+    assert.match(await page.innerText(".planned-steps"), /publish: it depends on/);
     assert.doesNotMatch(await page.innerText(".planned-steps"), /prepare/);
     await shoot("continue");
     await click("Retry run");
