@@ -74,7 +74,7 @@ fn refused(run: &mut Run, make_newer: fn(&Node) -> u32) {
     assert!(changed.is_empty() && before.len() == after.len(), "it changed {changed:?}");
     let log = scenario.cluster.nodes[old].log();
     let said = log.lines().rev().find(|line| line.starts_with("relais: ")).unwrap_or_default().to_owned();
-    assert!(said.contains(&format!("has format {format}")) && said.contains("newer version"), "it says: {said}");
+    assert!(said.contains(&format!("uses format {format}")) && said.contains("newer version"), "it says: {said}");
     run.note(said);
     scenario.await_acknowledged(LATER_SUBMITS);
     for (path, bytes) in &good {

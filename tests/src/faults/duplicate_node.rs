@@ -111,7 +111,7 @@ fn forced(run: &mut Run) {
     copy(&scenario.cluster.nodes[node].data_dir, &target);
     let mut command = copy_command(&scenario.cluster.nodes[node], &target);
     command.env("RELAIS_ACCEPT_MOVED", "1");
-    let said = refused(command, "reports that the original still runs");
+    let said = refused(command, "reports that the original is still running");
     run.note(format!("refused: {said}"));
     let seen = scenario.cluster.await_whole();
     assert_eq!((seen.dispatcher, seen.epoch), (Some(dispatcher), epoch), "no member was replaced");

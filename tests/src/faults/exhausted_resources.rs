@@ -87,7 +87,7 @@ fn panics(run: &mut Run, dispatcher: bool) {
     let log = scenario.cluster.nodes[hit].log();
     let pauses: Vec<&str> = log
         .lines()
-        .filter(|line| line.contains("an actor died and is restarted"))
+        .filter(|line| line.contains("an actor died and is being restarted"))
         .filter_map(|line| line.split("pause=").nth(1)?.split_whitespace().next())
         .collect();
     run.note(format!("started again after {pauses:?}, then ended with 70; the probe was red {reds} times"));

@@ -206,12 +206,12 @@ fn damaged_files_wrong_passphrases_and_used_folders_are_refused() {
         let mut byte = [0];
         open.read_exact_at(&mut byte, place).expect("a byte");
         open.write_all_at(&[byte[0] ^ 1], place).expect("a changed byte");
-        refused(&changed, &good, "it is damaged, between the bytes");
+        refused(&changed, &good, "it is damaged between bytes");
     }
     for rest in [length - 1, length / 2, 60] {
         fs::copy(&file, &changed).expect("a copy");
         fs::OpenOptions::new().write(true).open(&changed).and_then(|open| open.set_len(rest)).expect("a shorter file");
-        refused(&changed, &good, &format!("it is incomplete: it ends after byte {rest}"));
+        refused(&changed, &good, &format!("it is truncated after byte {rest}"));
     }
 
     fs::create_dir(&data_dir).expect("a folder");
@@ -219,7 +219,7 @@ fn damaged_files_wrong_passphrases_and_used_folders_are_refused() {
     let foreign = restore(&file, &good, &data_dir, "n1");
     assert!(text(&foreign.stderr).contains("thesis.txt"), "{}", text(&foreign.stderr));
     let used = restore(&file, &good, &cluster.nodes[0].data_dir, "n1");
-    assert!(text(&used.stderr).contains("is the data directory of a node"), "{}", text(&used.stderr));
+    assert!(text(&used.stderr).contains("is already a node's data directory"), "{}", text(&used.stderr));
     assert_eq!(cluster.nodes[0].jobs().len(), specs.len(), "the node is unharmed");
 
     // A file that is no backup is not replaced, and a backup is.
@@ -267,7 +267,7 @@ fn scheduled_backups_are_written_kept_and_watched() {
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &settings);
     cluster.until("a warning", |cluster| {
         let view = cluster.nodes[1].read("/v1/cluster")?;
-        let warns = view["warnings"].to_string().contains("can't write to the backup folder /nowhere/backups");
+        let warns = view["warnings"].to_string().contains("can't write to the backup directory /nowhere/backups");
         (warns && cluster.nodes[0].figure("relais_backup_overdue") == Some(1)).then_some(())
     });
     let doctor = relais(&["doctor"], &cluster.nodes[0], "");

@@ -157,7 +157,7 @@ fn an_expired_certificate_with_another_key_is_not_renewed() {
     Identity::new(ca, certificate, key).expect("an identity").save(&folder(&cluster.nodes[spare])).expect("saved");
     cluster.nodes[spare].start();
     cluster.until("the refusal", |cluster| {
-        cluster.nodes[spare].log().contains("of this cluster has another key").then_some(())
+        cluster.nodes[spare].log().contains("is registered in this cluster with a different key").then_some(())
     });
     cluster.until("the node to be missed", |cluster| (cluster.view(voter)?.online == 3).then_some(()));
     cluster.until("its certificate to be refused", |cluster| {
@@ -254,7 +254,7 @@ fn the_authority_is_replaced_in_a_running_cluster_despite_failovers() {
     cluster.until("the first node to know the replaced authority", |cluster| {
         let log = cluster.nodes[0].log();
         let (_, since_start) = log.rsplit_once("the journal is open")?;
-        since_start.contains(r#"follows the change of the certificate authority step="done""#).then_some(())
+        since_start.contains(r#"completed a step in the CA rotation step="done""#).then_some(())
     });
     let mut newcomer = cluster.plan(4);
     newcomer.join = newcomer.join.take().map(|(at, _)| (at, old_token));

@@ -67,7 +67,7 @@ fn times_are_corrected_after_a_clock_was_ahead() {
         parse_duration_ms(rest.split(' ').next()?).ok()
     });
     assert!(error.abs_diff(HOUR) < SPARE, "the warning names an error of {error} ms");
-    assert!(cluster.nodes[0].log().contains("is set back"), "the log tells of it");
+    assert!(cluster.nodes[0].log().contains("correcting it now"), "the log tells of it");
 
     cluster.nodes[0].stop(STOP_LIMIT);
     cluster.nodes[0].start();

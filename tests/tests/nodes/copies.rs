@@ -67,7 +67,7 @@ fn output_survives_its_machine() {
             let printed = cluster.nodes[node].relais(args);
             let (stdout, stderr) = texts(&printed);
             assert!(printed.status.success() && stdout == numbers(2_000) + "three\n", "{args:?}: {stdout}{stderr}");
-            assert!(stderr.ends_with("\ntwo\n") && stderr.contains(&format!("copy on node `{name}`")), "{stderr}");
+            assert!(stderr.ends_with("\ntwo\n") && stderr.contains(&format!("copy from node `{name}`")), "{stderr}");
         }
         let text = cluster.nodes[node].ask("GET", &end, "").expect("its end");
         assert_eq!((&text.body, text.header("relais-output-copy")), (&end_before.body, Some(name.as_str())));
@@ -139,13 +139,13 @@ fn the_end_of_running_output_can_be_read_without_its_node() {
     let lines: Vec<u64> = stdout.lines().map(|line| line.parse().expect("a whole line")).collect();
     assert!(printed.status.success() && lines.len() > 800, "{} lines, {stderr}", lines.len());
     assert_eq!((lines[0], lines[lines.len() - 1]), (3_001 - lines.len() as u64, 3_000), "the end without a gap");
-    for part in ["this is the copy on node", "bytes of stdout are missing here\n", "is missing: what it wrote after 20"]
-    {
+    let lost_end = "is missing: output written after 20";
+    for part in ["showing the copy from node", "bytes of stdout are missing here\n", lost_end] {
         assert!(stderr.contains(part), "{stderr}");
     }
     for args in [&["logs", &jobs[1]][..], &["logs", "-f", &jobs[1]]] {
         let (stdout, stderr) = texts(&cluster.nodes[reader].relais(args));
-        assert!(stdout == "begun\n" && stderr.contains("is missing: what it wrote after 20"), "{stdout}{stderr}");
+        assert!(stdout == "begun\n" && stderr.contains(lost_end), "{stdout}{stderr}");
     }
     let text = cluster.nodes[reader].ask("GET", &format!("/v1/jobs/{}/logs", jobs[1]), "").expect("an answer");
     assert_eq!(text.status, 503, "text has no marks, so a part must not look like the whole: {}", text.text());

@@ -166,10 +166,10 @@ fn a_single_node_starts_from_restored_files_or_empty() {
     };
     let (aside, copy) = lose_the_only_journal(&mut cluster, "copy");
     let (code, said) = recover(&cluster, &[]);
-    assert!(code == Some(2) && said.contains("current.damaged-1") && said.contains("repeat with --yes"), "{said}");
+    assert!(code == Some(2) && said.contains("current.damaged-1") && said.contains("again with --yes"), "{said}");
     std::fs::remove_dir_all(&aside).and_then(|()| std::fs::rename(copy, &aside)).expect("its files as they were");
     let (code, said) = recover(&cluster, &["--yes"]);
-    assert!(code == Some(0) && said.contains("yes: ") && said.contains("the journal is restored"), "{said}");
+    assert!(code == Some(0) && said.contains("yes: ") && said.contains("the journal was restored"), "{said}");
     cluster.nodes[0].start();
     cluster.await_whole();
     cluster.await_state(&id, "succeeded");
@@ -181,7 +181,7 @@ fn a_single_node_starts_from_restored_files_or_empty() {
     cluster.await_whole();
     lose_the_only_journal(&mut cluster, "another-copy");
     let (code, said) = recover(&cluster, &["--yes"]);
-    assert!(code == Some(0) && said.contains("no: ") && said.contains("starts a new cluster"), "{said}");
+    assert!(code == Some(0) && said.contains("no: ") && said.contains("will create a new cluster"), "{said}");
     cluster.nodes[0].start();
     cluster.await_whole();
     let gone = cluster.nodes[0].ask("GET", &format!("/v1/jobs/{id}"), "").expect("an answer");

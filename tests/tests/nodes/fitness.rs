@@ -74,5 +74,5 @@ fn a_node_exits_when_a_task_that_it_needs_has_died() {
     node.start();
 
     assert_eq!(node.reap(EXIT_LIMIT).code(), Some(70));
-    assert!(node.log().contains("`gossip` has died"));
+    assert!(node.log().contains("`gossip` component died"));
 }

@@ -41,10 +41,10 @@ fn old_output_is_deleted_when_the_disk_fills_up() {
     assert!(figure("relais_output_dropped_bytes_total") > 0 && disk.free() > 32 << 20);
     let oldest = node.relais(&["logs", &jobs[0]]);
     let said = String::from_utf8_lossy(&oldest.stderr).into_owned();
-    assert!(!oldest.status.success() && said.contains("deleted it to free disk space"), "{said}");
+    assert!(!oldest.status.success() && said.contains("deleted the output to free disk space"), "{said}");
     let followed = node.relais(&["logs", "-f", &jobs[0]]);
     let said = String::from_utf8_lossy(&followed.stderr).into_owned();
-    assert_eq!(said.matches("deleted it to free disk space").count(), 1, "{said}");
+    assert_eq!(said.matches("deleted the output to free disk space").count(), 1, "{said}");
     let newest = node.submit(&chatty);
     cluster.await_state(&newest, "succeeded");
     assert_eq!(node.relais(&["logs", &newest, "--tail", "8"]).stdout, b"1600000\n");
@@ -115,7 +115,8 @@ fn a_job_that_fills_the_disk_fails_and_its_node_carries_on() {
         let dump = id_of(submit(json!({"command": ["sh", "-c", script]})));
         cluster.await_state(&dump, "failed");
         let job = cluster.retry_until_accepted("GET", &format!("/v1/jobs/{dump}"), &Value::Null);
-        assert!(job["error"].to_string().contains("was full"), "{job}");
+        let error = job["error"].to_string();
+        assert!(error.contains("filled up") || error.contains("was full"), "{job}");
     }
 
     std::fs::remove_file(outside).unwrap();

@@ -35,7 +35,7 @@ fn a_node_whose_data_a_job_could_replace_is_not_isolated() {
     let cluster = Cluster::start(1, Options { data_dirs: vec![(0, shared.path().join("data"))], ..with_job_users() });
     let node = &cluster.nodes[0];
 
-    cluster.until("the reason in the log", |_| node.log().contains("user `games` can change").then_some(()));
+    cluster.until("the reason in the log", |_| node.log().contains("user `games` can modify").then_some(()));
     let listed = cluster.until("the list of nodes", |_| node.read("/v1/nodes")).to_string();
     assert!(listed.contains("relais/users") && !listed.contains("relais/isolated"), "{listed}");
 }

@@ -50,13 +50,13 @@ fn invalid_join_tokens_are_refused() {
     let good = cluster.join_line().expect("a join line").1;
     let parsed: JoinToken = good.parse().expect("a token");
     let guess = JoinToken::create(parsed.ca_sha256, parsed.expires).expect("a guess").text();
-    refused(&mut newcomer(&cluster, &guess), 1, &["the cluster refused this node", "unknown", "relais token create"]);
+    refused(&mut newcomer(&cluster, &guess), 1, &["the cluster rejected this node", "unknown", "relais token create"]);
     let revoked = token(&cluster, &json!({"kind": "join"}));
     let target = format!("/v1/tokens/{}", revoked["id"].as_str().expect("an id"));
     let answer = cluster.nodes[0].ask("DELETE", &target, "").expect("an answer");
     assert!(matches!(answer.status, 200 | 204), "{}", answer.text());
     let text = revoked["token"].as_str().expect("a token").to_owned();
-    refused(&mut newcomer(&cluster, &text), 1, &["the cluster refused this node", "revoked"]);
+    refused(&mut newcomer(&cluster, &text), 1, &["the cluster rejected this node", "revoked"]);
     let short = token(&cluster, &json!({"kind": "join", "ttl": "1s"}));
     let text = short["token"].as_str().expect("a token").to_owned();
     let end = text.parse::<JoinToken>().expect("a token").expires;
@@ -149,7 +149,7 @@ fn the_join_secret_is_not_sent_to_another_cluster() {
     let mut node = cluster.plan(1);
     let token = node.join.take().expect("a join line").1;
     node.join = Some((other.quic.to_string(), token));
-    refused(&mut node, 1, &["does not belong to the cluster of this token", "the token was not sent"]);
+    refused(&mut node, 1, &["does not belong to the cluster that issued this token", "the token was not sent"]);
     assert_eq!(names(&cluster), ["n1"]);
 }
 
@@ -160,7 +160,7 @@ fn an_address_without_a_node_is_refused() {
     let token = node.join.take().expect("a join line").1;
     let nobody = free_address();
     node.join = Some((nobody.to_string(), token));
-    refused(&mut node, 1, &["no relais node answers at", &nobody.to_string(), "check the address"]);
+    refused(&mut node, 1, &["no relais node is responding at", &nobody.to_string(), "check that the address"]);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_data_directory_in_use_or_foreign_is_refused() {
     foreign.data_dir = cluster.folder().join("photos");
     std::fs::create_dir(&foreign.data_dir).expect("a folder");
     std::fs::write(foreign.data_dir.join("cat.jpg"), "miau").expect("a file");
-    refused(&mut foreign, 1, &["no relais data directory", "cat.jpg", "--data-dir"]);
+    refused(&mut foreign, 1, &["not a relais data directory", "cat.jpg", "--data-dir"]);
     let left = std::fs::read_dir(&foreign.data_dir).expect("the folder").count();
     assert_eq!(left, 1, "nothing was put into somebody else's folder");
     assert!(cluster.view(0).is_some(), "the node that runs is not disturbed");
@@ -199,7 +199,7 @@ fn a_copied_data_directory_is_refused() {
     copy.data_dir = cluster.folder().join("copy");
     let copied = std::process::Command::new("cp").arg("-a").args([&cluster.nodes[0].data_dir, &copy.data_dir]).status();
     assert!(copied.expect("cp runs").success());
-    refused(&mut copy, 1, &["was copied or moved", "count votes twice"]);
+    refused(&mut copy, 1, &["was copied or moved", "would vote twice"]);
     cluster.nodes[0].start();
     cluster.await_whole();
 }

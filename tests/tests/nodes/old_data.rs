@@ -31,12 +31,13 @@ fn commands_say_that_their_data_is_old_and_a_wait_ends_only_with_a_majority() {
     let mut background = Background(command.spawn().expect("relais runs"));
     let wait = &mut background.0;
     let mut notes = BufReader::new(wait.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert!(notes.any(|line| line.contains("old data")));
+    assert!(notes.any(|line| line.contains("data may be stale")));
 
     for command in [&["queues", "-o", "json"][..], &["schedules"], &["top", "--once"]] {
         let output = node.relais(command);
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert_eq!(said.matches("old data").count(), 1, "{command:?}: {said}");
+        let warnings = said.matches("data may be stale").count() + said.matches("data is stale").count();
+        assert_eq!(warnings, 1, "{command:?}: {said}");
     }
     assert_eq!(node.ask("GET", "/readyz", "").expect("an answer").status, 503);
 

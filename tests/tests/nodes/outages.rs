@@ -68,7 +68,7 @@ fn a_job_pauses_while_its_node_is_cut_off_and_resumes_afterwards() {
     let explanation = format!("/v1/jobs/{}/explain", payment.id);
     cluster.until("the job to pause", |cluster| {
         let why = cluster.nodes[dispatcher].read(&explanation)?.to_string();
-        (why.contains("resumes if the node returns") && has_paused_job(&cluster.nodes[worker])).then_some(())
+        (why.contains("will resume if the node returns") && has_paused_job(&cluster.nodes[worker])).then_some(())
     });
     payment.gate.open();
     assert_eq!(payment.written(), "debit\n");

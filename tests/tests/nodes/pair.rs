@@ -60,7 +60,7 @@ fn a_cold_started_node_waits_for_its_peer_or_a_recovery() {
     assert_eq!(status, 201);
     cluster.nodes.iter_mut().for_each(relais_tests::cluster::Node::kill);
     cluster.nodes[1].start();
-    let reason = cluster.await_reason(1, &["since its own start", "relais cluster recover --lost n1"]);
+    let reason = cluster.await_reason(1, &["since starting", "relais cluster recover --lost n1"]);
     println!("cold: {reason}");
     never_dispatches(&cluster, 1);
     let refused = cluster.nodes[1].relais(&["cluster", "recover", "--lost", "n1"]);
@@ -145,7 +145,8 @@ fn a_planned_stop_does_not_fork_the_history() {
 fn tells_of_merge(cluster: &Cluster, node: usize) -> Option<[bool; 2]> {
     let status = cluster.nodes[node].cluster()?;
     let alerts = cluster.nodes[node].read("/v1/alerts")?;
-    Some([&status["warnings"], &alerts["alerts"]].map(|list| list.to_string().contains("merge is due")))
+    let has_warning = status["warnings"].to_string().contains("merge is pending");
+    Some([has_warning, alerts["alerts"].to_string().contains("merge is due")])
 }
 
 #[test]
@@ -223,7 +224,7 @@ fn a_lost_majority_is_recovered_from_a_named_survivor() {
     assert!(code == Some(1) && said.contains("`n3`") && said.contains("--lost"), "it refuses to guess: {said}");
     let (code, said) = recover(&cluster, 0, "n2,n3");
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("most complete") && said.contains("with unknown result"), "{said}");
+    assert!(said.contains("most complete") && said.contains("(result unknown)"), "{said}");
     let alone = cluster.await_alone(0);
     assert_eq!(alone["generation"], 1_000, "{alone}");
     assert!(jobs.iter().all(|id| cluster.nodes[0].job(id).is_some()));

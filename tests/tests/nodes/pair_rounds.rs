@@ -32,7 +32,7 @@ const LOGS: [&str; 2] = ["n1.log", "n2.log"];
 /// The moments of a takeover and of a merge, in the words of the log.
 const TAKEOVER: [&str; 3] = ["taking over;", "the journal was forked", "this node is the dispatcher"];
 const MERGE: [&str; 4] =
-    ["rejoining it", "the dispatcher has merged", "rejoined with an empty journal", "changing the voters"];
+    ["rejoining it", "the dispatcher merged", "rejoined with an empty journal", "changing the voters"];
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -188,7 +188,7 @@ fn keep_submitting(node: SocketAddr, stop: &Receiver<()>) -> Vec<Accepted> {
 fn check_whole(cluster: &Cluster, accepted: &[Accepted]) -> Result<(), String> {
     for node in &cluster.nodes {
         let status = node.cluster().ok_or_else(|| format!("{} does not answer", node.name))?;
-        let is_merge_due = status["warnings"].to_string().contains("merge is due");
+        let is_merge_due = status["warnings"].to_string().contains("merge is pending");
         if status["status"] != "running" || status["high_availability"] != true || is_merge_due {
             return Err(format!("{} is not in a whole pair: {status}", node.name));
         }

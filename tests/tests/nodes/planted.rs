@@ -66,7 +66,9 @@ fn acknowledged_alone(cluster: &Cluster) -> bool {
     cluster.until("an answer of an isolated dispatcher", |cluster| {
         let (dispatcher, _) = cluster.dispatcher();
         let node = &cluster.nodes[dispatcher];
-        let is_deposal = |line: &&str| line.contains("is no longer the dispatcher") && !line.contains("no majority");
+        let is_deposal = |line: &&str| {
+            line.contains("is no longer the dispatcher") && !line.contains("a majority of the voters was unreachable")
+        };
         let deposals = || node.log().lines().filter(is_deposal).count();
         let before = deposals();
         proxy.set_all_of_node(dispatcher, Rule::cut());

@@ -208,7 +208,7 @@ fn a_removal_that_would_cost_the_majority_is_refused() {
     refused(
         &cluster.nodes[dispatcher],
         &["node", "remove", &name, "--force"],
-        &["no majority", &gone, "remove it first"],
+        &["no majority", &gone, "remove them first"],
     );
     done(&cluster.nodes[dispatcher], &["node", "remove", &gone]);
     done(&cluster.nodes[dispatcher], &["node", "remove", &name, "--force"]);
@@ -244,7 +244,7 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
     let mut early = successor(&cluster, &cluster.nodes[stopped]);
     assert_eq!(early.reap(SOON).code(), Some(1));
     let command = format!("relais node delete {}", early.name);
-    assert!(early.log().contains("it is online") && early.log().contains(&command), "{}", early.log());
+    assert!(early.log().contains("that node is online") && early.log().contains(&command), "{}", early.log());
     assert!(cluster.nodes[stopped].stop(SOON).success());
     early.start();
     // For a moment, the cluster still looks complete with the old node.
@@ -260,7 +260,7 @@ fn every_node_learns_of_a_removal_also_without_a_journal() {
     let has_none = |cluster: &Cluster, at: usize| {
         let parts = cluster.nodes[at].read("/readyz?verbose")?["parts"].clone();
         let journal = parts.as_array()?.iter().find(|part| part["name"] == "journal")?.clone();
-        Some(journal["detail"].as_str()?.contains("has none"))
+        Some(journal["detail"].as_str()?.contains("not stored on this node"))
     };
     let spare = cluster.until("one node without a journal", |cluster| {
         let without: Vec<usize> = (0..6).filter(|at| has_none(cluster, *at) != Some(false)).collect();

@@ -47,7 +47,7 @@ fn a_service_manager_hears_when_a_node_serves_and_drains_it() {
     hear(&socket, "STOPPING=1");
     hear(&socket, "EXTEND_TIMEOUT_USEC=60000000");
     cluster.until("a word of what it waits for", |cluster| {
-        cluster.nodes[0].log().contains("waiting for running jobs; a second signal kills them").then_some(())
+        cluster.nodes[0].log().contains("waiting for running jobs; send a second signal to kill them").then_some(())
     });
     gate.open();
     assert!(cluster.nodes[0].reap(LIMIT).success());

@@ -44,5 +44,5 @@ fn a_worker_returns_by_itself_and_a_voter_exits_with_the_reason() {
     restart_after(&mut cluster, VOTER, 10);
     restart_after(&mut cluster, VOTER, 1);
     assert_eq!(cluster.nodes[VOTER].reap(EXIT_LIMIT).code(), Some(74));
-    assert!(cluster.nodes[VOTER].log().contains("was set back to a snapshot"));
+    assert!(cluster.nodes[VOTER].log().contains("was rolled back to a snapshot"));
 }

@@ -25,7 +25,7 @@ fn spare(cluster: &Cluster, among: &[usize]) -> usize {
     cluster.until("one node without a journal", |cluster| {
         let told: Option<Vec<_>> = among.iter().map(|at| Some((*at, journal(cluster, *at)?))).collect();
         let spare: Vec<usize> =
-            told?.into_iter().filter(|(_, what)| what.contains("has none")).map(|(at, _)| at).collect();
+            told?.into_iter().filter(|(_, what)| what.contains("not stored on this node")).map(|(at, _)| at).collect();
         (spare.len() == 1).then(|| spare[0])
     })
 }
@@ -190,7 +190,7 @@ fn replaces_a_lost_non_voter(cluster: &mut Cluster, spare_before: usize) {
     let standby = (0..NODES).find(|at| !voting.contains(at) && *at != spare_before).expect("one that follows");
     cluster.nodes[standby].kill();
     cluster.until("the spare node to follow", |cluster| {
-        (journal(cluster, spare_before)? == "applies entries").then_some(())
+        (journal(cluster, spare_before)? == "is applying entries").then_some(())
     });
     let local = cluster.nodes[spare_before].read(&format!("/v1/jobs/{id}?consistency=local")).expect("a job");
     assert_eq!(local["state"], "succeeded");
@@ -204,7 +204,7 @@ fn replaces_a_lost_non_voter(cluster: &mut Cluster, spare_before: usize) {
     let row = cluster.until("a read from a node that stays without a replica", |cluster| {
         let at = spare(cluster, &(0..NODES).collect::<Vec<_>>());
         let row = cluster.nodes[at].read(&format!("/v1/jobs/{id}?consistency=local"))?;
-        journal(cluster, at)?.contains("has none").then_some(row)
+        journal(cluster, at)?.contains("not stored on this node").then_some(row)
     });
     assert_eq!(row["state"], "succeeded", "it has a voter answer, and not what it once knew");
 }

@@ -16,6 +16,7 @@ mod step_data;
 mod teams;
 mod timers;
 mod waiting_jobs;
+mod wording;
 mod workers;
 
 use super::backup;
@@ -172,7 +173,7 @@ impl Opened {
         for (target, shown) in answers {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
             let shown = &if is_restored_alert { with_unknown_outcomes(shown) } else { shown.clone() };
-            let shown = &with_locks(shown);
+            let shown = &wording::reworded(shown);
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
@@ -204,13 +205,6 @@ impl Opened {
 fn with_unknown_outcomes(shown: &Value) -> Value {
     let lost = "its attempt was lost, and `on_lost` is `fail`";
     serde_json::from_str(&shown.to_string().replace(lost, &format!("outcome unknown: {lost}"))).expect("JSON")
-}
-
-/// Rewords the reason of a step that is waiting for a lock.
-fn with_locks(shown: &Value) -> Value {
-    let text = shown.to_string().replace("it waits for the end of run", "it is waiting for run");
-    let text = text.replace("which uses the same cursor or target", "which has locked the same table or cursor");
-    serde_json::from_str(&text).expect("JSON")
 }
 
 fn check_data_directory(version: &str) {

@@ -101,7 +101,7 @@ fn a_lost_admin_token_is_replaced_by_the_owner_of_the_data_directory() {
     let first = node.relais(&["token", "create", "--role", "admin", "--name", "lost"]);
     assert!(text(&first.stdout).starts_with("rlt_") && first.status.success(), "{}", error(&first));
     assert_eq!(text(&first.stdout).lines().count(), 1, "programs read one token");
-    assert!(error(&first).contains("clients without a token get 401"), "{}", error(&first));
+    assert!(error(&first).contains("clients without one get a 401"), "{}", error(&first));
 
     let locked_out = node.relais(&["token", "create", "--role", "admin"]);
     assert_eq!(locked_out.status.code(), Some(77));
@@ -140,11 +140,12 @@ fn a_cluster_recovers_from_a_standby_when_its_only_voter_is_lost() {
     cluster.nodes[0].kill();
     let recovered = cluster.until("the recovery", |cluster| {
         let output = cluster.nodes[1].relais(&["cluster", "recover", "--lost", "n1", "--yes"]);
-        let too_early = error(&output).contains("is the dispatcher") || error(&output).contains("can be reached");
+        let said = error(&output);
+        let too_early = ["is the dispatcher", "is reachable", "can be reached"].iter().any(|why| said.contains(why));
         (!too_early).then_some(output)
     });
     assert!(recovered.status.success(), "{}", error(&recovered));
-    assert!(text(&recovered.stdout).contains("the dispatcher is n2"), "{}", text(&recovered.stdout));
+    assert!(text(&recovered.stdout).contains("n2 is the dispatcher"), "{}", text(&recovered.stdout));
     let kept = cluster.until("the job", |cluster| cluster.nodes[1].read(&format!("/v1/jobs/{id}")));
     assert_eq!(kept["id"], json!(id));
     cluster.nodes[0].start();

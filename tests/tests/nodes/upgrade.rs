@@ -131,7 +131,7 @@ fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
     assert_eq!(cluster.nodes[0].cluster().unwrap()["upgrade"]["oldest_version"], LAST_RELEASE);
     assert_eq!(upgrade(&cluster, &["--finish"]).unwrap(), "the upgrade is finished\n");
     assert_eq!(cluster.nodes[0].cluster().unwrap()["upgrade"]["oldest_version"], new.1);
-    assert_refused(upgrade(&cluster, &["--binary", old.0]), &format!("can't go back to version {LAST_RELEASE}"));
+    assert_refused(upgrade(&cluster, &["--binary", old.0]), &format!("can't roll back to version {LAST_RELEASE}"));
     await_online(&cluster, new.1, 3);
 }
 
@@ -148,12 +148,12 @@ fn an_upgrade_stops_at_the_first_node_that_is_not_well() {
         writeln!(file, "#!/bin/sh\n{script}").unwrap();
         upgrade(&cluster, &["--binary", file.path().to_str().unwrap(), "--ssh", "env NODE={node} sh -c"])
     };
-    assert_refused(with_script("echo hello"), "no version of Relais");
+    assert_refused(with_script("echo hello"), "didn't print a Relais version");
     assert_refused(with_script("echo \"not for $NODE\" >&2; exit 1"), "not for n");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is left behind");
     let broken = "[ \"$1\" = --version ] && echo relais 9.0.0";
-    assert_refused(with_script(broken), "its process has ended");
-    assert_refused(with_script(broken), "so no other node may stop");
+    assert_refused(with_script(broken), "its process exited");
+    assert_refused(with_script(broken), "so it isn't safe to stop another node");
     await_online(&cluster, env!("CARGO_PKG_VERSION"), 2);
     assert_eq!(cluster.nodes.iter_mut().filter_map(|node| node.runs().then_some(())).count(), 2);
 }

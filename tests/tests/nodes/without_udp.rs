@@ -37,7 +37,7 @@ fn workers_join_at_the_http_port_of_a_node() {
     voter.env.clear();
     assert_refused(voter, "add --worker-only");
     assert_refused(plan_at(&cluster, &url.replace("https", "http")), "must begin with https://");
-    assert_refused(plan_at(&cluster, &format!("{url}/relais")), "check the path of the URL");
+    assert_refused(plan_at(&cluster, &format!("{url}/relais")), "check the URL's path");
 
     for _ in 0..2 {
         let worker = plan_at(&cluster, &url);

@@ -116,8 +116,7 @@ fn a_witness_passes_on_entries_that_only_it_has() {
     }
     let log = cluster.nodes[W].log();
     assert!(
-        log.contains("handed the lead of the journal over")
-            || log.contains("could not hand the lead of the journal over yet"),
+        log.contains("handed over journal leadership") || log.contains("could not hand over journal leadership yet"),
         "{log}"
     );
     assert!(!log.contains("this node is the dispatcher dispatcher_term"), "a witness is never the dispatcher");

@@ -96,7 +96,7 @@ fn a_limited_worker_scans_copies_keeps_files_and_leaves() {
         json!({"run": "truncate -s 17M big", "keep": ["big"], "queue": "etl", "requires": cluster.requires_node(1)});
     cluster.retry_until_accepted("PUT", "/v1/workflows/large", &json!({"steps": {"make": large}}));
     let run = cluster.nodes[0].relais(&["run", "large", "--follow"]);
-    assert!(format!("{run:?}").contains("given the cluster"), "{run:?}");
+    assert!(format!("{run:?}").contains("can't use the cluster's artifact store"), "{run:?}");
 
     let waiting = cluster.nodes[0].relais(&["submit", "--require", "node=n2", "--", "true"]);
     assert!(String::from_utf8_lossy(&waiting.stderr).contains("limits it to other queues"), "{waiting:?}");

@@ -97,7 +97,7 @@ fn assert_has_nothing_of_a_voter(cluster: &Cluster, worker: usize) {
 
     let ready = cluster.until("the node to be ready", |cluster| cluster.nodes[worker].read("/readyz?verbose"));
     let journal = ready["parts"].as_array().expect("its parts").iter().find(|part| part["name"] == "journal");
-    assert!(journal.is_some_and(|part| part["detail"].to_string().contains("has none")), "{ready}");
+    assert!(journal.is_some_and(|part| part["detail"].to_string().contains("not stored on this node")), "{ready}");
 
     let is_ca_key = |name: &String| name.starts_with("ca") && name.contains("key");
     assert!(identity_files(&cluster.nodes[0]).iter().any(is_ca_key), "a voter has the key");

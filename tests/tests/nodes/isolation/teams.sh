@@ -78,9 +78,9 @@ start_blue() {
 check_users() {
     [ "$(red_job -- id -un)" = backup ] || fail "red does not run as its user"
     [ "$(admin submit --follow -- id -un)" = nobody ] || fail "a tied user is the default of another queue"
-    refused 'only as .backup' red_job --user games -- true
-    refused 'tied to another queue' admin submit --user games -- true
-    refused 'only as .backup' red wait "$early"
+    refused 'only run as .backup' red_job --user games -- true
+    refused 'reserved for another queue' admin submit --user games -- true
+    refused 'only run as .backup' red wait "$early"
 }
 
 check_commands() {
@@ -122,11 +122,11 @@ check_services() {
 
 check_containers() {
     # The job could replace this folder by a link.
-    refused 'can be mounted' red_job --image "$IMAGE" --cwd "$place/copied" -- cat file
+    refused "paths inside .* can't be mounted" red_job --image "$IMAGE" --cwd "$place/copied" -- cat file
     red_job --image "$IMAGE" --cwd "$place/public" -- sh -ec 'cat file; grep "NoNewPrivs.*1" /proc/self/status'
 
-    refused 'can be mounted' red_job --image "$IMAGE" --cwd "$DATA/identity" -- sh -c 'cat *'
-    refused 'can be mounted' red_job --image "$IMAGE" --mount "$blue_folder:/blue" -- cat /blue/script
+    refused "paths inside .* can't be mounted" red_job --image "$IMAGE" --cwd "$DATA/identity" -- sh -c 'cat *'
+    refused "paths inside .* can't be mounted" red_job --image "$IMAGE" --mount "$blue_folder:/blue" -- cat /blue/script
     refused denied red_job --image "$IMAGE" --mount /tmp:/host --cwd "/host${blue_folder#/tmp}" -- cat script
 }
 

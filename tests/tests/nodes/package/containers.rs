@@ -58,7 +58,7 @@ fn a_job_without_a_limit_dies_for_memory_and_the_node_lives() {
         node.until(&format!("{show} | jq -r .state | grep -x failed"));
 
         let job = node.run(&show);
-        assert!(job.contains("out of memory: the node had none left"), "{job}");
+        assert!(job.contains("out of memory: the node's memory was exhausted"), "{job}");
     }
     node.run("echo 0 > /proc/sys/vm/nr_hugepages");
     assert_eq!(main_process(), before);
