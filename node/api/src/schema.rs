@@ -53,8 +53,8 @@ schemas! {
     NodeRole = one_of("The role of a node.", &["dispatcher+worker", "worker", "witness"]);
     NodeStatus = one_of("The status of a node.",
         &["joining", "online", "suspect", "limited", "draining", "offline", "left"]);
-    SlotsFrom = one_of("Where the number of slots comes from: `set` with PATCH, specified at `start`, or `derived` from \
-        cores and memory.", &["set", "start", "derived"]);
+    SlotsFrom = one_of("How the slot count was determined: `set` (by a PATCH request), `start` (specified at startup) or \
+        `derived` (calculated from cores and memory).", &["set", "start", "derived"]);
     ActorName = one_of("The name of an actor or thread.",
         &["dispatcher", "worker", "election", "notebook", "net", "journal"]);
     ClusterStatus = one_of("The status of the cluster.", &["running", "running (limited)", "no dispatcher", "offline"]);

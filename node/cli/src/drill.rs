@@ -108,7 +108,7 @@ impl Drill {
             FaultKind::Kill => format!("kill {target} {rounds} times, for {duration} each"),
             FaultKind::Pause => format!("suspend {target} {rounds} times, for {duration} each"),
             FaultKind::Cut => format!("cut {target} off from the other nodes {rounds} times, for {duration} each"),
-            FaultKind::Handover => format!("hand the dispatcher role over {rounds} times"),
+            FaultKind::Handover => format!("transfer the dispatcher role {rounds} times"),
             FaultKind::Rolling => format!("restart every node {rounds} times"),
         }
     }

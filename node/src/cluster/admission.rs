@@ -361,7 +361,11 @@ mod tests {
             (refused(Refusal::KeyRemoved), "empty --data-dir", false),
             (refused(Refusal::NotBootstrapped), "try again in a moment", true),
             (join_not_committed(&ProposeFailed::DiskFull), "free some space", false),
-            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again once a dispatcher is elected", true),
+            (
+                join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())),
+                "try again once a dispatcher is elected",
+                true,
+            ),
         ];
         for (failed, next, passes) in table {
             assert!(failed.to_string().contains(next), "{failed}");

@@ -120,7 +120,11 @@ fn a_request_that_may_have_been_carried_out_is_not_repeated() {
     let other = FakeNode::new(|_, _| Reply::json(200, json!({})));
     let result = run(&[&broken, &other], &["cluster", "handover"]);
     assert_eq!(result.code, 1);
-    assert!(result.err.contains("may or may not have been carried out, so check before you retry it"), "{}", result.err);
+    assert!(
+        result.err.contains("may or may not have been carried out, so check before you retry it"),
+        "{}",
+        result.err
+    );
     assert!(other.requests().is_empty());
 }
 

@@ -55,7 +55,11 @@ fn another_users_job_is_shown_but_never_changed() {
             let output = relais(&[&node]).args([action, "last"]).env("XDG_STATE_HOME", state.path()).output();
             let result: crate::fake_node::Run = output.unwrap().into();
             assert_eq!(result.code, 1);
-            assert!(result.err.contains("specify a job id; the newest job in the cluster is 0abc (payroll)"), "{}", result.err);
+            assert!(
+                result.err.contains("specify a job id; the newest job in the cluster is 0abc (payroll)"),
+                "{}",
+                result.err
+            );
         }
         assert!(node.requests().iter().all(|request| request.method == "GET" || request.path == "/v1/jobs"));
         let result = run(&[&node], &["job", "last", "-o", "quiet"]);

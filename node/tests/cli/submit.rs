@@ -134,7 +134,10 @@ fn a_missing_dispatcher_is_an_error_after_the_retry_time() {
     let node = FakeNode::new(|_, _| Reply::problem(503, "no dispatcher").with("Retry-After: 1"));
     let result = run(&[&node], &["submit", "--retry-for", "300ms", "--", "true"]);
     assert_eq!(result.code, 1);
-    assert_eq!(result.err, "relais: no dispatcher; see `relais cluster status` for the reason, and try again shortly\n");
+    assert_eq!(
+        result.err,
+        "relais: no dispatcher; see `relais cluster status` for the reason, and try again shortly\n"
+    );
     assert!(node.requests().len() > 1);
 }
 

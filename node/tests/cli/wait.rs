@@ -147,7 +147,11 @@ fn ctrl_c_does_not_cancel_the_job() {
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
     let result: Run = child.wait_with_output().unwrap().into();
     assert_eq!(result.code, 130);
-    assert!(result.err.contains(&format!("job {ID} continues in the background; wait for it with `relais wait {ID}`")), "{}", result.err);
+    assert!(
+        result.err.contains(&format!("job {ID} continues in the background; wait for it with `relais wait {ID}`")),
+        "{}",
+        result.err
+    );
     assert!(node.requests().iter().all(|request| !request.path.contains("cancel")));
 }
 

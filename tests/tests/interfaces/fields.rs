@@ -236,7 +236,8 @@ fn no_reader_knows_a_field_that_is_not_described() {
 
             let problem = node.ask("POST", "jobs", &wrong.to_string()).expect_err(&pointer);
             let detail = problem["errors"][0]["detail"].as_str().expect("a detail").replace('`', "");
-            let listed = ["one of ", "expected ", "valid fields are "].iter().find_map(|start| detail.split_once(start));
+            let listed =
+                ["one of ", "expected ", "valid fields are "].iter().find_map(|start| detail.split_once(start));
             let listed = listed.expect(&detail).1.replace(" or ", ", ");
             assert!(listed.split(", ").all(is_described), "{pointer}: {detail}");
         }

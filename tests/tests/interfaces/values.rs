@@ -46,6 +46,9 @@ fn a_paused_queue_that_is_new_is_named_with_its_nearest_neighbour() {
     assert!(detail.contains("did you mean `payments`?"), "{detail}");
     for (action, name) in [("pause", "paymentss"), ("resume", "paymments")] {
         let printed = String::from_utf8(cluster.nodes[0].relais(&["queues", action, name]).stderr).expect("text");
-        assert!(printed.contains(&format!("queue `{name}` didn't exist before; did you mean `payments`?")), "{printed}");
+        assert!(
+            printed.contains(&format!("queue `{name}` didn't exist before; did you mean `payments`?")),
+            "{printed}"
+        );
     }
 }

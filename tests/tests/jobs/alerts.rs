@@ -153,7 +153,10 @@ fn a_test_says_why_a_channel_does_not_work() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && said.contains(words) && !said.contains("/gone"), "{said}");
     }
-    assert_eq!(mail.mails().iter().map(|(_, text)| headline(text)).collect::<Vec<_>>(), ["test message for channel ops"]);
+    assert_eq!(
+        mail.mails().iter().map(|(_, text)| headline(text)).collect::<Vec<_>>(),
+        ["test message for channel ops"]
+    );
 }
 
 #[test]

@@ -212,7 +212,8 @@ fn a_copy_between_two_nodes_continues_when_each_returns() {
     let id = expect(&cluster, "copy from: to: --bandwidth 4MiB/s --retries 0 --no-wait", true, "");
     await_bytes(&cluster, &id, 24 << 20);
     cluster.nodes[1].kill();
-    cluster.await_row(id.trim(), "waiting", |job| job["progress"].to_string().contains("access to the connection `from`"));
+    cluster
+        .await_row(id.trim(), "waiting", |job| job["progress"].to_string().contains("access to the connection `from`"));
     cluster.nodes[1].start();
     await_bytes(&cluster, &id, 48 << 20);
     cluster.nodes[2].signal(Signal::SIGTERM);

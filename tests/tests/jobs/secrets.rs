@@ -220,7 +220,11 @@ fn a_missing_or_forbidden_secret_is_refused_and_a_deleted_one_is_named() {
         403,
         "/on_complete/payload/env/A",
     );
-    refused(&json!({"kind": "exec", "payload": {"command": ["echo", {"secret": "db"}]}}), 400, "Secrets can be used in");
+    refused(
+        &json!({"kind": "exec", "payload": {"command": ["echo", {"secret": "db"}]}}),
+        400,
+        "Secrets can be used in",
+    );
     (job["queue"], job["requires"]) = (json!("etl-1"), cluster.requires_node(0));
     refused(&job, 403, "restricted to nodes with node=n2");
     job["requires"] = Value::Null;

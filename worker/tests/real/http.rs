@@ -163,7 +163,10 @@ async fn a_post_that_would_become_a_get_fails() {
     let ended = node.run(node.task("http", json!({"method": "POST", "url": server.url, "body": "x"}))).await;
     let (error_type, message) = ended.error.unwrap();
     assert_eq!((ended.outcome, error_type, server.asked.lock().len()), (Outcome::Failed, ErrorKind::Http, 1));
-    assert!(message.contains("/login") && message.contains("use it as `url`") && !message.contains("secret"), "{message}");
+    assert!(
+        message.contains("/login") && message.contains("use it as `url`") && !message.contains("secret"),
+        "{message}"
+    );
 }
 
 #[tokio::test]

@@ -194,7 +194,10 @@ async fn only_allowed_users_can_be_named() {
     std::fs::set_permissions(node.folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
     let closed = json!({"command": ["true"], "cwd": node.folder.path()});
     let (_, message) = node.run(node.task("exec", closed)).await.error.expect("an error");
-    assert!(message.contains("can't change directory") && message.ends_with("Permission denied (os error 13)"), "{message}");
+    assert!(
+        message.contains("can't change directory") && message.ends_with("Permission denied (os error 13)"),
+        "{message}"
+    );
 }
 
 #[tokio::test]

@@ -18,10 +18,7 @@ async fn a_timeout_sends_sigterm() {
     assert_eq!((ended.outcome, ended.exit_code, ended.stopped), (Outcome::TimedOut, Some(0), None));
     assert_eq!(
         ended.error,
-        Some((
-            ErrorKind::Timeout,
-            "timed out after 200ms; if the job needs more time, increase `timeout`".to_owned()
-        ))
+        Some((ErrorKind::Timeout, "timed out after 200ms; if the job needs more time, increase `timeout`".to_owned()))
     );
     assert!(
         ended.output.tail.windows(4).any(|part| part == b"bye\n"),

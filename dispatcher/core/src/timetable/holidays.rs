@@ -147,8 +147,8 @@ impl Timetable {
             return None;
         };
         Some(format!(
-            "{period} will have no run, because {skipped} is skipped; set `move_skipped` to `before` or `after` to run on a \
-             working day, or to `never` if this is intended"
+            "{period} will have no run, because {skipped} is skipped. To move the run to a working day, set `move_skipped` to \
+             `before` or `after`; if you meant to skip it, set it to `never`"
         ))
     }
 

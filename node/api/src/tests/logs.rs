@@ -99,7 +99,10 @@ async fn deleted_output_is_reported() {
         assert!(detail.contains("deleted the output to free disk space") && detail.contains("output_tail"), "{detail}");
     }
     let all = events(&server.get(&format!("{logs}?follow=true")).await.text);
-    assert!(all[0].1 == "missing" && all[0].2["reason"].as_str().unwrap().contains("node deleted the output"), "{all:?}");
+    assert!(
+        all[0].1 == "missing" && all[0].2["reason"].as_str().unwrap().contains("node deleted the output"),
+        "{all:?}"
+    );
     server.get(&format!("{logs}?format=events")).await.problem(404);
     write(&server, 1, Stream::Stderr, b"oh");
     assert_eq!(server.get(&format!("{logs}?stream=stdout")).await.text, "", "it wrote only to the other stream");

@@ -191,6 +191,9 @@ mod tests {
         let error = plan(None, "0.0.0.0:7700", folder.path()).unwrap_err();
         assert!(error.starts_with("--http 0.0.0.0:7700 is not a loopback address"), "{error}");
         let error = plan(Some(3), "127.0.0.1:65534", folder.path()).unwrap_err();
-        assert!(error.starts_with("with --http 127.0.0.1:65534, the port for n3 would be higher than 65535"), "{error}");
+        assert!(
+            error.starts_with("with --http 127.0.0.1:65534, the port for n3 would be higher than 65535"),
+            "{error}"
+        );
     }
 }

@@ -294,7 +294,10 @@ mod tests {
             json!([{"name": "q", "queued": 3, "unschedulable": {"jobs": 3, "reason": "no online node has label a=b"}}]);
         let found = check_queues(&parse::<Vec<_>>(stuck), None);
         assert_eq!((found.len(), found[0].level), (1, Level::Warning));
-        assert!(found[0].detail.starts_with("3 jobs are waiting with no node to run on: no online node has label a=b"), "{found:?}");
+        assert!(
+            found[0].detail.starts_with("3 jobs are waiting with no node to run on: no online node has label a=b"),
+            "{found:?}"
+        );
         let now = UnixMs::parse_rfc3339("2026-11-22T10:00:00Z").ok();
         let row = |at: &str| json!({"cause": "silent", "elected_at": at});
         let today = json!([row("2026-11-22T09:00:00Z"), row("2026-11-22T08:00:00Z"), row("2026-11-22T07:00:00Z")]);

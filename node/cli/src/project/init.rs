@@ -28,8 +28,7 @@ Example:
   relais init shop")]
 pub(crate) struct Init {
     /// The project directory, which is created if it doesn't exist
-    #[arg(value_name = "DIR")]
-    #[arg(default_value = ".")]
+    #[arg(value_name = "DIR", default_value = ".")]
     folder: PathBuf,
 }
 

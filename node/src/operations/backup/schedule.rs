@@ -214,7 +214,11 @@ mod tests {
             (&on, state(DAY_MS, ""), None),
             (&on, BackupState::default(), Some("no scheduled backup has been written yet")),
             (&on, state(3 * DAY_MS, ""), Some("is 3d old")),
-            (&on, state(DAY_MS, "node `n1`: no space"), Some("is 1d old, because the latest attempt failed: node `n1`: no")),
+            (
+                &on,
+                state(DAY_MS, "node `n1`: no space"),
+                Some("is 1d old, because the latest attempt failed: node `n1`: no"),
+            ),
         ] {
             let warning = warning(settings, &state, NOW);
             assert_eq!(warning.is_some(), expected.is_some(), "{state:?}");

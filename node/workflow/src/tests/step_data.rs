@@ -22,7 +22,12 @@ fn a_value_in_sql_becomes_one_quoted_name_or_is_refused() {
     assert_eq!(sent.unwrap(), r#"select "a --b".* from "raw"."a --b_7","a --b""#);
 
     for value in ["a\"b", "a]", "a`", "a'", "a}", "a*/", "a\nb", "a\\", ""] {
-        assert!(sent_to_postgres("select 1 from ${{ item }}", value).unwrap_err().contains("is not a valid table or column name"), "{value}");
+        assert!(
+            sent_to_postgres("select 1 from ${{ item }}", value)
+                .unwrap_err()
+                .contains("is not a valid table or column name"),
+            "{value}"
+        );
     }
     assert!(sent_to_postgres("do $$ ${{ item }} $$", "$$ x $$").unwrap_err().contains("inside quotes"));
 }

@@ -33,7 +33,10 @@ fn apply_waits_and_a_rollback_brings_back_files_and_hidden_values() {
     let said = apply(1, "three", "sleep 1; exit 7");
     assert!(said.contains("web | file three") && said.contains("rolling back to deploy 2"), "{said}");
 
-    assert!(relais(&cluster, 0, &["services", "rollback", "web", "--wait"]).contains("automatically, so nothing was changed"));
+    assert!(
+        relais(&cluster, 0, &["services", "rollback", "web", "--wait"])
+            .contains("automatically, so nothing was changed")
+    );
     assert!(relais(&cluster, 0, &["services"]).contains("deploy 3 failed and was rolled back"));
     for job in get(&cluster, "jobs?state=cancelled,failed")["jobs"].as_array().expect("jobs") {
         let path = format!("/v1/jobs/{}", job["id"].as_str().expect("an id"));

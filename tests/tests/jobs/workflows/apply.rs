@@ -56,7 +56,10 @@ fn a_mistake_is_named_with_its_place_and_nothing_changes() {
     let said = relais(&cluster, 2, &["apply", &write(&cluster, "all.yaml", text)]);
     assert!(said.contains("all.yaml:20:13: steps.b.needs") && said.contains("`first`"), "{said}");
     let said = relais(&cluster, 2, &["apply", "no-such.yaml"]);
-    assert!(said.contains("can't read no-such.yaml: No such file") && said.contains("specify a readable YAML file"), "{said}");
+    assert!(
+        said.contains("can't read no-such.yaml: No such file") && said.contains("specify a readable YAML file"),
+        "{said}"
+    );
     assert_eq!(get(&cluster, "schedules")["schedules"], json!([]));
     assert_eq!(get(&cluster, "channels")["channels"], json!([]));
 }

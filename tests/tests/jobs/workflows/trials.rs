@@ -145,7 +145,9 @@ fn a_run_does_not_repeat_the_commit_of_its_trial_unasked() {
 
     try_out(&cluster, &json!({"definition": insert("dwh", "orders"), "continues": real, "step": "merge"}));
     assert!(relais(&cluster, 1, &["retry", &real, "--latest"]).contains("already committed `merge`"));
-    assert!(relais(&cluster, 0, &["retry", &real, "--from", "merge", "--dry-run"]).contains("already committed `merge`"));
+    assert!(
+        relais(&cluster, 0, &["retry", &real, "--from", "merge", "--dry-run"]).contains("already committed `merge`")
+    );
 
     relais(&cluster, 0, &["runs", "mark-done", &real, "merge", "--note", "the trial has done it"]);
     assert_eq!(ended(&cluster, &real)["state"], "succeeded");

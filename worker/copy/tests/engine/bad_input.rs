@@ -51,7 +51,9 @@ fn the_skip_policy_covers_only_the_source() {
     let ended = copy().set("skip.when", reasons).run().ok();
     assert_eq!(reasons.map(|reason| ended.paths(reason)), reasons.map(|reason| [reason]));
     assert!(ended.result["problems"].as_array().unwrap().len() == 3 && target.names().is_empty());
-    for (name, code, words) in [("forbidden", 2, "403"), ("full", 1, "free some space"), ("y", 1, "doesn't match what was sent")] {
+    for (name, code, words) in
+        [("forbidden", 2, "403"), ("full", 1, "free some space"), ("y", 1, "doesn't match what was sent")]
+    {
         let source = Folder::of(&[name]);
         Copy::new(&source.end(), &bucket_of(&[]))
             .set("mode", "move")

@@ -122,7 +122,10 @@ fn a_promise_needs_good_links_between_the_voters_that_are_left() {
             "may not survive the loss of n1 or n2 or n3, because the connection between n1 and n2 is too slow or \
              unreliable",
         ),
-        (&[], "may not survive the loss of n1 or n2 or n3, because it is unknown whether n1 and n2 can reach each other"),
+        (
+            &[],
+            "may not survive the loss of n1 or n2 or n3, because it is unknown whether n1 and n2 can reach each other",
+        ),
     ];
     for (pairs, sentence) in cases {
         let survival = survival(&nodes("+n1 +n2 +n3"), &connected(pairs), &Settings::default());

@@ -64,7 +64,13 @@ async fn a_trial_never_becomes_real_work() {
 
     assert_eq!(history(&server, "").await.len(), 1);
     assert_eq!(history(&server, "with_trials=true").await.iter().filter(|run| run["trial"] == true).count(), 1);
-    assert_refused(&server, &format!("{trial}:retry"), json!({"latest": true}), "can't be retried with a stored version").await;
+    assert_refused(
+        &server,
+        &format!("{trial}:retry"),
+        json!({"latest": true}),
+        "can't be retried with a stored version",
+    )
+    .await;
     let in_prod = json!({"definition": orders("mended"), "continues": id_of(&trial), "environment": "prod"});
     assert_refused(&server, "runs", in_prod, "--env dev").await;
 

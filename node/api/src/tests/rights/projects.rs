@@ -120,8 +120,7 @@ async fn the_owner_is_stored_and_only_changes_with_rights_to_all_its_queues() {
 async fn a_teams_files_never_change_the_ceiling() {
     let server = with_teams().await;
     let with_queue = |queue: Value| project(json!([queue, schedule("nightly", Some("lab"))]));
-    assert_asks(&server, "root", with_queue(json!({"queue": "lab", "concurrency": 9})), "exceeds the limit of 8")
-        .await;
+    assert_asks(&server, "root", with_queue(json!({"queue": "lab", "concurrency": 9})), "exceeds the limit of 8").await;
 
     let mut strict = with_queue(json!({"queue": "lab"}));
     strict["strict"] = json!(true);

@@ -30,7 +30,8 @@ async fn a_team_lowers_and_restores_a_limit_but_never_exceeds_the_ceiling() {
     let lowered = done(&server, "etl", "PATCH queues/etl-a", json!({"concurrency": 2})).await;
     assert_eq!([&lowered["concurrency"], &lowered["ceiling"]["concurrency"], &lowered["weight"]], [2, 8, 2]);
     for beyond in [json!(9), Value::Null] {
-        refused(&server, "PATCH queues/etl-a", json!({"concurrency": beyond}), "maximum set by a cluster admin is 8").await;
+        refused(&server, "PATCH queues/etl-a", json!({"concurrency": beyond}), "maximum set by a cluster admin is 8")
+            .await;
     }
     for fixed in [json!({"weight": 3}), json!({"user": null}), json!({"trusted": true})] {
         refused(&server, "PATCH queues/etl-a", fixed, "only a cluster admin").await;

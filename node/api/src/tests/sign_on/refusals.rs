@@ -47,7 +47,10 @@ async fn only_the_present_keys_of_the_provider_can_sign() {
     for (id_token, words) in [
         (signed(&flow.claims, 2), "signature"),
         (jwt("none", &flow.claims, |_| Vec::new()), "signed with the unsupported algorithm"),
-        (jwt("HS256", &flow.claims, |text| hmac::sign(&shared, text).as_ref().to_vec()), "signed with the unsupported algorithm"),
+        (
+            jwt("HS256", &flow.claims, |text| hmac::sign(&shared, text).as_ref().to_vec()),
+            "signed with the unsupported algorithm",
+        ),
     ] {
         world.provider.issue(&id_token);
         assert_refused(&world.finish(&flow.body).await, 401, words);

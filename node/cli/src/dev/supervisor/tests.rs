@@ -57,10 +57,7 @@ async fn a_failure_during_startup_is_an_error() {
     let mut supervisor = supervisor(&folder, "echo the disk is full >&2; exit 74");
     supervisor.start_first().unwrap();
     let error = timeout(TIMEOUT, supervisor.next()).await.unwrap().unwrap_err().to_string();
-    assert_eq!(
-        error,
-        "n1 exited with code 74 before the cluster started: the disk is full; fix this and try again"
-    );
+    assert_eq!(error, "n1 exited with code 74 before the cluster started: the disk is full; fix this and try again");
 }
 
 #[tokio::test]

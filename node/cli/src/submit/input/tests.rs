@@ -190,7 +190,10 @@ fn files_that_grow_without_end_are_refused_before_they_do() {
     }
     let dotted = format!("{} = {{", ["a"; 70].join("."));
     for (text, extension) in [("- ".repeat(100_000), "yaml"), (dotted.repeat(3) + "}}}", "toml")] {
-        assert!(Input::parse(&text, extension).unwrap_err().contains("nested more than 127 levels deep"), "{extension}");
+        assert!(
+            Input::parse(&text, extension).unwrap_err().contains("nested more than 127 levels deep"),
+            "{extension}"
+        );
     }
 }
 

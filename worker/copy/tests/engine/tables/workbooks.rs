@@ -79,7 +79,8 @@ fn no_cell_is_lost_in_silence() {
     assert!(ended.warning().contains("merged cells"));
 
     let bad = bad_rows(&folder, &ended);
-    for (index, words) in ["B3 contains an error", "B4 contains a formula", "C5 is in a column"].into_iter().enumerate() {
+    for (index, words) in ["B3 contains an error", "B4 contains a formula", "C5 is in a column"].into_iter().enumerate()
+    {
         assert!(bad[index]["error"].as_str().unwrap().contains(words), "{bad:?}");
     }
     assert_eq!(database.sql("SELECT * FROM t"), "1|NULL");
