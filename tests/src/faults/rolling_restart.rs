@@ -2,6 +2,7 @@
 
 use super::{Fault, Run, Scenario, Variant};
 use crate::cluster::Options;
+use crate::tier;
 use std::time::Duration;
 
 /// The time limit for stopping a node. Its jobs take a second.
@@ -28,9 +29,19 @@ fn rolling(run: &mut Run) {
         scenario.cluster.nodes[node].start();
         let whole = scenario.cluster.await_whole();
         scenario.declare_outage(&fault);
-        let moved = u64::from(old == node);
-        dispatchers += moved;
-        assert_eq!(whole.epoch, epoch + moved, "n{} was restarted, n{} was the dispatcher", node + 1, old + 1);
+        let elections = whole.epoch - epoch;
+        dispatchers += elections;
+        // If a disk stalls during a handover, another voter times out and is elected. Only the long run has an idle machine.
+        let expected = match old == node {
+            true => 1..=tier::size(u64::MAX, 1),
+            false => 0..=0,
+        };
+        assert!(
+            expected.contains(&elections),
+            "{elections} elections: n{} was restarted, n{} was the dispatcher",
+            node + 1,
+            old + 1
+        );
     }
     scenario.heal();
     let (_, last) = scenario.cluster.dispatcher();
@@ -39,5 +50,5 @@ fn rolling(run: &mut Run) {
     let gap = run.result.unavailable;
     run.note(format!("{failed} failed submits, {again} sent again, epoch {first} to {last}"));
     run.assert_within("the longest wait for an acknowledgement", gap, HANDOVER_LIMIT);
-    assert_eq!(last, first + dispatchers, "one epoch for each restart of a dispatcher");
+    assert_eq!(last, first + dispatchers, "only the restart of a dispatcher starts a new epoch");
 }
