@@ -101,7 +101,7 @@ fn a_lost_admin_token_is_replaced_by_the_owner_of_the_data_directory() {
     let first = node.relais(&["token", "create", "--role", "admin", "--name", "lost"]);
     assert!(text(&first.stdout).starts_with("rlt_") && first.status.success(), "{}", error(&first));
     assert_eq!(text(&first.stdout).lines().count(), 1, "programs read one token");
-    assert!(error(&first).contains("clients without one get a 401"), "{}", error(&first));
+    assert!(error(&first).contains("Clients without one will get status 401"), "{}", error(&first));
 
     let locked_out = node.relais(&["token", "create", "--role", "admin"]);
     assert_eq!(locked_out.status.code(), Some(77));

@@ -331,8 +331,8 @@ mod tests {
         };
         assert_eq!(check_limits(&nodes(json!({"name": "b", "labels": {LABEL: "cpu,memory"}}))).level, Level::Good);
         let cores = check_limits(&nodes(json!({"name": "b", "labels": {LABEL: "memory"}})));
-        assert!(cores.level == Level::Warning && cores.detail.ends_with("reserved: cores on b"), "{cores:?}");
+        assert!(cores.level == Level::Warning && cores.detail.ends_with("reserve: cores on b"), "{cores:?}");
         let both = check_limits(&nodes(json!({"name": "b", "labels": null})));
-        assert!(both.detail.ends_with("reserved: memory on b; cores on b"), "{both:?}");
+        assert!(both.detail.ends_with("reserve: memory on b; cores on b"), "{both:?}");
     }
 }

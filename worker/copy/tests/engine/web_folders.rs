@@ -79,7 +79,7 @@ fn a_login_form_is_no_empty_folder() {
     }));
     let target = Folder::of(&["a"]);
     let copy = Copy::new(&site.at("data/"), &target.end()).set("mode", "sync").set("delete.max", "100%");
-    copy.set("delete.allow_empty_source", true).run().fails(2, "no index page");
+    copy.set("delete.allow_empty_source", true).run().fails(2, "not an index page");
     assert_eq!(target.names(), ["a"]);
 }
 

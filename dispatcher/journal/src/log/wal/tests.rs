@@ -75,7 +75,7 @@ fn entries_span_files_and_old_files_are_removed() {
     log.wal.remove_before(41).unwrap();
     assert_eq!(log.files().first(), Some(&2));
     log.reopen(41);
-    assert!(open(log.dir.path(), 5).is_err_and(|why| why.to_string().contains("entries 0 to")));
+    assert!(open(log.dir.path(), 5).is_err_and(|why| why.to_string().contains("entries from 0 to")));
 }
 
 #[test]
