@@ -29,7 +29,7 @@ export async function alerts(given) {
   };
   const taxes = page.locator("table.alerts tbody", { hasText: "taxes" });
   await page.goto(node.url);
-  await page.getByRole("link", { name: "All 8 alerts" }).click();
+  await page.getByRole("link", { name: "View 8 alerts" }).click();
   await click("Show 2 more");
   await page.getByRole("link", { name: "Job receipt-0" }).waitFor();
   assert.doesNotMatch(

@@ -97,7 +97,7 @@ async function editKeepsOtherSettings({ page, open, click }, node) {
   assert.deepEqual(after, { ...before, database: "erp_2027", version: 2, updated_at: after.updated_at });
 }
 
-/** The forms list their fields themselves. A node names every unknown field, even in a definition that is otherwise invalid. */
+/** The forms list their fields themselves. A node reports an unknown field even if the definition is otherwise invalid. */
 async function nodeKnowsEveryField({ page, open, click }, node) {
   for (const kind of ["connection", "channel"]) {
     await open(`/settings?tab=${kind}s`);
@@ -112,7 +112,9 @@ async function nodeKnowsEveryField({ page, open, click }, node) {
       const body = JSON.stringify({ type, ...Object.fromEntries([...names, "zzz"].map((name) => [name, ""])) });
       const request = { method: "PUT", headers: { "Content-Type": "application/json" }, body };
       const { errors } = await (await fetch(new URL(`/v1/${kind}s/probe`, node.url), request)).json();
-      const unknown = errors.filter(({ detail }) => /unknown/.test(detail)).map(({ pointer }) => pointer);
+      const unknown = errors
+        .filter(({ detail }) => /unknown|not a known field/.test(detail))
+        .map(({ pointer }) => pointer);
       assert.deepEqual(unknown, ["/zzz"], type);
     }
   }
