@@ -347,7 +347,7 @@ impl Copying {
         // An idle ephemeral node has no job to slow down, and may be about to go.
         let is_urgent = self.output.node.is_ephemeral && self.output.node.worker.state().running == 0;
         let took = Duration::from_millis(clock.mono().since(begun));
-        let rest = if is_urgent { Duration::ZERO } else { took * (SHARE_OF_TIME - 1) };
+        let rest = if is_urgent { Duration::ZERO } else { rest_after(took) };
         let bytes: usize = match request {
             CopyRequest::Store(parts) => parts.iter().map(|part| part.bytes.len()).sum(),
             CopyRequest::Want(_) | CopyRequest::Read(_) => 0,
@@ -396,6 +396,11 @@ impl Copying {
     }
 }
 
+/// Returns how long to pause after a request. One that outlasted its timeout wasn't slow: this process was suspended.
+fn rest_after(took: Duration) -> Duration {
+    if took > STORE_LIMIT { Duration::ZERO } else { took * (SHARE_OF_TIME - 1) }
+}
+
 /// Splits packed output into parts.
 fn parts_of((job, attempt): Attempt, is_end: bool, output: &Bytes) -> Vec<CopyPart> {
     let total = output.len() as u64;
@@ -404,4 +409,15 @@ fn parts_of((job, attempt): Attempt, is_end: bool, output: &Bytes) -> Vec<CopyPa
         CopyPart { job, attempt, is_end, offset: offset as u64, total, bytes }
     };
     (0..output.len()).step_by(PART_BYTES).map(part).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspension_during_a_request_does_not_delay_later_copies() {
+        assert_eq!(rest_after(Duration::from_secs(1)), Duration::from_secs(3));
+        assert_eq!(rest_after(Duration::from_secs(35)), Duration::ZERO);
+    }
 }
