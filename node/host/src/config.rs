@@ -124,8 +124,8 @@ pub struct JoinTarget {
 
 impl JoinTarget {
     /// The error for a new node without a token.
-    pub const NEEDS_TOKEN: &str = "--join needs the cluster's join token; create a token by running `relais token create` \
-        against the cluster, and pass it with --token";
+    pub const NEEDS_TOKEN: &str = "--join needs the cluster's join token; run `relais token create` on an existing \
+        node, and pass the token with --token";
 }
 
 /// A join token, `rl1.…`. `Debug` does not show it.

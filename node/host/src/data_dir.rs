@@ -164,10 +164,11 @@ impl DataDirError {
 fn why_moved(difference: &str, only_id_differs: bool) -> String {
     if only_id_differs {
         return format!(
-            "seems to be on another machine ({difference}), but only the machine id differs. A new image, a container or a \
-             read-only root can change /etc/machine-id. If this is the same machine, start the node once with \
-             RELAIS_ACCEPT_MOVED=1 in the environment, and preserve /etc/machine-id from now on. If this is a clone, use an \
-             empty --data-dir and join as a new node, because two nodes with the same identity would vote twice"
+            "seems to be on another machine ({difference}), but only the machine id differs. /etc/machine-id can \
+             change when the machine is reimaged, runs in a container or has a read-only root file system. If this is \
+             the same machine, start the node once with RELAIS_ACCEPT_MOVED=1 in the environment, and preserve \
+             /etc/machine-id from now on. If this is a clone, use an empty --data-dir and join as a new node, because \
+             two nodes with the same identity would vote twice"
         );
     }
     format!(

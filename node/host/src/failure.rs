@@ -8,7 +8,7 @@ pub enum ProposeFailed {
     #[error("there is no dispatcher: {0}")]
     NoDispatcher(String),
     /// The dispatcher, with this name, did not commit the records in time. It may still do so.
-    #[error("the dispatcher {0} did not store the request in time; a voter's disk or the network is too slow")]
+    #[error("the dispatcher {0} did not store the request in time; either the network or a voter's disk is too slow")]
     TimedOut(String),
     /// A majority of the voters has too little disk space.
     #[error("a majority of the voters are low on disk space")]

@@ -309,7 +309,7 @@ impl DispatcherClient {
             let or_cut_off = if silent.is_empty() {
                 String::new()
             } else {
-                format!(", unless only this node has lost contact with {}", silent.join(" and "))
+                format!(", unless this node is the only one that has lost contact with {}", silent.join(" and "))
             };
             return format!("{heard} of {voters} voters can reach each other; an election is under way{or_cut_off}");
         }

@@ -73,9 +73,9 @@ impl LostJournals {
         let url = self.node.facts.read().http.clone();
         let at = url.strip_prefix("http://").unwrap_or(&url);
         Some(format!(
-            "the journals of {} are lost (they were damaged and moved aside), so the cluster has no majority. Continuing \
-             without them may lose acknowledged jobs. To continue anyway, run `RELAIS_ADDR={at} relais cluster \
-             recover --lost {}`",
+            "the journals of {} are lost (they were damaged and moved aside), so the cluster has no majority. If you \
+             continue without them, acknowledged jobs may be lost. To continue anyway, run `RELAIS_ADDR={at} relais \
+             cluster recover --lost {}`",
             lost.join(" and "),
             lost.join(",")
         ))
@@ -148,8 +148,8 @@ fn damaged_journal_message(damaged: &Path, data_dir: &Path, others: &[String]) -
     let cause = format!("this node's journal was damaged and has been moved to `{folder}` in its data directory");
     if others.is_empty() {
         return format!(
-            "{cause}; no other node is known to have a copy, so {recover}`. This recovers the entries that are still \
-             readable, or starts with an empty journal"
+            "{cause}; no other node is known to have a copy, so {recover}`. This recovers any entries that are still \
+             readable; if there are none, the node starts with an empty journal"
         );
     }
     format!(

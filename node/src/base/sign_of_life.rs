@@ -31,7 +31,7 @@ impl SignOfLife {
 
         let file = File::options().create(true).append(true).open(&self.file);
         if let Err(error) = file.and_then(|file| file.set_modified(UNIX_EPOCH + Duration::from_millis(now.0))) {
-            tracing::debug!(%error, "could not record that the cluster is working");
+            tracing::debug!(%error, "could not record when the cluster was last available");
         }
     }
 }

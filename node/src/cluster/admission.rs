@@ -179,7 +179,7 @@ impl Admission {
         let secret_hash = SecretHash::of(&join.secret).0;
         let token = ledger.tokens().find(|token| token.hash == secret_hash);
         let Some((token, old)) = token.zip(ledger.nodes().find(|row| row.name == *name)) else {
-            return Err("the join token, or the old node with this name, was just removed; try again".into());
+            return Err("either the join token or the old node with this name was just removed; try again".into());
         };
 
         let is_alike = old.is_worker_only() && old.limits() == token.fields.worker_limits();

@@ -60,8 +60,8 @@ impl DuplicateGuard {
         }
         let name = self.node.name_of(by);
         crate::base::exit::refuse_copy(&format!(
-            "the data directory {} is a copy, and node `{name}` reports that the original is still running ({reason}); stop \
-             the original permanently first, or use an empty --data-dir and join as a new node",
+            "the data directory {} is a copy, and node `{name}` reports that the original is still running ({reason}); \
+             permanently shut down the original first, or use an empty --data-dir and join as a new node",
             self.node.folders.path().display()
         ));
     }

@@ -103,7 +103,7 @@ impl Removal {
             if options.purge {
                 let name = self.node.name_of(node);
                 return Err(OperationFailed::Refused(format!(
-                    "only node `{name}` itself can delete its data; run `relais leave --purge` on its machine"
+                    "the data on node `{name}` can't be deleted remotely; run `relais leave --purge` on its machine"
                 )));
             }
             return self.ask(node, options).await.map(|()| None);
@@ -311,7 +311,7 @@ impl Removal {
         self.has_retired.store(true, Ordering::Release);
         tracing::warn!("this node is being removed from the cluster; killing its running jobs");
         if timeout(self.node.network.limit(RETIRE_LIMIT), self.departure.clone().leave()).await.is_err() {
-            tracing::warn!("the dispatcher did not confirm that this node has stopped its work");
+            tracing::warn!("the dispatcher did not confirm that this node's jobs have stopped");
         }
         let departure = self.departure.clone();
         self.node.runtime.spawn(async move {

@@ -76,7 +76,7 @@ impl ShortageWatch {
     fn note_free_bytes(&self, free: Result<u64, MetricsError>) -> bool {
         match free {
             Ok(free) => self.shortages.set_free_bytes(free),
-            Err(error) => tracing::debug!(%error, "free space can't be read"),
+            Err(error) => tracing::debug!(%error, "can't determine the free disk space"),
         }
 
         let limits = LimitStatus { files_short: false, ..self.shortages.reported() };
@@ -116,7 +116,7 @@ impl ShortageWatch {
         let space = space_of_majority(voters.len(), spaces.values().copied());
         let changed = self.shortages.space.send_if_modified(|was| std::mem::replace(was, space) != space);
         if changed {
-            tracing::warn!(voters = voters.len(), ?space, "the disk space level changed on a majority of the voters");
+            tracing::warn!(voters = voters.len(), ?space, "the disk space status changed for a majority of the voters");
         }
         if changed || space > Space::Enough {
             // The dispatcher actor may have been restarted since the change, and not know it yet.

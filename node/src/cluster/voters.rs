@@ -171,7 +171,7 @@ impl Voters {
         }
         let voters = journal.status().borrow().voters.clone();
         let Some(rest) = self.reconciler.lock().stop_voter(node, incarnation, &voters) else { return Ok(()) };
-        tracing::info!(%node, "removing the other node from the voters, because it is shutting down");
+        tracing::info!(%node, "the other node is shutting down; removing it as a voter");
         self.is_removing_voter.store(true, Ordering::Release);
         let changed = timeout(self.node.network.limit(REMOVE_LIMIT), journal.change_voters(rest)).await;
         self.is_removing_voter.store(false, Ordering::Release);

@@ -115,7 +115,7 @@ pub(crate) async fn input(
         let ledger = node.ledger.read();
         let may_serve = |far: &FarEnd| ledger.node(server).is_some_and(|row| row.may_serve(&far.queue, &far.nodes));
         if !far.as_ref().is_some_and(may_serve) {
-            return Err(refused("the node or connection labels have changed; retry the job"));
+            return Err(refused("the node's labels or the connection's required labels have changed; retry the job"));
         }
     }
     for name in payload.connections() {

@@ -40,7 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for the other node to send a request, or to read a refusal.
 const MESSAGE_LIMIT: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: usize = 128 << 10;
-const UNCONFINED: &str = "it doesn't provide the isolation or the user that the job's queue requires";
+const UNCONFINED: &str = "it doesn't provide the isolation or user account required by the job's queue";
 
 /// The first message in a tunnel. The answer is a `Result<(), Failure>`.
 #[derive(Serialize, Deserialize)]

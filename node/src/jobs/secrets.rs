@@ -147,7 +147,7 @@ impl Access<'_> {
         };
         if let Some((key, value)) = document.nodes.iter().find(|(key, value)| !has_label(key, value)) {
             return Err(InputError::Refused(format!(
-                "the {id} is now restricted to nodes with the label {key}={value}; resubmit the job, or set its schedule again"
+                "the {id} is now restricted to nodes with the label {key}={value}; resubmit the job, or reapply its schedule"
             )));
         }
         self.used.insert(id);

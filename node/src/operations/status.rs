@@ -194,8 +194,8 @@ impl Status {
         let describe = |row: &NodeRow| {
             let name = &row.name;
             format!(
-                "a merge is pending: any jobs that `{name}` accepted while it was cut off are unknown to this node; start \
-                 `{name}` or repair the network. If it is permanently gone, run `relais node delete {name}`"
+                "a merge is pending: this node doesn't know about any jobs that `{name}` accepted while it was cut \
+                 off; start `{name}` or repair the network. If it is permanently gone, run `relais node delete {name}`"
             )
         };
         let ledger = self.node.ledger.read();

@@ -89,8 +89,8 @@ fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
         _ => return Ok(()),
     };
     Err(StartFailed(format!(
-        "this node joined as {has_joined_as}; omit {flag}. To change its role, start it without that flag, run `relais \
-         leave --purge`, and join again"
+        "this node joined as {has_joined_as}; omit {flag}. To change its role, start the node without that flag, run \
+         `relais leave --purge`, and then rejoin with the flag"
     )))
 }
 

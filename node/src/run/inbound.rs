@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 /// The answer of a worker-only node to a node that offers it the journal or keys. No dispatcher should.
-const WORKER_ONLY: &str = "this node is worker-only, so it doesn't accept the journal or keys";
+const WORKER_ONLY: &str = "this node is worker-only, so it doesn't store the journal or the cluster's keys";
 
 /// [`Inbound`] of a node.
 pub(crate) struct NodeInbound(pub Weak<Services>);

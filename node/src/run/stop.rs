@@ -60,8 +60,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
         tracing::warn!(
             why,
-            "could not remove this node from the voters; the other node will take over after the takeover \
-            timeout"
+            "could not remove this node as a voter; the other node will take over once the takeover timeout expires"
         );
     }
     let all_jobs_ended = async {

@@ -114,9 +114,9 @@ pub(super) async fn close_if_silent(link: Arc<Link>) {
 fn refusal_error(refusal: Refusal, new: &Link, old: &Link) -> HandshakeError {
     let reason = match refusal {
         Refusal::Copied => format!(
-            "node {} ({}) is already connected from {}, and a second process with the same identity is connecting from {}. A \
-             data directory may have been copied; stop one of the two processes permanently. The second process can connect \
-             once the first is gone",
+            "node {} ({}) is already connected from {}, and a second process with the same identity is connecting from \
+             {}. A data directory may have been copied; stop one of the two processes permanently. The second process \
+             can't connect until the first has stopped",
             new.peer, new.detail.name, old.detail.remote, new.detail.remote
         ),
         _ => "the peer is keeping its existing connection".to_owned(),

@@ -189,7 +189,7 @@ fn check_starts(
             push(
                 errors,
                 pointer,
-                "would let each new file cancel the run that is processing an earlier file; use `queue`",
+                "would cancel the run for one file as soon as the next file arrives; use `queue`",
             );
         }
         schedule.set_watch(watch);

@@ -101,7 +101,7 @@ impl Error {
     pub(crate) fn of_reading_back(self) -> Self {
         match self.kind {
             Kind::Forbidden => {
-                self.kind.because(self.message + ", or set `verify` to size if the account can only upload")
+                self.kind.because(self.message + ", or set `verify` to `size` if the account can only upload")
             }
             _ => self,
         }

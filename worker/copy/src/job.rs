@@ -334,8 +334,8 @@ impl<'a> Job<'a> {
             return Ok(());
         };
         if self.spec.mode == Mode::Sync && survey.is_below_link(&key) {
-            let warning = "a directory at the destination corresponds to a symbolic link in the source, so the files in that \
-                 directory were kept but not updated";
+            let warning = "a directory at the destination is a symbolic link in the source, so the files in that \
+                 directory were neither updated nor deleted";
             self.transfer.report.borrow_mut().warnings.insert(warning);
             return Ok(());
         }

@@ -124,8 +124,7 @@ impl<'a> Probe<'a> {
         }
         let about = |error: Error| {
             error.about(
-                "failed to check whether the source and destination overlap (using an empty \
-            marker file)",
+                "can't use an empty marker file to check whether the source and destination overlap",
             )
         };
         if self.is_seen(target, source, [&in_target, &in_source]).await.map_err(about)? {

@@ -92,7 +92,7 @@ fn if_allowed<T>(spec: &CopySpec, result: Result<T>) -> Result<Option<T>> {
             Existing::Overwrite => Ok(None),
             _ => Err(error
                 .kind
-                .because(error.message + ", or set `existing` to overwrite if the account can only upload")),
+                .because(error.message + ", or set `existing` to `overwrite` if the account can only upload")),
         },
         result => result.map(Some),
     }

@@ -241,7 +241,7 @@ impl Exec {
         let Some(image) = &payload.image else { return Ok(None) };
         let Some(containers) = &self.containers else {
             let message =
-                format!("node `{}` no longer runs container images; see `relais start --images`", task.node_name);
+                format!("node `{}` no longer runs container jobs; see `relais start --images`", task.node_name);
             return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
         };
 

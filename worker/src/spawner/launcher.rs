@@ -93,7 +93,7 @@ fn launch(file: &File) -> Result<Infallible, LaunchError> {
         .map_err(failed(format!("can't change directory to `{}`", request.cwd.display())))?;
     // Rust programs ignore this signal, and commands would inherit that. They don't inherit a handler.
     let handled = signal_hook::flag::register(signal_hook::consts::SIGPIPE, Default::default());
-    handled.map_err(failed("can't reset a signal".to_owned()))?;
+    handled.map_err(failed("can't reset the SIGPIPE handler".to_owned()))?;
     let Err(error) = execute(&request);
     Err(LaunchError { errno: error.raw_os_error(), message: error.to_string() })
 }

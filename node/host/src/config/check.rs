@@ -67,12 +67,12 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     let witness = switch("witness", all.witness)?;
     let ephemeral = switch("ephemeral", all.ephemeral)?;
     if witness && ephemeral {
-        let why = "a witness must vote, but an ephemeral node can't; use --witness or --ephemeral, not both";
+        let why = "a witness must be a voter, but ephemeral nodes can't vote; use --witness or --ephemeral, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
     }
     let worker_only = switch("worker_only", all.worker_only)? || ephemeral;
     if witness && worker_only {
-        let why = "a witness must vote, but a worker-only node can't; use --witness or --worker-only, not both";
+        let why = "a witness must be a voter, but worker-only nodes can't vote; use --witness or --worker-only, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
     }
     let listen_address = |text: &str| address::parse_listen(text).map_err(|e| e.to_string());
@@ -186,7 +186,8 @@ fn images(text: &str) -> Result<Vec<String>, String> {
     match patterns.len() <= 64 && patterns.iter().all(is_valid) {
         true => Ok(patterns),
         false => {
-            Err("is not a list of up to 64 images; use a list such as python:3.13,registry.example/* or use * to allow all images"
+            Err("is not a list of up to 64 images; use a comma-separated list such as \
+                `python:3.13,registry.example/*`, or `*` to allow all images"
                 .to_owned())
         }
     }
@@ -257,7 +258,7 @@ fn join_address(text: &str) -> Result<JoinAddress, String> {
 
     let url = reqwest::Url::parse(text).map_err(|error| format!("is not a valid URL ({error}); use https://HOST"))?;
     if url.scheme() != "https" {
-        return Err("must begin with https://; a node's HTTP port also serves HTTPS".to_owned());
+        return Err("must begin with https:// (every node also accepts HTTPS on its HTTP port)".to_owned());
     }
     if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
         return Err("can't contain a query, a fragment or a user name; use https://HOST".to_owned());

@@ -47,8 +47,8 @@ impl Replica {
         } else if !wait.is_logged {
             wait.is_logged = true;
             tracing::warn!(
-                "the data directory was rolled back to a snapshot, or a copy of it is in use elsewhere; this node will accept \
-                 jobs again once the other process using its identity has stopped or been unreachable for {}",
+                "the data directory was rolled back to a snapshot, or a copy of it is in use elsewhere; this node \
+                 won't accept jobs until the other process with the same identity stops or has been unreachable for {}",
                 duration_text(max_lease_ms)
             );
         }

@@ -102,8 +102,8 @@ impl Recovery {
             && (!self.node.ledger.uses_cluster_metadata() || self.replica.votes_by_its_own_log(&own));
         if !votes && (!is_standby || own.last_log.is_none()) {
             return Err(format!(
-                "node `{}` has no complete journal; run the command on a voter. If all voters are lost, run it on a node that \
-                 replicates the journal, and list all the voters in --lost",
+                "node `{}` doesn't have a complete journal; run the command on a voter. If all voters are lost, run it \
+                 on a node that replicates the journal, and list all the voters in --lost",
                 self.node.name
             ));
         }
@@ -121,7 +121,7 @@ impl Recovery {
         let lives = |node: &&NodeId| !gone.contains(node) && (answers.contains(node) || connected.contains(node));
         if let Some(node) = lost.iter().find(lives) {
             return Err(format!(
-                "`{}` is reachable, so it is not lost; omit it from --lost, or stop it permanently first",
+                "`{}` is reachable, so it is not lost; omit it from --lost, or shut it down permanently first",
                 name(*node)
             ));
         }
@@ -129,8 +129,8 @@ impl Recovery {
             candidates.iter().copied().filter(|node| !lost.contains(node) && !answers.contains(node)).collect();
         if !silent.is_empty() {
             return Err(format!(
-                "{} isn't responding and isn't listed as lost, but may have a more complete journal; start it, or add it to \
-                 --lost if it is also permanently lost",
+                "{} isn't responding and isn't listed as lost. It may have a more complete journal, so start it, or \
+                 add it to --lost if it is permanently gone too",
                 names(&mut silent.iter().copied())
             ));
         }

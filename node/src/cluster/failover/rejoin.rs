@@ -103,7 +103,7 @@ impl Rejoin {
             let result = self.clone().rejoin(dispatcher, view.dispatcher_term).await;
             self.replica.history.set_rejoining(None);
             if let Err(why) = result {
-                tracing::warn!(why, "could not rejoin the cluster's history; trying again");
+                tracing::warn!(why, "could not rejoin the cluster; trying again");
                 sleep(PAUSE).await;
             }
         }
@@ -118,7 +118,8 @@ impl Rejoin {
             return Ok(());
         }
 
-        tracing::warn!(%dispatcher, %dispatcher_term, ?follows, "the dispatcher has a newer history; rejoining it");
+        tracing::warn!(%dispatcher, %dispatcher_term, ?follows, "the dispatcher has a newer journal history; rejoining \
+            the cluster");
         self.settle(&*journal, dispatcher_term).await?;
         let (from, since) = self.common_point_with(dispatcher).await?;
         let exported_up_to = self.node.ledger.own().applied();
@@ -170,7 +171,7 @@ impl Rejoin {
             journal.campaign().await.map_err(|error| error.to_string())?;
         }
         let settled = timeout(SETTLE_LIMIT, wait_until_all_is_applied(journal)).await;
-        settled.map_err(|_| "timed out while applying the last entries in this node's own journal".to_owned())
+        settled.map_err(|_| "timed out while applying the remaining entries in this node's journal".to_owned())
     }
 
     /// Returns the dispatcher term of this ledger, and the last point that it has in common with the dispatcher's

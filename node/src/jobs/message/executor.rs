@@ -155,7 +155,8 @@ impl MessageExecutor {
         progress: &mut Progress,
     ) -> Result<(), Undelivered> {
         let channel = Channel::parse(&input.channels[name])
-            .map_err(|_| because("this version can't read the channel's settings; set the channel again"))?;
+            .map_err(|_| because("this version can't read the channel's settings; reconfigure the channel with `relais \
+                channels set`"))?;
         // `echo` adds a line end to a value.
         let value_of =
             |secret: &str| input.secrets.get(secret).map_or("", |value| value.trim_end_matches(['\r', '\n']));

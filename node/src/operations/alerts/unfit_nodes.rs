@@ -73,7 +73,8 @@ fn describe_suspension(ledger: &Ledger, row: &NodeRow) -> Option<String> {
     let (queue, streak) = row.suspensions().next()?;
     let failures = streak.failures;
     let mut text = format!(
-        "it is suspended from the queue `{queue}`: {failures} attempts in a row failed on this node while other nodes succeeded"
+        "it is suspended from the queue `{queue}`: {failures} attempts in a row failed on this node while attempts on \
+         other nodes succeeded"
     );
 
     // The job may have gone on elsewhere, or may have been deleted.

@@ -59,14 +59,14 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
         }
         for (key, value) in row.ignored_labels() {
             warnings.push(format!(
-                "node {name} was started with the label {key}={value}, which is ignored because a reserved node can't change \
-                 its own labels; to allow it, run `relais nodes set {name} label.{key}={value}`"
+                "node {name} was started with the label {key}={value}, but the label is ignored because reserved nodes \
+                 can't change their own labels; to apply the label, run `relais nodes set {name} label.{key}={value}`"
             ));
         }
         if row.suspensions().next().is_some() {
             warnings.push(format!(
-                "node {name} is suspended from a queue, because that queue's jobs fail only on that node; \
-                {advice}"
+                "node {name} is suspended from a queue, because the queue's jobs fail on that node but succeed \
+                elsewhere; {advice}"
             ));
         }
     }

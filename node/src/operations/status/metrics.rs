@@ -84,7 +84,7 @@ impl Status {
         let counts = *state.counts.lock();
         page.counter(
             "relais_stale_reports_total",
-            "Reports that this dispatcher rejected because they were for another dispatcher term.",
+            "Reports that this dispatcher rejected because they belonged to a different dispatcher term.",
             counts.stale_reports,
         );
         page.counter(
@@ -107,7 +107,7 @@ impl Status {
         let (nodes, outside) = &state.leases;
         page.gauges(
             "relais_leases_held",
-            "Valid leases by kind of holder; 0 on nodes that are not the dispatcher.",
+            "Valid leases, by holder type; 0 on nodes that are not the dispatcher.",
             |row| {
                 row(&[("holder", "node")], nodes.load(Ordering::Relaxed) as f64);
                 row(&[("holder", "external")], outside.load(Ordering::Relaxed) as f64);
@@ -140,11 +140,11 @@ impl Status {
             self.output.store.json_log().map_or(0, |log| log.lost_lines()),
         );
         let output = self.output.store.usage();
-        page.gauge("relais_output_bytes", "Stored output of all jobs on this node.", output.bytes as f64);
+        page.gauge("relais_output_bytes", "Total size of the job output stored on this node.", output.bytes as f64);
         page.gauge("relais_output_max_bytes", "Size limit for stored output on this node.", output.max_bytes as f64);
         page.counter(
             "relais_output_dropped_bytes_total",
-            "Stored output that was deleted on this node to make room.",
+            "Bytes of job output that this node deleted to free up space.",
             output.dropped_bytes,
         );
         let uncopied = self.output.store.uncopied() as f64;

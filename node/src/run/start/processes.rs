@@ -34,8 +34,8 @@ fn control_groups(job_processes: Option<u32>) -> Option<ControlGroups> {
         Err(reason) => {
             tracing::info!(
                 reason,
-                "jobs may use more memory and cores than they reserve; to limit them, start this node as a service with \
-                 `Delegate=yes`"
+                "jobs can use more memory and cores than they reserve; to enforce limits, run this node as a systemd \
+                 service with `Delegate=yes`"
             );
             None
         }

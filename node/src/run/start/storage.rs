@@ -28,8 +28,8 @@ pub(super) async fn open(config: &StartConfig, clock: &Clock) -> Result<(Storage
     if let Some(owner) = Owner::of(&config.data_dir) {
         let path = config.data_dir.display();
         tracing::warn!(
-            "this node is running as root, but its data directory belongs to user {owner}; before running it as that user \
-             again, run `chown -R {owner}: {path}`"
+            "this node is running as root, but its data directory belongs to user {owner}; before you start the node \
+             as that user again, run `chown -R {owner}: {path}`"
         );
     }
 

@@ -36,12 +36,12 @@ pub enum GatewayError {
     )]
     NotUpgraded,
     /// A node does not know the path.
-    #[error("a node responded with status {0}; check the URL's path, and that the node runs relais 0.8.0 or later")]
+    #[error("a node responded with status {0}; check the URL's path, and make sure that the node runs relais 0.8.0 or later")]
     Refused(StatusCode),
     /// Another server has answered.
     #[error(
-        "a server that is not a relais node responded with status {0}; check the URL, and that the load balancer can \
-         reach the nodes"
+        "a server that is not a relais node responded with status {0}; check the URL, and make sure that the load \
+         balancer can reach the nodes"
     )]
     NoNode(StatusCode),
     /// The WebSocket has ended during the greeting.
@@ -87,9 +87,9 @@ impl GatewayError {
 fn proxy_advice() -> &'static str {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"].into_iter().any(is_set) {
-        "check the URL, NO_PROXY, and that the proxy allows this host and port. HTTPS_PROXY must look like \
-         http://USER:PASSWORD@HOST:3128, with special characters in the password escaped, such as %40 for @. Only Basic \
-         authentication is supported, not NTLM or Kerberos"
+        "check the URL and NO_PROXY, and make sure that the proxy allows this host and port. HTTPS_PROXY must look \
+         like http://USER:PASSWORD@HOST:3128, with special characters in the password escaped, such as %40 for @. Only \
+         Basic authentication is supported, not NTLM or Kerberos"
     } else {
         "check the URL. If this machine needs a proxy, set HTTPS_PROXY"
     }

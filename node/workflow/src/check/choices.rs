@@ -108,8 +108,8 @@ impl<'a> Variants<'a> {
         let Some(pointer) = self.first_pointer() else { return Ok(()) };
         *checked_bytes += self.count().min(COMBINATIONS_MAX) * self.job.text().len().max(JOB_BYTES_MIN);
         if self.count() > COMBINATIONS_MAX || *checked_bytes > CHECKED_BYTES_MAX {
-            let why = "the `choices` have too many combinations to validate; use a single parameter to select from a \
-                map in `vars`";
+            let why = "the `choices` have too many combinations to validate; put the values in a map in `vars`, and \
+                use a single parameter as the key";
             return Err(SpecError::field(Cause::Invalid, pointer, why));
         }
         (0..self.count()).try_for_each(|number| self.job(number).map(drop))

@@ -52,8 +52,8 @@ fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
     let reads = |roots: &[&str]| paths_in(&name.into()).iter().any(|path| roots.contains(&path[0].as_str()));
 
     let why = if reads(&["run", "steps", "index"]) {
-        "could differ from run to run, and everything would be copied again whenever the name changes; use only \
-         `params`, `vars` and `item`"
+        "could differ from run to run, and each new name would cause everything to be copied again; use only `params`, \
+         `vars` and `item`"
     } else if step.has_list() && !reads(&["item"]) {
         "is the same for all items, so each item would skip data that another item has already read; include `${{ \
          item }}` or one of its fields"
@@ -132,8 +132,8 @@ impl Incremental<'_> {
 
     fn stuck_cursor(&self) -> Option<String> {
         if self.later().next().is_none() {
-            let why = "no step follows this copy, and its cursor doesn't wait for parent or downstream workflows; \
-                move the steps that use the data into this workflow";
+            let why = "no step follows this copy, so its cursor advances without waiting for parent or downstream \
+                workflows; move the steps that use the data into this workflow";
             return Some(why.to_owned());
         }
 
@@ -157,8 +157,8 @@ impl Incremental<'_> {
         let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
         let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
         Some(format!(
-            "`{}` replaces the rows in `{refilled}` on every run, so those rows are lost if `{}` fails before it has \
-             merged them; if that step needs the rows, set `commit` to the last step that merges the data",
+            "`{}` replaces the rows in `{refilled}` on every run, so the rows are lost if `{}` fails before merging \
+             them; if that later step needs those rows, set `commit` to the last step that merges the data",
             steps[merge].name, steps[later].name
         ))
     }
@@ -231,8 +231,8 @@ impl Incremental<'_> {
         let is_folder = source.path.ends_with('/') || !source.path.contains('.');
         let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;
         Some(format!(
-            "`{name}` also moves files that this step skipped or that arrive after this step runs; move the files \
-             first, then read them from their new location"
+            "`{name}` would also move files that this step skipped, and files that arrive after this step has run; \
+             move the files first, then read them from their new location"
         ))
     }
 

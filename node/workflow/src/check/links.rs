@@ -36,7 +36,7 @@ fn check_name(name: &Json, pointer: &str, errors: &mut FieldErrors) {
 fn check_timeout(value: &Json, pointer: &str, errors: &mut FieldErrors) {
     match duration_ms(value) {
         _ if value.is_null() => {}
-        Ok(0) => push(errors, pointer, "must be longer than 0"),
+        Ok(0) => push(errors, pointer, "must be greater than zero"),
         Ok(_) => {}
         Err(why) => push(errors, pointer, &why),
     }
@@ -71,7 +71,7 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
         push(
             errors,
             POINTER,
-            "requires at least one workflow without `shift`, because this workflow takes its scheduled time from that workflow",
+            "requires at least one workflow without `shift`, because that upstream workflow determines each run's scheduled time",
         );
     }
     // The end of one run starts a follower only once, but would then be needed for two of its times.

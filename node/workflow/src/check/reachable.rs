@@ -110,8 +110,8 @@ impl Search<'_> {
         }
 
         if self.condition(at).is_some_and(|own| !self.can_all_be(true, &[own])) {
-            let why = "its `if` is always false, for all parameter values and all step states that `needs` allows; \
-                fix the `if` or the `needs`";
+            let why = "its `if` is always false when its `needs` are met, regardless of the parameter values; fix the \
+                `if` or the `needs`";
             return Some(("if", why.to_owned()));
         }
 

@@ -74,7 +74,7 @@ impl<'a> WatchedFolder<'a> {
         let is_taken_now = |folder: String| !self.scan.filter.excludes_folder(folder.trim_matches('/'));
 
         let (field, cause) = if self.root != before.root {
-            ("/connection", "with this connection, existing files may count as new")
+            ("/connection", "changing the connection may cause existing files to count as new")
         } else if self.place != before.place && before.place.starts_with(&self.place) {
             (
                 "/path",

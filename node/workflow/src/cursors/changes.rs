@@ -106,8 +106,8 @@ fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     let workflow = &other.name;
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
         None if has_same_ends(twin, load) => Some(format!(
-            "this step will copy data that workflow `{workflow}` has already copied; if you are renaming that \
-             workflow, first add `{}` to the old workflow and run it once, then add the same line here",
+            "this step will copy data that workflow `{workflow}` has already copied. If you are renaming that \
+             workflow, first add `{}` to the old definition and run it once, then add the same line to this step",
             other.cursor_line(twin.step, twin.copy, "")
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(

@@ -176,8 +176,7 @@ fn watched_folder() -> Type {
         Field::new(
             "within",
             duration(),
-            "The maximum time between new files. With `by`, the length of the window before the deadline in which a \
-             file must arrive.",
+            "The maximum time between new files. If `by` is set, a file must arrive within this period before the deadline.",
         ),
     ];
     let expect = record([deadlines, documents::calendar()].concat());

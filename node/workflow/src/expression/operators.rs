@@ -6,7 +6,7 @@ use relais_spec::json::Json;
 use serde_json::Number;
 use std::cmp::Ordering;
 
-pub(super) const OUT_OF_RANGE: &str = "division by zero, or a number is too large";
+pub(super) const OUT_OF_RANGE: &str = "division by zero or numeric overflow";
 /// The error for a missing field looks for a similar name only in a map of up to so many bytes. An expression with
 /// `default` can miss a field for each of its items.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;

@@ -44,7 +44,7 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
         ast::Expr::Slice(slice) if slice.step.is_none() => {
             Expr::Call(&functions::SLICE, vec![inner(&slice.expr)?, optional(&slice.start)?, optional(&slice.stop)?])
         }
-        ast::Expr::Slice(_) => return Err("a slice can't have a step".to_owned()),
+        ast::Expr::Slice(_) => return Err("slices with a step value, like `[::2]`, aren't supported".to_owned()),
         ast::Expr::UnaryOp(unary) => match unary.op {
             UnaryOpKind::Not => not(inner(&unary.expr)?),
             UnaryOpKind::Neg => binary(Operator::Subtract, Expr::Const(0_i64.into()), inner(&unary.expr)?),

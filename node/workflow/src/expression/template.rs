@@ -245,8 +245,7 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
         }
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
         Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused(
-            "contains a placeholder that a \
-            copy would expand",
+            "contains a placeholder that would be expanded during the copy",
         ),
         Place::Path => Ok(value.to_owned()),
         Place::PathPattern => escape(Place::Pattern, &escape(Place::Path, value)?),

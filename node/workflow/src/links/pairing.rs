@@ -73,7 +73,7 @@ pub(super) fn across_midnight(evening: &Year, morning: &Year) -> Option<String> 
     let (evening, morning) = (&evening.followed.name, &morning.followed.name);
     Some(format!(
         "each run of `{morning}` is paired with the `{evening}` run for the same date, which starts {hours} hours \
-         later; to use the previous evening's run, write {{workflow: {evening}, shift: -1d}}, or confirm the same \
-         date with `shift: 0d`"
+         later; to use the previous evening's run, write {{workflow: {evening}, shift: -1d}}, or set `shift: 0d` to \
+         confirm that you want the same date"
     ))
 }

@@ -63,12 +63,13 @@ impl fmt::Display for Reason {
             Self::Asked => f.write_str("the retry starts here"),
             Self::Unfinished => f.write_str("it didn't succeed"),
             Self::Outdated => f.write_str(
-                "it succeeded earlier, but that result became invalid when a job was deleted or a split cluster was merged",
+                "it succeeded earlier, but that result is no longer valid because a job was deleted or the cluster \
+                 recovered from a split",
             ),
             Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or files changed"),
-            Self::Restarted(cause) => write!(f, "the run reloads its data, because {cause}"),
+            Self::Restarted(cause) => write!(f, "the run has to reload its data, because {cause}"),
             Self::After(need) => write!(f, "it depends on `{need}`"),
         }
     }
@@ -289,7 +290,7 @@ fn plan_with<S: Source>(
             |other: usize| step.before[other] && !is_repeated[other] && expected[other] == Progress::Succeeded;
         if repeats_success && step.cleans_up() && wish.from.is_none() && (0..new.steps.len()).any(follows_setup) {
             plan.warnings.push(format!(
-                "if `{}` cleaned up something that an earlier step prepared, retry from that earlier step",
+                "if `{}` cleaned up anything that an earlier step set up, retry the run from that earlier step",
                 step.name
             ));
         }

@@ -46,7 +46,7 @@ fn what_jinja_forgives_is_an_error() {
         ("7 in [body.seven]", "can't compare a number with a string"),
         ("body.prats", "`parts`"),
         ("body.parts[2]", ""),
-        ("body.big * 4", "too large"),
+        ("body.big * 4", "numeric overflow"),
         ("body.seven or 'x'", "`a | default(b)`"),
         ("1 / 0", "zero"),
         ("body.parts and true", "a list"),

@@ -81,7 +81,7 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
             let real_append = appending.filter(|_| real_loads().next().is_some());
             plan.warnings.extend(real_append.map(|(merge, table)| {
                 format!(
-                    "`{}` appends rows to `{table}`, and a real run for the same data will add them again",
+                    "`{}` appends rows to `{table}`, and a real run that processes the same data will add them again",
                     merge.name
                 )
             }));

@@ -155,7 +155,7 @@ impl TrialPlan {
         if !changed.is_empty() {
             let names = listed(&changed);
             self.warnings
-                .push(format!("these steps or their files have changed, but the steps won't run again: {names}"));
+                .push(format!("these steps won't run again, even though their definitions or files have changed: {names}"));
         }
         Ok(())
     }

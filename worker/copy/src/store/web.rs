@@ -157,7 +157,7 @@ impl Web {
         let body = self.document(&mut self.open(request).await?).await?;
         quick_xml::de::from_str(&String::from_utf8_lossy(&body)).map_err(|_| {
             Kind::Transient
-                .because("the response is not in the XML format that this type of storage uses; check `endpoint`")
+                .because("the response is not in the XML format expected for this storage type; check `endpoint`")
         })
     }
 
@@ -364,7 +364,7 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
             then retry",
         ),
         (408 | 429 | 500 | 502.., _) => (Kind::Transient, "check the server, and retry the job"),
-        _ => (Kind::Fatal, "check the connection, and look at the server's log"),
+        _ => (Kind::Fatal, "check the connection's settings and the server's log"),
     }
 }
 

@@ -104,8 +104,8 @@ impl Visitor for Found<'_> {
         }
         if let Some(format) = self.table_format(&name) {
             return Err(Kind::Fatal.because(format!(
-                "\"{name:.200}\" indicates that this is a table in {format} format, so the files may still contain \
-                 deleted rows; export the table to plain files with a tool that supports {format}"
+                "\"{name:.200}\" indicates a table in {format} format, whose data files may still contain deleted \
+                 rows; export the table to plain files with a tool that supports {format}"
             )));
         }
         // Excel keeps such a lock file beside each open workbook.

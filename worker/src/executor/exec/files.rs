@@ -53,7 +53,7 @@ pub(super) const MEMORY_FOLDER: &str = "/dev/shm";
 /// The reasons why a result file is ignored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ResultFileError {
-    #[error("it is larger than 64 KiB; store the data elsewhere and write its location as the result")]
+    #[error("it is larger than 64 KiB; store the data elsewhere and write its location to the result file instead")]
     TooLong,
     #[error("it is not valid JSON: {0}; write a JSON value, such as a quoted string")]
     InvalidJson(serde_json::Error),

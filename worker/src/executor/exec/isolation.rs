@@ -40,8 +40,8 @@ pub enum NotIsolated {
     CanRead(String),
     /// This user could put other files in the place of the node's.
     #[error(
-        "user `{0}` can modify the relais executable, or a directory above the executable or the data directory; make these \
-         paths writable only by root"
+        "user `{0}` can modify the relais executable, one of its parent directories, or a parent of the data \
+         directory; make these paths writable only by root"
     )]
     CanReplace(String),
     /// The check for this user has failed in this way.

@@ -41,7 +41,8 @@ pub(super) enum PrepareError {
     )]
     NotAFolder { cwd: String, node: String },
     #[error(
-        "the user that node `{node}` runs as can't access the working directory `{cwd}`; change its permissions, or omit `cwd`"
+        "the user account that runs node `{node}` can't access the working directory `{cwd}`; change its permissions, \
+         or omit `cwd`"
     )]
     NoAccess { cwd: String, node: String },
     #[error("node `{node}`: {source}")]

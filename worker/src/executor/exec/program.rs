@@ -17,7 +17,7 @@ pub(super) enum ProgramError {
     CommandNotFound { name: String, node: String, path: String, next_step: String },
     #[error("command `{name}` does not exist on node `{node}`; {next_step}")]
     ProgramNotFound { name: String, node: String, next_step: String },
-    #[error("command `{}` is not executable by the user that node `{node}` runs as; {next_step}", path.display())]
+    #[error("command `{}` is not executable by the user account that runs node `{node}`; {next_step}", path.display())]
     NotExecutable { path: PathBuf, node: String, next_step: &'static str },
 }
 

@@ -43,7 +43,7 @@ fn mounts(value: &Value) -> Result<Vec<Mount>, PayloadError> {
         let pointer = format!("/payload/mounts/{index}");
         let mount = Mount::parse(text(item, &pointer)?).or_else(|why| invalid(&pointer, why))?;
         if mounts.iter().any(|earlier| earlier.target == mount.target) {
-            return invalid(pointer, "has the same path in the container as an earlier mount; remove one of them");
+            return invalid(pointer, "uses the same container path as an earlier mount; remove one of them");
         }
         mounts.push(mount);
     }

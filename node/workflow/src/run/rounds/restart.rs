@@ -108,8 +108,8 @@ impl<'a, S: Source> Restart<'a, S> {
         if let Some(cause) = &self.cause {
             warnings.extend(self.kept_step(plan).map(|kept| {
                 format!(
-                    "{cause}, so the remaining steps may see missing or unrelated rows, or another run may have \
-                     merged the rows already; check the destination, and if the rows are missing, retry the run with \
+                    "{cause}, so the remaining steps may see missing or unrelated rows. Another run may also have \
+                     merged the rows already, so check the destination. If the rows are missing, retry the run with \
                      `--from {}`",
                     kept.name
                 )

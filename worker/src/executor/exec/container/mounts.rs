@@ -26,8 +26,8 @@ pub(in crate::executor::exec) enum MountError {
     )]
     NoWorkingFolder(PathBuf),
     #[error(
-        "paths inside `{0}` can't be mounted, because the job's user can't access that directory or non-root users can \
-         modify it; mount the directory itself instead"
+        "paths inside `{0}` can't be mounted, because that directory is either inaccessible to the job's user or \
+         writable by non-root users; mount the directory itself instead"
     )]
     OutOfReach(PathBuf),
 }
