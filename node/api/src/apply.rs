@@ -58,7 +58,7 @@ pub(crate) struct ApplyBody {
     /// The project's name, which is recorded on each object.
     #[schema(value_type = Option<schema::DefinitionName>)]
     project: Option<String>,
-    /// The environment whose variables the documents use, or `default`. Required once the project has been applied with an
+    /// The environment that supplies the documents' variables, or `default`. Required once the project has been applied with an
     /// environment.
     #[schema(value_type = Option<schema::DefinitionName>)]
     environment: Option<String>,
@@ -95,9 +95,9 @@ struct AppliedObject {
     name: String,
     #[schema(value_type = schema::ApplyAction)]
     action: &'static str,
-    /// The values that an update changes.
+    /// For an update: the values that changed.
     differences: Vec<Difference>,
-    /// The `files` lists that an update changes. Each list is shown in full.
+    /// For an update: the `files` lists that changed. Each list is shown in full.
     file_lists: Vec<Difference>,
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         None if prunes => {
             return Err(Problem::invalid_field(
                 "/prune",
-                "requires a project, which determines the objects that can be pruned",
+                "requires a project, because only a project's objects can be pruned",
             ));
         }
         _ => {}

@@ -194,7 +194,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
                 a voter, or use an admin token without --data-dir";
             return Err(Problem::new(ProblemKind::Forbidden, detail));
         }
-        tracing::warn!("tokens are being managed by the user who owns the data directory");
+        tracing::warn!("allowing a token management request from the user who owns the data directory");
         let mut owner = unnamed();
         owner.details.owns_data_dir = true;
         return Ok(owner);
@@ -216,7 +216,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
             "requests that come through a proxy require an API token, and the cluster has none yet. Run `relais token create \
-             --role admin` on the node's machine",
+             --role admin` on the machine that runs the node",
         )),
         _ if has_sign_on(api) => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
@@ -224,9 +224,9 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         ))),
         _ => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
-            "this request requires an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token \
-             create --role admin|submit|run|read` on the node's machine; if you have lost all admin tokens, add `--data-dir` \
-             with the node's data directory, and run the command as the node's user or as root",
+            "this request requires an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token create \
+             --role admin|submit|run|read` on the machine that runs the node. If you have lost all admin tokens, add \
+             `--data-dir` with the node's data directory, and run the command as root or as the user that the node runs as",
         ))),
     }
 }

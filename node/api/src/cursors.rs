@@ -203,8 +203,8 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let cursor = find_to_change(api, request).await?;
     if !cursor.is_named() {
         let detail = format!(
-            "an unnamed cursor can only be deleted along with its workflow or schedule; to copy everything again, use `relais \
-             cursors reset {}`",
+            "the only way to delete an unnamed cursor is to delete its workflow or schedule; to copy everything again, use \
+             `relais cursors reset {}`",
             cursor.name
         );
         return Err(Problem::new(ProblemKind::Conflict, detail));

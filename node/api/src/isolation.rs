@@ -59,9 +59,9 @@ pub(crate) fn warning_for_token(ledger: &Ledger, token: &Token) -> Option<String
         |pattern: &&QueuePattern| pattern.queue().is_none_or(|queue| ledger.user_of_queue(&queue).is_none());
     let untied = patterns.iter().find(is_untied)?.as_str();
     Some(format!(
-        "this token can use `{untied}`, which has no dedicated user, so its jobs can read the processes and files of every other \
-         queue without a dedicated user. List the token's queues by their full names, and assign a user to each queue with \
-         `relais queues set QUEUE user=USER`"
+        "this token can use `{untied}`, which has no dedicated user account. As a result, the token's jobs can read the \
+         processes and files of any other queue that also lacks a dedicated user. List the token's queues by their full names, \
+         and assign a user to each queue with `relais queues set QUEUE user=USER`"
     ))
 }
 

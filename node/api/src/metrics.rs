@@ -187,20 +187,21 @@ fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
 
 /// Adds the metrics that each node with a ledger counts for the whole cluster; see `relais_core::ledger::LedgerMetrics`.
 fn add_totals(page: &mut Page, metrics: &LedgerMetrics) {
-    let help = "Finished jobs in the whole cluster, by outcome. Every node with a journal counts all of them, so take the \
-        maximum across nodes.";
+    let help = "Finished jobs in the whole cluster, by outcome. Every node with a journal reports the cluster-wide total, so \
+        take the maximum across nodes.";
     page.counters("relais_jobs_finished_total", help, |row| {
         for (end, count) in FINAL_STATES.iter().zip(metrics.jobs) {
             row(&[("outcome", end.as_str())], count as f64);
         }
     });
-    let help = "Finished attempts in the whole cluster, by the first reported outcome. Take the maximum across nodes.";
+    let help = "Finished attempts in the whole cluster, by outcome. Only an attempt's first reported outcome is counted. Take \
+        the maximum across nodes.";
     page.counters("relais_attempts_finished_total", help, |row| {
         for (outcome, count) in ATTEMPT_OUTCOMES.iter().zip(metrics.attempts) {
             row(&[("outcome", outcome.as_str())], count as f64);
         }
     });
-    let help = "Time from when a job is ready to run until an attempt starts. Take the maximum across nodes.";
+    let help = "How long jobs wait between becoming ready and starting an attempt. Take the maximum across nodes.";
     page.spread("relais_job_wait_seconds", help, &metrics.waited);
     let help = "Duration of attempts. Take the maximum across nodes.";
     page.spread("relais_job_run_seconds", help, &metrics.ran);

@@ -80,7 +80,7 @@ pub(crate) struct NodeView {
     /// The queues that the node is restricted to by its join token. Null means all queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
-    /// The round-trip time in ms to each voter that the node is known to reach, keyed by voter name.
+    /// The round-trip time in ms from this node to each reachable voter, keyed by voter name.
     round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
     /// For a draining node: the deadline after which any remaining attempts are stopped.

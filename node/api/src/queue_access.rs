@@ -204,7 +204,7 @@ pub(crate) fn check_queues(api: &Api, caller: &Caller, spec: &JobSpec) -> Result
             return wrong(format!("{path}/unique/on_conflict"), detail.to_owned());
         }
         if let Some(index) = options.depends_on.iter().position(|parent| is_foreign(api, caller, parent.job)) {
-            let detail = format!("is a job in another queue; the token is limited to {}", names(caller));
+            let detail = format!("refers to a job in another queue; the token is limited to {}", names(caller));
             return wrong(format!("{path}/depends_on/{index}"), detail);
         }
         next = options.on_complete.as_deref();

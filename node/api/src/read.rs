@@ -97,7 +97,7 @@ impl Freshness {
     /// Refuses a change that builds on the data of this node, if that may be outdated.
     pub(crate) fn require_current(self) -> Result<(), Problem> {
         let detail =
-            "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
+            "can't check the current version, because there is no dispatcher. Nothing was changed; try again in a moment";
         self.stale_ms.map_or(Ok(()), |_| Err(Problem::new(ProblemKind::NoDispatcher, detail)))
     }
 
@@ -108,7 +108,7 @@ impl Freshness {
         }
         Problem::new(
             ProblemKind::NoDispatcher,
-            "the object wasn't found on this node, and there is no dispatcher to confirm that the node's data is up to date. Try \
+            "the object wasn't found on this node, but the node's data may be out of date because there is no dispatcher. Try \
              again in a moment",
         )
     }

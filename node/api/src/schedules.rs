@@ -112,7 +112,7 @@ pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) ->
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct TriggerBody {
-    /// The scheduled time to run for. Defaults to now.
+    /// The scheduled time to use for the run. Defaults to now.
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
 }

@@ -44,7 +44,7 @@ schemas! {
     AlertEvent = one_of("The event that an alert reports.", &["failed", "late", "recovered", "test", "waiting", "closed"]);
     AlertTarget = json!({"type": "string", "pattern": "^(workflow|schedule|service|queue|node)/", "example": "queue/etl",
         "description": "The type and name of an object that can have alerts."});
-    AlertWork = one_of("The kind of work that an alert is about.", &relais_protocol::alert_state::WorkKind::NAMES);
+    AlertWork = one_of("The kind of work that triggered an alert.", &relais_protocol::alert_state::WorkKind::NAMES);
     Durability = one_of("Where acknowledged data is stored: on the disks of a `majority` of voters, or on a `single` disk.",
         &["majority", "single"]);
     PublicKey = text("An X25519 public key: 32 bytes in hex.", "^[0-9a-fA-F]{64}$",
@@ -217,18 +217,17 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "max_lease" => (
             duration(),
-            "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). Before reassigning a \
-             long-running job, Relais waits for 5% of the job's running time so far, up to this limit.",
+            "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). Relais also waits longer \
+             before reassigning a long-running job: 5% of the time that the job has been running, up to this limit.",
         ),
         "retry_elsewhere" => (
             duration(),
-            "When a job is retried, how long it waits for a node on which it hasn't failed yet (0s to 1d). Use 0s to turn this \
-             off.",
+            "Retries prefer nodes where the job hasn't failed before. This sets how long a retry waits for such a node (0s to \
+             1d). Use 0s to turn this off.",
         ),
         "voters" => (
             json!({"type": "integer", "enum": [1, 3, 5, 7]}),
-            "How many nodes store the cluster's data and vote for the \
-                dispatcher, if there are enough nodes.",
+            "The target number of voters. Voters are the nodes that store the cluster's data and elect the dispatcher.",
         ),
         "replace_after" => {
             (duration(), "How long a voter must be unreachable before another node replaces it (1s to 30d).")
@@ -249,8 +248,7 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "summary_retention" => (
             duration(),
-            "How long run summaries are kept (1s to 3650d). Runs that are kept because of `retention_runs` are also deleted \
-             after this time.",
+            "How long run summaries are kept (1s to 3650d). This limit also applies to the runs that `retention_runs` preserves.",
         ),
         "summary_retention_count" => (
             json!({"type": "integer", "minimum": 0, "maximum": 1_000_000}),
@@ -261,7 +259,7 @@ fn setting(key: &str) -> (Value, &'static str) {
             "Whether nodes `allow` or `refuse` unencrypted HTTP requests from other machines.",
         ),
         "idempotency_retention" => {
-            (duration(), "How long a new idempotency key prevents duplicate submissions (10m to 1d).")
+            (duration(), "How long Relais remembers a new idempotency key in order to detect duplicate submissions (10m to 1d).")
         }
         "audit_retention" => (duration(), "How long audit trail entries are kept (1d to 3650d)."),
         "audit_retention_count" => (
@@ -293,9 +291,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "alert_late" => (
             json!({"type": "string", "pattern": "^(none|([0-9]+(d|h|m|s))+)$"}),
-            "The default deadline for jobs and runs (1s to 366d, or `none`). The deadline is measured from when the job or run \
-             was due, and Relais sends an alert if it hasn't succeeded by then. A `late` value in an alert rule overrides this \
-             setting.",
+            "The default deadline for jobs and runs (1s to 366d, or `none`). Relais sends an alert if a job or run still hasn't \
+             succeeded this long after it was due. A `late` value in an alert rule overrides this setting.",
         ),
         "heartbeat_url" => (
             url(),
@@ -312,8 +309,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "isolation" => (
             json!({"type": "string", "enum": ["optional", "required"]}),
-            "Takes effect when a token is limited to certain queues. With `required`, all jobs in those queues must run on \
-             isolated nodes. With `optional`, they can run on any node.",
+            "Applies when a token is limited to certain queues. With `required`, all jobs in those queues must run on isolated \
+             nodes. With `optional`, they can run on any node.",
         ),
         "service_slots" => (
             json!({"type": "string", "pattern": "^(none|[0-9]{1,6}|1000000)$"}),
@@ -331,8 +328,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         _ => (
             duration(),
-            "Keeps low-priority jobs from waiting forever. A waiting job can only be overtaken by jobs that are submitted within \
-             a certain window after it. The window's length is (100 - the job's priority) times this duration (1ms to 1d).",
+            "Keeps low-priority jobs from waiting forever. Once a job has waited for (100 - its priority) times this duration, \
+             newly submitted jobs can no longer overtake it. Valid values are 1ms to 1d.",
         ),
     }
 }

@@ -148,7 +148,7 @@ fn check_host(api: &Api, host: &str) -> Result<(), Problem> {
     if auth::allowed_host(host, &api.config.names) {
         return Ok(());
     }
-    let detail = "the Host header doesn't match this node. Use localhost, an IP address, or the name that the node advertises \
+    let detail = "the Host header doesn't match this node. Use localhost, an IP address, or the node's advertised name \
         (--advertise-http)";
     Err(Problem::new(ProblemKind::Forbidden, detail))
 }

@@ -71,7 +71,8 @@ pub(crate) struct TokenBody {
     worker_only: Option<bool>,
     /// Limits a join token to nodes that start with `--ephemeral`. Without `ttl`, it is valid until it is revoked.
     ephemeral: Option<bool>,
-    /// With `worker_only` or `ephemeral`: the nodes only run jobs that request them by name or label.
+    /// With `worker_only` or `ephemeral`: reserves each node that joins, so that it only runs jobs that request it by name or
+    /// label.
     reserved: Option<bool>,
 }
 
@@ -97,7 +98,7 @@ pub(crate) struct TokenView<'a> {
     worker_only: bool,
     /// Whether this is a join token that is only valid for ephemeral nodes.
     ephemeral: bool,
-    /// Whether this is a join token whose nodes only run jobs that request them by name or label.
+    /// Whether this is a join token for reserved nodes. A reserved node only runs jobs that request it by name or label.
     reserved: bool,
     created_at: Time,
     /// The token or person that created this token. Omitted if unknown.
@@ -111,12 +112,13 @@ pub(crate) struct TokenView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<&'a str>,
-    /// A consequence of creating this token, for example that every request now requires one. Only included in the response that
-    /// creates the token.
+    /// A side effect of creating this token, for example that every request now requires a token. Only included in the response
+    /// that creates the token.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
-    /// How the token's jobs could bypass its limits, or why they can't run. The last sentence suggests a fix.
+    /// A warning that the token's jobs could bypass the token's restrictions, or can't run at all. The last sentence suggests a
+    /// fix.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     isolation_warning: Option<String>,
@@ -262,7 +264,8 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
             refuse_limits("must be set inside each grant")?;
             grants::read(all, "/grants")
         }
-        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only valid for an API token without `role`")),
+        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only valid for an API token, and can't be combined with \
+            `role`")),
         (Some("join"), None, _) | (None, Some("join"), _) => match body.kinds {
             Some(_) => Err(Problem::invalid_field("/kinds", "is not valid for a join token; remove it")),
             None => Ok(Vec::new()),

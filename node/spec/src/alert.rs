@@ -50,7 +50,8 @@ impl RawAlert {
     }
 }
 
-/// The channels to alert, and when work counts as late. A `null` field is inherited from the queue, then from the cluster.
+/// Which channels receive alerts, and when a job or run is considered late. A `null` field is inherited from the queue, then from
+/// the cluster.
 #[derive(Serialize, ToSchema)]
 #[schema(as = AlertRule)]
 pub struct AlertRuleView {

@@ -101,11 +101,11 @@ schemas! {
         few nodes as possible, or run one job on `every` node. With `every_or_fail`, a matching node that isn't \
         accepting jobs counts as a failure.",
         &["spread", "pack", "every", "every_or_fail"]);
-    Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a kind that one of your nodes offers.",
+    Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a custom kind that one of your nodes supports.",
         "^(?!copy$)[a-z][a-z0-9._-]{0,63}$", "exec");
     QueueName = text("The name of a queue.", "^[a-z0-9][a-z0-9._-]{0,63}$", "default");
     Size = json!({"type": "string", "format": "relais-size", "pattern": "^\\s*[0-9]+(\\.[0-9]{1,3})?\\s*([KkMmGgTt][Ii]?)?[Bb]?\\s*$",
-        "description": "A size in KiB, MiB, GiB, TiB, or bytes without a unit. `G`, `GB` and `Gi` mean GiB.",
+        "description": "A size in KiB, MiB, GiB or TiB. A number without a unit is in bytes. `G`, `GB` and `Gi` mean GiB.",
         "example": "512MiB"});
     Cron = json!({"type": "string", "format": "relais-cron", "maxLength": 200, "example": "0 30 2 * * *",
         "description": "A cron expression: minute, hour, day, month and weekday, optionally preceded by seconds."});

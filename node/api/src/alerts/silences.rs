@@ -88,8 +88,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     target::check_exists(&api.backend.ledger(), caller, &target)?;
     if in_force(api, caller).iter().filter(|other| other.target != target).count() >= SILENCES_MAX {
         let detail = format!(
-            "the limit of {SILENCES_MAX} silences has been reached; remove some, and silence the whole \
-            queue instead"
+            "the limit of {SILENCES_MAX} silences has been reached; remove some, or use a single silence for a whole queue"
         );
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }

@@ -39,8 +39,8 @@ pub(super) fn plan(
         }
         let detail = format!(
             "can't tell whether this document should change the ceiling (the limits set by a cluster admin) for the queue \
-             `{queue}`. Declare the project's owner in relais.yaml: `queues: []` for a cluster admin's project, which can change \
-             ceilings, or `queues: [{queue}]` for a team's project"
+             `{queue}`. Declare the project's owner in relais.yaml. Use `queues: []` if a cluster admin owns the project, or \
+             `queues: [{queue}]` if a team owns it. Only a cluster admin's project can change a ceiling"
         );
         return Err(Problem::of_field(ProblemKind::Conflict, "/queue", detail));
     };

@@ -25,8 +25,8 @@ pub(super) fn implied(
         (Owner::None, None) => Ok(queues_if_left_out(caller, None)),
         (Owner::Ambiguous, None) => {
             let detail = format!(
-                "can't tell which queues may use the {id}, because the project's files don't specify an owning team. Add \
-                 `queues: [NAME]` to this document or to relais.yaml, or `queues: []` to allow all queues"
+                "can't tell which queues may use the {id}, because the project's files don't specify which team owns the \
+                 project. Add `queues: [NAME]` to this document or to relais.yaml, or `queues: []` to allow all queues"
             );
             Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", id.kind.as_str()), detail))
         }

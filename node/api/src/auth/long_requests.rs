@@ -31,7 +31,7 @@ pub(crate) fn check(api: &Api, caller: &Caller) -> Result<(), Problem> {
     }
     let why = match caller.name.as_str() {
         "" => "the cluster's first API token was created",
-        _ if caller.details.person.is_some() => "your login ended or lost some of its permissions",
+        _ if caller.details.person.is_some() => "your login ended or your permissions were reduced",
         _ => "the token was revoked or expired",
     };
     let detail = format!(

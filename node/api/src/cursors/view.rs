@@ -49,7 +49,7 @@ pub(crate) struct CursorView {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PendingCursor {
     run: Id,
-    /// The value that the run has read up to.
+    /// The highest value that the run has read.
     value: Option<String>,
 }
 

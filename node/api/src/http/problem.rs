@@ -431,7 +431,8 @@ impl From<Refusal> for Problem {
                      leases), or start a node that supports this kind"
                 ),
             ),
-            Refusal::NodeDispatches => conflict("the node is the dispatcher; hand the role over to another node first".to_owned()),
+            Refusal::NodeDispatches => conflict("the node is the dispatcher; move the dispatcher role to another node \
+                first".to_owned()),
             Refusal::KeyRemoved => conflict("the key belongs to a node that was removed".to_owned()),
             Refusal::NameTaken => conflict("another node already has this name; choose another name".to_owned()),
             Refusal::StaleTerm
@@ -472,8 +473,8 @@ impl From<Refusal> for Problem {
             }
             Refusal::AccessEnded => Self::new(
                 ProblemKind::Unauthorized,
-                "the token was revoked or expired, or the cluster's first token was just created. Anything that the request had \
-                 already stored is kept; use a valid token",
+                "the token was revoked or expired, or the cluster's first token was just created. Any changes that the request \
+                 already made are kept; use a valid token",
             ),
             Refusal::PremiseChanged => {
                 conflict("the relevant runs or permissions changed while the request was being processed; send the request \

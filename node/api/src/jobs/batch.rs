@@ -209,7 +209,7 @@ impl Batch {
         match valid {
             Ok(ValidSpec { array: Some(array), spec, .. }) => {
                 let pointer = array.pointer(&spec);
-                let detail = "creates a group of jobs, which a batch can't contain; submit it with POST /v1/jobs";
+                let detail = "creates a group of jobs, which isn't supported in a batch; submit it with POST /v1/jobs";
                 self.items.push(Err(Problem::invalid_field(pointer, detail)));
             }
             Ok(mut valid) => {

@@ -203,8 +203,8 @@ async fn missing_in_sets(api: &Api, sets: BTreeSet<FileHash>) -> Result<BTreeSet
 }
 
 fn too_many_sets() -> Problem {
-    let detail = "the file sets contain too many files in total; submit fewer jobs at a time, or use the same exclusions for all \
-        jobs that upload the same directory";
+    let detail = "the file sets contain too many files in total; submit fewer jobs at a time, or use the same exclude patterns \
+        for all jobs that upload the same directory";
     Problem::new(ProblemKind::TooLarge, detail)
 }
 

@@ -111,10 +111,10 @@ pub(crate) struct JobView<'a> {
     durability: &'static str,
     submitted_by: Option<&'a str>,
     attempts: Vec<AttemptView<'a>>,
-    /// The number of extra attempts that completed a job that had already finished. This can only happen if the job ran on both
-    /// sides of a network split.
+    /// The number of extra attempts that completed after the job had already finished. This can only happen if the job ran on
+    /// both sides of a network split.
     duplicate_executions: u32,
-    /// The job's other outcomes, either from before it was retried or from the other side of a network split.
+    /// Other outcomes recorded for the job, either before a retry or on the other side of a network split.
     endings: Vec<EndingView<'a>>,
     /// The job that this job duplicates. Set if both sides of a network split accepted a job with the same idempotency key, and
     /// the other job was accepted first.
@@ -131,7 +131,7 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     retried_dependents: Option<usize>,
-    /// Warnings about possible mistakes in the submission, or that a retry may repeat work.
+    /// Warnings about possible mistakes in the submission, or about work that a retry may repeat.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }

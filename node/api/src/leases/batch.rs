@@ -50,8 +50,8 @@ pub(crate) struct BatchAnswer<'a> {
     /// One result for each report, in the same order.
     results: &'a [ReportResult],
     leases: Vec<LeaseView<'a>>,
-    /// How long the request waited for the leases. Add this to the time when the request was sent to find out when the leases
-    /// started.
+    /// How long the request waited for the leases. To calculate when the leases started, add this to the time at which you sent
+    /// the request.
     waited_ms: u64,
 }
 

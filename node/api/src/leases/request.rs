@@ -132,7 +132,7 @@ fn max(max: Option<i64>, errors: &mut FieldErrors) -> u16 {
 fn listed(names: Option<Vec<String>>, pointer: &str, errors: &mut FieldErrors) -> Option<Vec<String>> {
     let names = names?;
     if names.is_empty() || names.len() > NAMES_MAX {
-        push(errors, pointer, &format!("must have 1 to {NAMES_MAX} items; omit it to match all"));
+        push(errors, pointer, &format!("must have 1 to {NAMES_MAX} items; omit it to accept any value"));
     }
     Some(names)
 }
@@ -176,7 +176,7 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
             push(
                 errors,
                 &format!("/kinds/{index}"),
-                &format!("is `{kind}`, which the nodes run themselves; external workers can't lease such jobs"),
+                &format!("is `{kind}`, a built-in kind that only runs on nodes; external workers can't lease such jobs"),
             );
         }
     }

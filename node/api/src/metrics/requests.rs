@@ -31,7 +31,7 @@ impl RequestMetrics {
     /// Creates the metrics for so many routes.
     pub(crate) fn new(routes: usize) -> Self {
         let requests = Opts::new("relais_http_requests_total", "HTTP requests, by route and status class.");
-        let help = "Duration of HTTP requests, including any waiting that the client requested.";
+        let help = "Duration of HTTP requests, including any time spent in a long poll.";
         let times = HistogramOpts::new("relais_http_request_duration_seconds", help).buckets(BOUNDS.to_vec());
         Self {
             requests: IntCounterVec::new(requests, &["route", "code"]).expect("valid names"),

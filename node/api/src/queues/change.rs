@@ -92,7 +92,7 @@ fn limits_left_out(of_cluster_admin: &QueueConfig, named: &Members<'_>) -> Vec<W
     let [set, default] = [of_cluster_admin, &QueueConfig::default()].map(settings::shown);
     let left_out = LIMITS.into_iter().filter(|field| !named.contains_key(*field) && set[field] != default[field]);
     let warning = |field: &str| {
-        let detail = format!("was omitted, but keeps the value {} because a cluster admin set it", set[field]);
+        let detail = format!("was omitted, so the value set by a cluster admin still applies: {}", set[field]);
         Warning::new(&format!("/{field}"), detail)
     };
     left_out.map(warning).collect()

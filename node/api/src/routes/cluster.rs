@@ -104,7 +104,7 @@ fn cluster() -> Vec<Operation> {
     let settings = || json(schema_of::<schema::Settings>());
     vec![
         operation("GET", "/v1/cluster", "showCluster", "Show the cluster's status").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(cluster::show(api, request)).boxed())
-            .details("Responds even if the cluster has no dispatcher. The response shows whether a dispatcher is available.")
+            .details("Works even if the cluster has no dispatcher. The response shows whether a dispatcher is available.")
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<ClusterView>()), "The cluster."),
         operation("GET", "/v1/cluster/ca", "showAuthority", "Show the cluster's CA certificate").served(Permission::None, QueueAccess::NoJobs, |api, _| ready(cluster::authority(api)).boxed()).local()
@@ -212,7 +212,7 @@ fn rescue() -> Vec<Operation> {
             .waits(Waits::Always)
             .details(
                 "Used by `relais backup`. The response is encrypted with the public key in the request, and can't be restored \
-                 directly: `relais restore` requires the file that `relais backup` creates from it. The backup contains every \
+                 directly. `relais backup` converts it into the file that `relais restore` expects. The backup contains every \
                  change that was acknowledged before the request.",
             )
             .request_body(schema_of::<BackupBody>())
@@ -238,10 +238,10 @@ fn tokens() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Filtered, |api, request| tokens::revoke(api, request).boxed())
             .no_content("The token is no longer valid."),
-        operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Filtered, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
+        operation("GET", "/v1/audit", "listAudit", "List audit entries, newest first").served(Permission::Admin, QueueAccess::Filtered, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
             .details(
-                "Contains an entry for every request that changed something, except job submissions and leases, and for \
-                 requests that were rejected because the token lacked permission.",
+                "Records every request that changed something, except job submissions and leases. It also records requests that \
+                 were rejected because the token lacked permission.",
             )
             .query(&AUDIT_FILTER)
             .query(&[AUDIT_CURSOR, AUDIT_LIMIT, AUDIT_FORMAT, CONSISTENCY])

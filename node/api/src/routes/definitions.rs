@@ -41,14 +41,14 @@ fn for_jobs() -> Vec<Operation> {
             .response(
                 200,
                 Json(schema_of::<DefinitionView>()),
-                "The secret was updated. From now on, only attempts in these queues can use it.",
+                "The secret was updated. From now on, only jobs in these queues can use it.",
             )
             .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 definitions::delete(api, request, DocumentKind::Secret).boxed()
             })
-            .no_content("The secret was deleted. Attempts that need it will fail.")
+            .no_content("The secret was deleted. Jobs that need it will fail.")
             .problems(&[409]),
         operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Re-encrypt all secrets with a new key")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| secrets::rotate_key(api, request).boxed())
@@ -79,7 +79,7 @@ fn for_jobs() -> Vec<Operation> {
             .served(Permission::Admin, QueueAccess::Filtered, |api, request| {
                 definitions::delete(api, request, DocumentKind::Connection).boxed()
             })
-            .no_content("The connection was deleted. Attempts that need it will fail.")
+            .no_content("The connection was deleted. Jobs that need it will fail.")
             .problems(&[409]),
     ]
 }

@@ -69,9 +69,9 @@ fn submits() -> Vec<Operation> {
             .body_bytes_max(2 << 20)
             .details(
                 "The clone inherits all of the job's fields except its start time, `expires_at`, `idempotency_key` and \
-                 `depends_on`. Changes to `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs are \
-                 merged with the existing values. Send `(left out)` to keep a hidden value. Only an admin can keep a hidden \
-                 value while changing what the job does or where it runs.",
+                 `depends_on`. Changes to `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs are merged \
+                 with the existing values. Send `(left out)` to keep a hidden value. If you also change what the job does or \
+                 where it runs, keeping a hidden value requires the `admin` role.",
             )
             .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
@@ -176,7 +176,8 @@ fn changes() -> Vec<Operation> {
             .request_body(schema_of::<JobPatch>())
             .response(200, job(), "The job with its new priority.")
             .problems(&[409, 422]),
-        operation("POST", "/v1/jobs/{id}:start", "startJob", "Queue a scheduled or retrying job immediately")
+        operation("POST", "/v1/jobs/{id}:start", "startJob", "Queue a job now instead of waiting for its start time or next \
+            retry")
             .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::start(api, request).boxed())
             .details("The job still needs a free slot, and its queue's limits still apply.")
             .idempotent()
@@ -188,7 +189,7 @@ fn changes() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
             .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
-            .details("The `run` role is only sufficient for workflow runs. Other jobs require the `submit` role.")
+            .details("For a workflow run, the `run` role is sufficient. All other jobs require the `submit` role.")
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, job(), "The job was cancelled.")
@@ -196,7 +197,7 @@ fn changes() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry a finished job")
             .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
-            .details("The `run` role is only sufficient for workflow runs. Other jobs require the `submit` role.")
+            .details("For a workflow run, the `run` role is sufficient. All other jobs require the `submit` role.")
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job was requeued, along with any jobs that were cancelled because of it.")
             .problems(&[409, 422]),
@@ -241,7 +242,7 @@ fn reads() -> Vec<Operation> {
             .problems(&[409]),
         operation("GET", "/v1/jobs/{id}/result", "showResult", "Show a job's result").served(Permission::Read, QueueAccess::Job, |api, request| events::result(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
-            .response(200, Content::AnyJson, "The JSON result, unchanged.")
+            .response(200, Content::AnyJson, "The result, exactly as the job returned it.")
             .problems(&[409]),
         operation("GET", "/v1/jobs/{id}/explain", "explainJob", "Explain a job's current state").served(Permission::Read, QueueAccess::Job, |api, request| explain::explain(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])

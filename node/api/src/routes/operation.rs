@@ -332,10 +332,10 @@ impl Operation {
                 "Requires a token with the `read` role, except for requests from the node's own machine.".to_owned()
             }
             Permission::AnyRole => {
-                "If the cluster uses tokens, this request requires one. Any role is sufficient.".to_owned()
+                "Requires a token with any role, if the cluster uses tokens.".to_owned()
             }
             permission => {
-                format!("If the cluster uses tokens, this request requires one with the `{}` role.", role(permission))
+                format!("Requires a token with the `{}` role, if the cluster uses tokens.", role(permission))
             }
         };
         [self.details, permission.as_str()].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ")

@@ -122,11 +122,11 @@ pub(crate) const QUEUE_LIMIT: Parameter = parameter(
 );
 pub(crate) const QUEUE_NAME: Parameter = parameter("name", "Queues whose name contains this text.", any_text);
 pub(crate) const RANGE: Parameter = parameter("range", "How far back to go, at most `2d`; `1h` by default.", duration);
-pub(crate) const NODE: Parameter = parameter("node", "Also return the history of this node.", any_text);
+pub(crate) const NODE: Parameter = parameter("node", "Also return the history of the node with this name.", any_text);
 pub(crate) const CONSISTENCY: Parameter = parameter(
     "consistency",
-    "`linearizable` waits until the node has every change that was acknowledged before the request. `local` immediately returns \
-     the node's own data, which may be stale.",
+    "`linearizable` waits until the node has received every change that was acknowledged before the request. `local` immediately \
+     returns the node's own data, which may be stale.",
     || json!({"type": "string", "enum": ["linearizable", "local"], "default": "linearizable"}),
 );
 pub(crate) const WAIT: Parameter = parameter(
@@ -136,7 +136,7 @@ pub(crate) const WAIT: Parameter = parameter(
 );
 pub(crate) const GROUP_BY: Parameter = parameter(
     "group_by",
-    "The property to count by.",
+    "The field to group the counts by.",
     || json!({"type": "string", "enum": ["state", "queue"], "default": "state"}),
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
@@ -183,7 +183,7 @@ pub(crate) const EXPORT: [Parameter; 2] = [
     parameter("contents", "Include file contents.", switch),
 ];
 pub(crate) const SIGNATURE: [Parameter; 3] = [
-    parameter("webhook-id", "The delivery id. Repeating an id within 24 hours doesn't start another run.", any_text),
+    parameter("webhook-id", "The delivery id. If the same id is sent again within 24 hours, no new run is started.", any_text),
     parameter("webhook-timestamp", "When the request was signed, in Unix seconds.", any_text),
     parameter(
         "webhook-signature",
@@ -192,7 +192,7 @@ pub(crate) const SIGNATURE: [Parameter; 3] = [
     ),
 ];
 pub(crate) const ALL: Parameter =
-    parameter("all", "Confirms that a request without a filter should change all jobs.", switch);
+    parameter("all", "Set this to confirm that you want to change all jobs when no filter is given.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
     parameter(
         "force",
@@ -243,13 +243,13 @@ pub(crate) const FOLLOW_LOGS: Parameter =
     parameter("follow", "Stream the output as server-sent events until the job finishes.", switch);
 pub(crate) const FORMAT: Parameter = parameter(
     "format",
-    "`events` returns the output so far as server-sent events, which distinguish stdout from stderr. This is the default \
-     with `follow`.",
+    "With `events`, the existing output is returned as server-sent events, which distinguish stdout from stderr. This is the \
+     default with `follow`.",
     || json!({"type": "string", "enum": ["text", "events"], "default": "text"}),
 );
 pub(crate) const FOLLOW: Parameter = parameter(
     "follow",
-    "With `false`, the stream closes after the stored events. By default, it stays open for new events.",
+    "With `false`, the stream closes once the stored events have been sent. By default, it stays open for new events.",
     switch,
 );
 pub(crate) const TYPES: Parameter = parameter(
@@ -400,7 +400,7 @@ pub(crate) fn headers() -> Map<String, Value> {
                 json!({"type": "boolean"}),
             ),
         ),
-        ("Relais-Attempt", header("The number of the attempt that wrote the output.", count())),
+        ("Relais-Attempt", header("The attempt number that the output belongs to.", count())),
         ("Relais-Output-Total", header("The total length of the output in bytes.", count())),
         (
             "Relais-Output-Dropped",
@@ -413,7 +413,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         (
             "Relais-Output-Copy",
             header(
-                "The node whose copy of the output was read. Only present if the node that ran the attempt is unreachable or \
+                "The node that supplied a copy of the output. Only present if the node that ran the attempt is unreachable or \
                  has deleted the output.",
                 any_text(),
             ),

@@ -107,7 +107,7 @@ fn schedules() -> Vec<Operation> {
             .served(Permission::Read, QueueAccess::Filtered, |api, request| schedules::list(api, request).boxed())
             .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, NEEDS_ATTENTION, CONSISTENCY])
             .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, each with its next five scheduled times."),
-        operation("POST", "/v1/schedules:preview", "previewSchedule", "Show what a cron expression means")
+        operation("POST", "/v1/schedules:preview", "previewSchedule", "Explain a cron expression")
             .served(Permission::Read, QueueAccess::NoJobs, |api, request| {
                 ready(schedules::preview(api, request)).boxed()
             })
@@ -130,8 +130,8 @@ fn schedules() -> Vec<Operation> {
             // As much as a job with files.
             .body_bytes_max(24 << 20)
             .details(
-                "Send `(left out)` to keep one of the schedule's hidden values. Only an admin can keep a hidden value while \
-                 changing what the job does or where it runs.",
+                "Send `(left out)` to keep one of the schedule's hidden values. If you also change what the job does or where it \
+                 runs, keeping a hidden value requires the `admin` role.",
             )
             .request_body(schema_of::<RawSchedule<'_>>())
             .response(201, schedule(), "The schedule was created.")

@@ -64,18 +64,18 @@ fn of_strangers() -> Vec<Operation> {
         step(start, |api, request| flows::start(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<LoginStart>())
-            .response(200, Json(schema_of::<StartedLogin>()), "The URL to sign in at."),
+            .response(200, Json(schema_of::<StartedLogin>()), "The sign-in URL."),
         step(finish, |api, request| flows::finish(api, request).boxed())
             .request_body(schema_of::<LoginFinish>())
-            .response(201, Json(schema_of::<LoginView>()), "The login with its token."),
+            .response(201, Json(schema_of::<LoginView>()), "The new login, including its token."),
         step(start_device, |api, request| flows::start_device(api, request).boxed()).idempotent().response(
             200,
             Json(schema_of::<DeviceLogin>()),
-            "The URL to sign in at.",
+            "The sign-in URL.",
         ),
         step(poll_device, |api, request| flows::poll_device(api, request).boxed())
             .request_body(schema_of::<DevicePoll>())
-            .response(201, Json(schema_of::<LoginView>()), "The login with its token.")
+            .response(201, Json(schema_of::<LoginView>()), "The new login, including its token.")
             .response(202, Json(schema_of::<PendingLogin>()), "The person hasn't signed in yet. Keep polling."),
     ]
 }

@@ -160,7 +160,8 @@ fn of_runs() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:cancel", "cancelRun", "Cancel a run")
             .served(Permission::Run, CHECKED, |api, request| runs::cancel(api, request).boxed())
-            .details("Steps with the `finished` condition still run. Cancel the run a second time to stop those too.")
+            .details("Steps that depend on other steps with the `finished` condition still run. Cancel the run a second time to \
+                stop those too.")
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, run(), "The run was cancelled before it started.")
             .response(202, run(), "The run's steps are being stopped.")

@@ -67,8 +67,8 @@ impl MarkBody {
             let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
             if step.is_none_or(|step| step.has_items) {
                 let why = format!(
-                    "contains `{name}`, but you can only provide results for steps that you are marking as done, and not for \
-                     steps with `for_each` items"
+                    "can't contain `{name}`: you can only provide results for the steps that you are marking as done, and only \
+                     if they don't use `for_each`"
                 );
                 return Err(Problem::invalid_field("/results", why));
             }

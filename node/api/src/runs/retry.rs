@@ -49,7 +49,7 @@ pub(crate) struct RetryPreview {
     version: String,
     /// The workflow's currently stored version, if it is different.
     newer_version: Option<String>,
-    /// The sub-workflows whose child runs would keep using their original version, even though a newer version is stored.
+    /// The sub-workflows that would stay on their original version, even though a newer version is available.
     outdated_children: Vec<String>,
     /// The steps that would run. Steps in child runs are named `STEP.STEP_OF_CHILD`.
     steps: Vec<RepeatedStep>,
@@ -239,8 +239,8 @@ pub(super) fn plan(
                 rerun",
         )),
         Err(PlanError::CannotKeep(step)) => Err(conflict(format!(
-            "`{step}` succeeded, but its result can't be reused: in the latest version, it has different items or depends on a \
-             step that hasn't run yet. Retry from `{step}` to rerun it, or keep the old version"
+            "`{step}` succeeded, but its result can't be reused. In the latest version of the workflow, the step has different \
+             `for_each` items or depends on a step that hasn't run yet. Retry from `{step}` to rerun it, or keep the old version"
         ))),
     }
 }

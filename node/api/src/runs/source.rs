@@ -46,8 +46,7 @@ pub(crate) async fn of_workflow(api: &Api, request: &Request) -> HandlerResult {
     let missing = match &wanted {
         Some(version) => {
             format!(
-                "the workflow `{name}` has no stored version `{version}`; only the current version and those used by stored \
-                runs are kept"
+                "the workflow `{name}` has no stored version `{version}`; an old version is only kept while a stored run uses it"
             )
         }
         None => format!("there is no workflow `{name}`; GET /v1/workflows lists all workflows"),

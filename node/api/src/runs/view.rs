@@ -51,7 +51,7 @@ pub(crate) struct WorkflowRun {
     trial: bool,
     /// The run that this trial continues from.
     continues: Option<Id>,
-    /// The environment whose variables this trial uses.
+    /// The environment that supplies this trial's variables.
     environment: Option<String>,
     /// The parent run, if this is a child run.
     parent: Option<Id>,
@@ -104,7 +104,7 @@ pub(super) struct RunStep {
     group: Option<Id>,
     /// The child run that the step's `job` started.
     child: Option<Id>,
-    /// The run from which a trial reused this step. The step's job belongs to that run.
+    /// If a trial reused this step: the earlier run that the step's job belongs to.
     taken_from: Option<Id>,
     items: Option<ItemCounts>,
     /// How many rows a successful load or export copied. It is null for other steps.

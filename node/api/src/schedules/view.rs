@@ -241,7 +241,7 @@ struct FiringView<'a> {
     at: Time,
     #[schema(value_type = schema::FiringOutcome)]
     outcome: &'static str,
-    /// The scheduled time that the job runs for. Differs from `slot` only if the schedule was triggered manually.
+    /// The scheduled time that is passed to the job. Differs from `slot` only if the schedule was triggered manually.
     time: Time,
     #[schema(value_type = schema::RunState)]
     state: &'static str,
@@ -361,8 +361,8 @@ pub(crate) fn warnings_of(schedule: &Schedule, now: UnixMs) -> Vec<Warning> {
 
 /// The runs for missed times are created at once, so they overlap each other.
 fn lost_catch_up(schedule: &Schedule) -> Option<FieldError> {
-    let detail = "with this setting, only one missed run would be kept, despite `missed: all`; use `overlap: queue` to run them \
-        all, one after another";
+    let detail = "with this setting, only one missed run would be kept, even though `missed` is `all`; use `overlap: queue` to \
+        run every missed run in sequence";
     (schedule.missed == Missed::All && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace))
         .then(|| FieldError { pointer: "/overlap".to_owned(), detail: detail.to_owned() })
 }

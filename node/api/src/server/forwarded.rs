@@ -72,7 +72,7 @@ async fn check_input(request: Request) -> Result<Request, Problem> {
     }
     // Otherwise the result would depend on which node the request happened to be forwarded to.
     if request.route.removes_node() && request.query.boolean("purge")? {
-        return Err(invalid("only the node itself can delete its data; run `relais leave --purge` there".to_owned()));
+        return Err(invalid("only the node itself can delete its data; run `relais leave --purge` on that node".to_owned()));
     }
 
     let (bytes, route) = (request.body.clone(), request.route);
@@ -92,7 +92,7 @@ fn parse_request(forwarded: ForwardedRequest, is_allowed: fn(&Route) -> bool) ->
         // Without them, the limits of the token would be lost.
         details => serde_json::from_slice(details).map_err(|error| {
             let detail =
-                format!("this node can't read the client's details in a request forwarded by another node: {error}");
+                format!("another node forwarded a request with client details that this node can't read: {error}");
             Problem::new(ProblemKind::Internal, detail)
         })?,
     };

@@ -62,7 +62,8 @@ pub(crate) fn check_with(ledger: &Ledger, changes: &Changes) -> Result<(), Probl
             Some(None) => continue,
             Some(Some(third)) => {
                 format!(
-                    "`{name}` has `with: {other}`, but `{other}` itself has `with: {third}`; set `with: {third}` on both services"
+                    "`with` can't be chained: `{name}` has `with: {other}`, and `{other}` has `with: {third}`; set `with: \
+                     {third}` on both services"
                 )
             }
             None if changes.contains_key(other) => {

@@ -63,7 +63,7 @@ pub(crate) struct LoginFinish {
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DeviceLogin {
-    /// The secret to poll with.
+    /// The secret to send when polling.
     device_code: String,
     /// The code that the person enters or confirms at `url`.
     user_code: String,

@@ -247,7 +247,7 @@ pub(crate) async fn revoke(api: &Api, caller: &Caller, name: &str) -> HandlerRes
     } else if audit::changes_made(api).is_some() {
         audit::nothing_changed();
     } else {
-        let detail = "nobody with this name has a login; `relais sign-on logins` lists them";
+        let detail = "nobody with this name has a login; `relais sign-on logins` lists all active logins";
         return Err(Problem::new(ProblemKind::NotFound, detail));
     }
     Ok(Response::no_content())
@@ -274,7 +274,7 @@ pub(crate) async fn log_out(api: &Api, request: &Request) -> HandlerResult {
     let details = &request.caller.details;
     let (Some(id), Some(_)) = (details.token, &details.person) else {
         let detail =
-            "this request doesn't use a login; to revoke an API token, ask an admin to run `relais token revoke`";
+            "can't sign out, because you aren't signed in; to revoke an API token, ask an admin to run `relais token revoke`";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     };
     commit_and_wait(api, Record::TokenRevoked { id }).await?;

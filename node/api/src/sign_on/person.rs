@@ -109,5 +109,5 @@ fn why_no_rule(identity: &Identity, claim: &str, groups: &[String]) -> String {
         );
     }
     let named = &groups[..groups.len().min(NAMED_MAX)];
-    format!("your groups include {named:?}; ask an admin to add a rule for one of them")
+    format!("your groups include {named:?}; ask an admin to add a rule for one of these groups")
 }

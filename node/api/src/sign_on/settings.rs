@@ -71,7 +71,7 @@ pub(crate) struct SecretName {
     pub(super) secret: String,
 }
 
-/// Gives grants to the members of a group, or to one person.
+/// A rule that grants roles to the members of a group, or to one person.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = SignOnRule)]

@@ -25,7 +25,7 @@ pub(crate) struct RunBody {
     /// Parameter values. Omitted parameters use their defaults.
     #[schema(value_type = Option<schema::Anything>)]
     params: Values,
-    /// The scheduled time to run for. Defaults to now.
+    /// The scheduled time to use for the run. Defaults to now.
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
 }

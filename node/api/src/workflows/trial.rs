@@ -42,7 +42,7 @@ pub(crate) struct TryBody {
     params: Option<Object<Json>>,
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
-    /// The environment whose variables the definitions use.
+    /// The environment that supplies the definitions' variables.
     environment: Option<String>,
     /// The id of a finished run. The trial reuses that run's scheduled time, parameters and successful steps.
     continues: Option<String>,
@@ -57,7 +57,8 @@ pub(crate) struct TryBody {
 pub(crate) struct TrialPreview {
     /// The steps, in dependency order.
     steps: Vec<TrialStep>,
-    /// The cursors that the trial would move. Each entry is a phrase that can follow "the cursor".
+    /// The cursors that the trial would move. Each entry is a short description, meant to be displayed after the words "the
+    /// cursor".
     cursors: Vec<String>,
     warnings: Vec<String>,
 }
@@ -109,10 +110,11 @@ impl TryBody {
     fn check_options(&self) -> Result<(), Problem> {
         let children = self.children.as_ref().map_or(0, Vec::len);
         if children > CHILDREN_MAX {
-            return Err(Problem::invalid_field("/children", "contains more than 500 workflows; try fewer at a time"));
+            return Err(Problem::invalid_field("/children", "contains more than 500 workflows; include fewer in each trial"));
         }
         if self.continues.is_some() && self.time.is_some() {
-            return Err(Problem::invalid_field("/time", "is taken from the run in `continues`; omit it"));
+            return Err(Problem::invalid_field("/time", "can't be combined with `continues`, because the trial reuses that run's \
+                scheduled time; omit it"));
         }
         if let Some(name) = self.environment() {
             check_name(name).map_err(|why| Problem::invalid_field("/environment", why.to_string()))?;
@@ -144,7 +146,7 @@ impl TryBody {
             {
                 return Err(Problem::invalid_field(
                     "/children",
-                    format!("is missing `{name}`, which `{}` calls", step.name),
+                    format!("doesn't include the workflow `{name}`, which the step `{}` calls", step.name),
                 ));
             }
         }
@@ -185,8 +187,7 @@ impl TryBody {
                 (None, Some(before)) => values = values.with(name, before),
                 (Some(now), Some(before)) if now != before => {
                     warnings.push(format!(
-                        "the steps reused from the earlier run used a different value for `{name}`: \
-                        {before:.80}"
+                        "the reused steps originally ran with a different value for `{name}`: {before:.80}"
                     ));
                 }
                 _ => {}

@@ -93,7 +93,7 @@ pub(crate) struct WorkflowView {
     /// The upstream workflows listed in `on.after`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     follows: Vec<String>,
-    /// The upstream runs that must still succeed before this workflow starts. Omitted in lists.
+    /// The upstream runs that this workflow is still waiting for. Omitted in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     awaited: Vec<AwaitedSuccess>,
     /// Each upstream workflow's last successful run, if that run's parameters prevent it from triggering this workflow. Omitted

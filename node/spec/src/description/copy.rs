@@ -30,7 +30,7 @@ pub(super) fn payload() -> Type {
         Field::new("verify", verify, "How each copied file is verified."),
         Field::new("layout", layout, "Whether to keep the folder structure, flatten it, or merge all files into one."),
         Field::new("skip", skip(), "Which per-file errors to skip instead of failing the job."),
-        Field::new("delete", delete(), "Safeguards for the deletions that `sync` makes."),
+        Field::new("delete", delete(), "Safeguards that apply when `sync` deletes files."),
         Field::new("limits", limits(), "Resource limits for the copy."),
         Field::new("shards", integer(1..=256), "The number of jobs to spread the files across."),
         Field::new("dry_run", flag(), "Reports what the job would do without changing anything."),
@@ -46,8 +46,7 @@ fn cursor() -> Type {
         Field::new(
             "commit",
             commit,
-            "When the cursor advances: when the copy succeeds (`step`), when the whole run succeeds (`run`), or when \
-             a given step succeeds (`after`).",
+            "What must succeed before the cursor advances: the copy (`step`), the whole run (`run`), or a given step (`after`).",
         ),
     ])
 }
@@ -87,7 +86,7 @@ fn source() -> Type {
     let since = record(vec![
         Field::new("column", text(), "The column used to detect rows added since the previous run.").required(),
         // A copy begins anew if this changes, so a number must stay a number.
-        Field::new("after", json(), "The first run reads only rows after this value."),
+        Field::new("after", json(), "The starting value. The first run reads only rows with a greater value."),
         Field::new(
             "lookback",
             either(vec![count(), plain("string")]),
@@ -164,7 +163,7 @@ fn for_reading() -> Vec<Field> {
         Field::new(
             "keep_empty_rows",
             flag(),
-            "Loads completely empty rows. By default, they are skipped with a warning.",
+            "Whether to load rows in which every field is empty. By default, they are skipped with a warning.",
         ),
         Field::new("sheet", text(), "The worksheet to read. Optional if only one sheet contains data."),
     ]
@@ -190,7 +189,7 @@ fn delete() -> Type {
         Field::new(
             "max",
             either(vec![count(), plain("string")]),
-            "The maximum number or percentage of files to delete, such as `100`; `50%` by default.",
+            "The maximum number of files to delete, as a count such as `100` or as a percentage; `50%` by default.",
         ),
         Field::new("keep_in", text(), "Moves files to this folder inside the destination instead of deleting them."),
         Field::new(

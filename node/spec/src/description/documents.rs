@@ -33,7 +33,7 @@ fn times() -> Vec<Field> {
     let move_skipped = Field::new(
         "move_skipped",
         moves,
-        "If a run falls on a skipped date, moves the run to the previous or next working day.",
+        "Moves any run that falls on a skipped date to the previous or next working day.",
     );
     [own, calendar(), vec![move_skipped]].concat()
 }
@@ -138,7 +138,7 @@ fn health() -> Type {
         Field::new(
             "timeout",
             duration(),
-            "The timeout for each check. Defaults to `every`, clamped to between 1s and 5s.",
+            "The timeout for each check. Defaults to the check interval (`every`), with a minimum of 1s and a maximum of 5s.",
         ),
         Field::new(
             "failures",
@@ -223,7 +223,7 @@ pub fn connection() -> Type {
         Field::new("container", text(), "The container."),
         Field::new("tenant_id", text(), "The service principal's tenant ID."),
         Field::new("client_id", text(), "The service principal's client ID."),
-        Field::new("login_endpoint", text(), "The URL where the service principal signs in."),
+        Field::new("login_endpoint", text(), "The URL used to authenticate the service principal."),
         credential("client_secret", "The service principal's client secret."),
         credential("access_key", "The storage account key."),
         credential("sas_token", "A shared access signature."),

@@ -97,7 +97,7 @@ fn of_identity() -> Vec<Field> {
         )
         .not_cloned()
         .not_in(FollowUp, "is not needed, because the follow-up job is submitted only once; remove it")
-        .not_in(Schedule, "would deduplicate all of the schedule's runs into a single job; remove it")
+        .not_in(Schedule, "would cause the schedule's later runs to be treated as duplicates of the first; remove it")
         .not_in(Step, "is not needed in a step, because a step is submitted only once; remove it"),
     ]
 }
@@ -139,7 +139,7 @@ fn requires() -> Type {
         Field::new(
             "slots",
             integer(0..=65_535),
-            "The number of slots to reserve; 1 by default, or 0 for a service. Only scheduled jobs can request 0.",
+            "The number of slots to reserve; 1 by default, or 0 for a service. A schedule's job can also request 0.",
         ),
         Field::new("cpu", cores, "The number of CPU cores to reserve."),
         Field::new("memory", text().shown_as::<schema::Size>(), "The amount of memory to reserve."),
@@ -274,12 +274,12 @@ fn of_turns() -> Vec<Field> {
         Field::new(
             "share",
             key(),
-            "A fair-share key, such as a tenant. Within a queue and priority, jobs with different keys take turns.",
+            "A fair-share key, such as a tenant. Among jobs with the same queue and priority, Relais alternates between keys.",
         ),
         Field::new("debounce", debounce, "Runs only the last of several jobs submitted in quick succession.").not_in(
             Step,
-            "is not supported in a step, because replacing the step would end its run; set `overlap` on \
-                the workflow instead",
+            "is not supported in a step, because replacing the step's job would end the workflow run; set `overlap` on the \
+             workflow instead",
         ),
     ]
 }
@@ -303,7 +303,7 @@ fn of_relatives() -> Vec<Field> {
             "The group is cancelled if more than this many jobs fail.",
         ),
     ])
-    .named("ArraySpec", "The number of jobs in a group, or an input for each of them.");
+    .named("ArraySpec", "The number of jobs in a group, or a list with one input per job.");
 
     vec![
         Field::new("depends_on", list(parent).with("maxItems", DEPENDENCIES_MAX), "The jobs that must finish first.")
@@ -311,13 +311,13 @@ fn of_relatives() -> Vec<Field> {
             .not_in(FollowUp, "is not supported, because the follow-up job already waits for the main job; remove it")
             .not_in(
                 Schedule,
-                "is not supported in schedules, because a dependency finishes only once, while a schedule repeats; remove it",
+                "is not supported in schedules, because a recurring job can't depend on a one-off job; remove it",
             )
             .not_in(Step, "is not supported in a step; use `needs` to order steps"),
         Field::new(
             "ref",
             text_of_length(1..=100),
-            "The name that other jobs in the same batch use to depend on this job.",
+            "A name that other jobs in the same batch can refer to in `depends_on`.",
         )
         .not_cloned()
         .not_in(FollowUp, "is only valid in a batch; remove it")
@@ -361,10 +361,10 @@ pub fn alert() -> Field {
         Field::new(
             "late",
             duration(),
-            "The deadline for success, measured from when the work was due. Missing it raises an alert. The minimum is 1s.",
+            "Raises an alert if the job or run still hasn't succeeded this long after it was due. The minimum is 1s.",
         ),
     ])
     .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue, then from the cluster.");
 
-    Field::new("alert", rule, "The channels to alert, and when work counts as late.")
+    Field::new("alert", rule, "Which channels receive alerts, and when a job or run is considered late.")
 }

@@ -84,8 +84,8 @@ fn http() -> Type {
         Field::new(
             "result",
             result,
-            "Stores the response body as the result. Use `json`, `text`, or `true` to detect \
-            the format.",
+            "Stores the response body as the result. Use `json` or `text` to set the format, or `true` to detect it \
+             automatically.",
         ),
     ])
     .named("HttpPayload", "The payload of an `http` job, which sends a request. Any 2xx status counts as success.")

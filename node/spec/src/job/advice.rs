@@ -34,10 +34,11 @@ fn rows_twice(raw: &RawSpec<'_>) -> Option<Warning> {
 
     let detail = match copy.load() {
         Some(load) if !load.upsert.is_empty() => return None,
-        Some(_) => "re-reads rows, which would duplicate them in the table; add `upsert` with the table's key columns",
+        Some(_) => "causes some rows to be read again, which would create duplicates in the table; add `upsert` with the table's \
+            key columns",
         None => {
-            "re-reads rows, so the exported files will contain duplicates; any program that reads those files must \
-             deduplicate the rows"
+            "causes some rows to be read again, so the exported files will contain duplicates; any program that reads those \
+             files must deduplicate the rows"
         }
     };
     Some(Warning::new("/payload/from/since/lookback", detail))

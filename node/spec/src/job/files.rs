@@ -212,8 +212,8 @@ pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mu
     if bytes > LIST_BYTES_MAX {
         push(errors, "/files", "has paths that exceed 256 KiB in total; put the files in an archive");
     } else if is_group && payload.len() + bytes > ARRAY_PAYLOAD_BYTES_MAX {
-        let detail = "is too large for a group: the file list and payload are duplicated for each job, so they are \
-            limited to 64 KiB in total. Put the files in an archive";
+        let detail = "is too large for a group: the file list and payload are duplicated for each job, so their combined size is \
+            limited to 64 KiB. Put the files in an archive";
         push(errors, "/files", detail);
     }
     Some(field::Files(list))

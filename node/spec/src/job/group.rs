@@ -76,7 +76,7 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
         push(
             errors,
             "/payload",
-            "exceeds the 64 KiB limit for groups, because it is duplicated for each job; use a file instead",
+            "exceeds 64 KiB, the limit for a group, where every job gets a copy of the payload; put the data in a file instead",
         );
     }
     Some(array)

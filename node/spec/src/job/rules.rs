@@ -31,8 +31,8 @@ const BACKOFF_MAX: f64 = 1_000.0;
 
 /// Returns why `kind` is invalid, if it is.
 pub(crate) fn kind_error(kind: &str) -> Option<String> {
-    let text = "must be exec, http, noop, copy, external, or a kind that one of your nodes offers: 1 to 64 characters \
-        from a-z 0-9 . _ -, starting with a letter";
+    let text = "must be exec, http, noop, copy, external, or a custom kind that one of your nodes supports (1 to 64 characters \
+        from a-z 0-9 . _ -, starting with a letter)";
     (!is_valid_kind(kind)).then(|| text.to_owned())
 }
 
@@ -47,7 +47,7 @@ pub fn is_valid_kind(text: &str) -> bool {
 pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut FieldErrors) -> Option<JobSpec> {
     match raw.kind.as_ref().map(|kind| kind_error(&kind.0)) {
         None => {
-            push(errors, "/kind", "is missing; use exec, http, noop, external, or a kind that one of your nodes offers")
+            push(errors, "/kind", "is missing; use exec, http, noop, external, or a custom kind that one of your nodes supports")
         }
         Some(Some(wrong)) => push(errors, "/kind", &wrong),
         Some(None) => {}
@@ -169,7 +169,7 @@ fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Grace> {
     const GRACE_MS_MAX: u64 = 3_600_000;
     let ms = duration(raw.grace.as_ref()?, "/grace", errors)?;
     if !raw.kind().is_some_and(JobKind::takes_grace) {
-        push(errors, "/grace", "is only valid for the kinds `exec` and `copy`, which run a process; remove it");
+        push(errors, "/grace", "is only valid for `exec` and `copy` jobs, which run a process; remove it");
     } else if ms > GRACE_MS_MAX {
         push(errors, "/grace", "must be at most 1h");
     }

@@ -132,7 +132,7 @@ impl Search<'_> {
         };
 
         let way_out = match self.origin {
-            Origin::Step if !is_code => format!(". For the literal text, write `${{{{ '{text}' }}}}`"),
+            Origin::Step if !is_code => format!(". To keep the text as it is, write `${{{{ '{text}' }}}}`"),
             Origin::Step | Origin::Definition => String::new(),
         };
         format!("`{text}` won't be expanded; {advice}{way_out}")

@@ -60,17 +60,18 @@ kinds! {
         "The token is unknown, revoked or expired, or the request has no token. Requests from other machines always require a \
          token. Once the cluster has a token, local requests require one too.",
         "Send `Authorization: Bearer TOKEN`. To create a token, run `relais token create --role admin|submit|run|read` on the \
-         node's machine.";
+         machine that runs the node.";
     /// The role is too low, or `Host` or `Origin` is not allowed.
     Forbidden: "forbidden", "not allowed", 403,
         "The token's role doesn't allow this request, or the token is limited to other queues. This error also occurs if the \
-         `Host` header doesn't match this node, or if the `Origin` header shows that the request came from another site.",
-        "Use a token that has the role or queue given in `detail`. Behind a proxy, forward the original `Host` header, or pass \
-         the proxy's name to the node with `--advertise-http`.";
+         `Host` header doesn't match this node's address, or if the `Origin` header shows that the request came from another \
+         site.",
+        "Use a token with the role or queue access described in `detail`. Behind a proxy, forward the original `Host` header, or \
+         pass the proxy's name to the node with `--advertise-http`.";
     /// No route has this path.
     NoSuchRoute: "no-such-route", "no such route", 404,
         "The API has no route with this path.",
-        "Check the path against the API documentation. API paths begin with `/v1`. Actions follow a colon: \
+        "Check the path against the API documentation. API paths begin with `/v1`. Put a colon before an action name, as in \
          `/v1/jobs/ID:cancel`.";
     /// The requested object does not exist.
     NotFound: "not-found", "not found", 404,
@@ -105,7 +106,7 @@ kinds! {
     /// The job depends on an unknown job.
     NoSuchParent: "no-such-parent", "dependency on an unknown job", 422,
         "`depends_on` refers to a job that does not exist.",
-        "Submit that job first, or submit both in one batch and refer to it by its `ref`.";
+        "Submit the dependency first, or submit both jobs in one batch and refer to the dependency by its `ref`.";
     /// The idempotency key was used with another body.
     KeyReused: "key-reused", "idempotency key reused with a different body", 422,
         "This idempotency key was used for a different job within the last 24 hours.",
@@ -114,14 +115,14 @@ kinds! {
     HttpsRequired: "https-required", "HTTPS required", 426,
         "The request is unencrypted and comes from another machine, and the cluster's `plain_http` setting is `refuse`.",
         "Use HTTPS at the same address. The node's certificate is signed either by the cluster's CA, which `relais cluster ca` \
-         prints, or by a CA that the operator chose.";
+         prints, or by another CA that an admin configured.";
     /// Too many requests with invalid tokens.
     TooManyGuesses: "too-many-guesses", "too many invalid tokens", 429,
         "Too many requests from this address had an invalid token. Requests with a valid token still work.",
         "Fix the token, then wait for the number of seconds in `Retry-After`.";
     /// The node protects the provider of sign-on.
     TooManyLogins: "too-many-logins", "too many logins", 429,
-        "There were too many sign-in attempts in a short time. The node rate-limits its requests to the identity provider. \
+        "There were too many sign-in attempts in a short time. The node limits how often it contacts the identity provider. \
          Tokens and existing logins still work.",
         "Wait for the number of seconds in `Retry-After`, then sign in again.";
     /// A bug or an unexpected condition in the node.
@@ -154,6 +155,6 @@ kinds! {
     DiskFull: "disk-full", "disk full", 507,
         "Too many voters are low on disk space, so the cluster isn't accepting new work. If their disks are almost full, the \
          cluster rejects all changes.",
-        "Free up disk space or delete finished jobs; `GET /v1/nodes` shows the affected nodes. Then send the request again, \
-         because it may or may not have taken effect.";
+        "Free up disk space or delete finished jobs; `GET /v1/nodes` shows the affected nodes. Then send the request again. The \
+         original request may or may not have taken effect.";
 }

@@ -49,7 +49,7 @@ pub(crate) struct LogMatch {
     stream: &'static str,
     /// The line number, counting only the stored lines of this stream.
     line: u64,
-    /// The line, or 1,000 bytes around the match.
+    /// The matching line. Long lines are truncated to the 1,000 bytes around the match.
     text: String,
 }
 
@@ -247,7 +247,8 @@ impl Searching<'_> {
             self.note(
                 target,
                 format!(
-                    "the output has lines longer than {} KiB, which can only be searched for fixed text",
+                    "the output has lines longer than {} KiB; such lines can only be searched for literal text, not with a \
+                     regular expression",
                     LINE_BYTES_MAX >> 10
                 ),
             );
