@@ -171,6 +171,8 @@ pub enum Feature {
     InlineOutput,
     /// The names of steps can contain hyphens.
     HyphenatedSteps,
+    /// Stored reasons and alert details use clearer wording.
+    RewordedReasons,
 }
 
 impl Feature {
@@ -253,7 +255,8 @@ impl Feature {
             | Self::UntrustedWorkers
             | Self::Ownership
             | Self::InlineOutput
-            | Self::HyphenatedSteps => 9,
+            | Self::HyphenatedSteps
+            | Self::RewordedReasons => 9,
         }
     }
 

@@ -275,17 +275,28 @@ pub struct Cancel {
 
 impl Cancel {
     /// The reason of a run that has timed out.
-    pub const TIMED_OUT: &str = "its timeout has passed";
+    pub const TIMED_OUT: &str = "the run exceeded its `timeout`";
+    /// [`Self::TIMED_OUT`] as 0.8.0 and earlier releases store it.
+    pub const RELEASED_TIMED_OUT: &str = "its timeout has passed";
     /// The reason of the steps of such a run.
     pub const RUN_TIMED_OUT: &str = "its run has timed out";
     /// The reason of the members of a group with too many failures begins with this.
-    pub const GROUP_GIVEN_UP: &str = "its group was given up";
+    pub const GROUP_ABORTED: &str = "its group was aborted";
+    /// [`Self::GROUP_ABORTED`] as 0.8.0 and earlier releases store it.
+    pub const RELEASED_GROUP_ABORTED: &str = "its group was given up";
 
     /// Returns whether nobody has asked for it, and it only follows from a failure. The released formats say that by the reason
     /// alone.
     #[must_use]
     pub fn follows_failure(&self) -> bool {
-        [Self::TIMED_OUT, Self::RUN_TIMED_OUT, Self::GROUP_GIVEN_UP].iter().any(|own| self.reason.starts_with(own))
+        let reasons = [
+            Self::TIMED_OUT,
+            Self::RELEASED_TIMED_OUT,
+            Self::RUN_TIMED_OUT,
+            Self::GROUP_ABORTED,
+            Self::RELEASED_GROUP_ABORTED,
+        ];
+        reasons.iter().any(|own| self.reason.starts_with(own))
     }
 }
 

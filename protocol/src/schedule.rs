@@ -316,7 +316,7 @@ pub enum FiringOutcome {
 
 /// Why a scheduled time was skipped, and what to do about it.
 pub const KEY_HELD_ELSEWHERE: &str =
-    "a job of another queue had its unique key; add `scope: queue` to `unique`, or choose another key";
+    "a job in another queue held the same unique key; add `scope: queue` to `unique`, or choose another key";
 
 impl Firing {
     /// Returns the job that has prevented a skipped time, unless that is in another queue, and the reason in words.
@@ -324,8 +324,8 @@ impl Firing {
     pub fn skipped_for(&self) -> Option<(Option<JobId>, &'static str)> {
         let FiringOutcome::Skipped(job) = self.outcome else { return None };
         Some(match self.fields.key_held() {
-            None => (Some(job), "an earlier run had not ended"),
-            Some(false) => (Some(job), "another job had its unique key"),
+            None => (Some(job), "an earlier run hadn't finished"),
+            Some(false) => (Some(job), "another job held the same unique key"),
             Some(true) => (None, KEY_HELD_ELSEWHERE),
         })
     }

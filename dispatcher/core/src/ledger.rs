@@ -7,7 +7,8 @@
 //! - It iterates only over ordered maps.
 //!
 //! The rows include the error messages of jobs. Changing such a message changes the rows, so replicas of different
-//! releases would no longer be equal. Like any other change of the results, it needs a new version of the rules.
+//! releases would no longer be equal. Like any other change of the results, it needs a new version of the rules; see
+//! [`wording`].
 //!
 //! Changes that others must learn of are returned as [`Event`]s. They exist only after their batch is committed, so no
 //! client or worker can be notified too early.
@@ -31,6 +32,7 @@ mod queues;
 mod schedules;
 mod services;
 mod storage;
+mod wording;
 mod workflows;
 
 pub use crate::rows::tables::LoadError;

@@ -174,7 +174,7 @@ impl Failures<'_> {
 
     /// Says how many units can be lost at once, if any single one can. `has_others`: some nodes that are up have no vote.
     fn describe_combinations(&self, unit: &str, has_others: bool) -> String {
-        let (mut most, voting) = (format!("one {unit}"), if has_others { " with a vote" } else { "" });
+        let (mut most, voting) = (format!("one {unit}"), if has_others { " voting ones" } else { "" });
         for (count, word) in [(2, "two"), (3, "three")] {
             let sets = combinations(self.units.len(), count);
             let (survived, fatal): (Vec<_>, Vec<_>) = sets.into_iter().partition(|set| self.survives(set));

@@ -46,13 +46,17 @@ impl Ledger {
         let failed: u64 = states.iter().map(|state| group.counts[*state as usize]).sum();
         let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
 
-        let mut text = format!("{failed} of {} jobs have failed", group.row.count);
+        let count = group.row.count;
+        let mut text = self
+            .wording()
+            .pick(format!("{failed} of {count} jobs have failed"), format!("{failed} of {count} jobs failed"));
         let Some(member) = self.list_without_index(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
             text.extend(group.row.halt.map(|halt| format!("; {}", halt.wish.reason)));
             return Cause { text, output: String::new(), job: Some(id) };
         };
 
         let one = cause_of(&member);
-        Cause { text: format!("{text}; one of them: {}", one.text), ..one }
+        let label = self.wording().pick("one of them", "example error");
+        Cause { text: format!("{text}; {label}: {}", one.text), ..one }
     }
 }

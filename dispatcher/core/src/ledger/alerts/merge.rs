@@ -91,7 +91,8 @@ impl Ledger {
             }
             (WorkKind::Subject, Subject::Service(_)) => self.services.review_all(),
             (WorkKind::Approval, _) if state_of(state.alert.cause.job).is_none_or(StateName::is_terminal) => {
-                self.close_alert(state, ClosedBy::Lapse, "it no longer waits");
+                let note = self.wording().pick("it no longer waits", "the approval is no longer pending");
+                self.close_alert(state, ClosedBy::Lapse, note);
             }
             (WorkKind::OnNode, _) if state_of(state.alert.cause.job) == Some(StateName::Succeeded) => {
                 let member = state.alert.cause.job;
@@ -108,11 +109,10 @@ impl Ledger {
                 self.recover_run(state, whole, time);
             }
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if self.is_overruled(&state) => {
-                let note = if self.entry_has(Feature::AtMostOnce) {
-                    "the failure was overridden by a result that arrived late, or by a merge after a network split"
-                } else {
-                    "only one side of a split has seen it fail"
-                };
+                let note = self.wording().pick(
+                    "only one side of a split has seen it fail",
+                    "the failure was overridden by a result that arrived late, or by a merge after a network split",
+                );
                 self.close_alert(state, ClosedBy::Lapse, note);
             }
             _ => {}

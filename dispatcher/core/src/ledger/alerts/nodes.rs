@@ -84,13 +84,19 @@ impl Ledger {
         let mut text = match row.node_state {
             NodeState::Left => format!("it shut down at {since} and hasn't come back. {advice}"),
             NodeState::Joining => format!("it joined the cluster at {since} but never started. {advice}"),
-            _ if self.entry_has(Feature::PausedAttempts) => {
-                "it is down or unreachable; its jobs are reassigned to other nodes where possible".to_owned()
-            }
-            _ => "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned(),
+            _ => self
+                .wording()
+                .pick(
+                    "it has not answered for a lease; its jobs run again on other nodes, if any fit",
+                    "it is down or unreachable; its jobs are reassigned to other nodes where possible",
+                )
+                .to_owned(),
         };
         if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
-            text.push_str(". A merge is due: any jobs that it has accepted alone are unknown here until it is back");
+            text.push_str(self.wording().pick(
+                ". A merge is due: any jobs that it has accepted alone are unknown here until it is back",
+                ". A merge is pending: any jobs that it accepted on its own won't appear here until it is back",
+            ));
         }
         text
     }

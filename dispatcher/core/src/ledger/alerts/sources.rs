@@ -60,7 +60,11 @@ impl Ledger {
         let text = if let JobRole::Instance(_) = job.role() {
             self.why_instance_is_down(&job)
         } else {
-            format!("it has not succeeded in time, and is {}", job.state.name().as_str())
+            let state = job.state.name().as_str();
+            self.wording().pick(
+                format!("it has not succeeded in time, and is {state}"),
+                format!("it should have succeeded by now, but is still {state}"),
+            )
         };
         let cause = Cause { text, output: String::new(), job: Some(whole_of(&job)) };
 
@@ -336,7 +340,10 @@ impl Ledger {
         }
 
         let whole_seconds = duration_text(ms / 1_000 * 1_000);
-        let text = format!("for {whole_seconds}, it had no dispatcher, so it took no jobs and started none");
+        let text = self.wording().pick(
+            format!("for {whole_seconds}, it had no dispatcher, so it took no jobs and started none"),
+            format!("it had no dispatcher for {whole_seconds}, so no jobs were accepted or started"),
+        );
         let since = UnixMs(now.0.saturating_sub(ms));
         let cause = Cause { text: text.clone(), ..Cause::default() };
         let alert = Alert { subject: Subject::Majority, event: AlertEvent::Failed, since, count: 1, cause };

@@ -110,6 +110,7 @@ impl Ledger {
         self.write_queue_flows();
         self.write_head();
         self.note_applied_rules(batch.rules);
+        self.cluster.end_entry();
         effects.outcomes.epoch = self.dispatcher_term().epoch;
         effects.events = std::mem::take(&mut self.events);
         effects

@@ -52,6 +52,8 @@ pub(in crate::ledger) struct Cluster {
     clock: ClockRow,
     /// The version of the rules by which the current entry is applied.
     entry_rules: u16,
+    /// False between entries, when the ledger is only read.
+    is_applying: bool,
     /// The newest rules of the entries that were applied since the ledger was loaded.
     applied_rules: u16,
     tokens: BTreeMap<u64, TokenRow>,
@@ -70,6 +72,7 @@ impl Cluster {
             head: Head::default(),
             clock: ClockRow::default(),
             entry_rules: RULES,
+            is_applying: false,
             applied_rules: 0,
             tokens: BTreeMap::new(),
             audit_trail: AuditTrail::default(),
@@ -106,6 +109,11 @@ impl Cluster {
 
     pub(in crate::ledger) fn begin_entry(&mut self, rules: u16) {
         self.entry_rules = rules;
+        self.is_applying = true;
+    }
+
+    pub(in crate::ledger) fn end_entry(&mut self) {
+        self.is_applying = false;
     }
 
     /// Describes the tables, to compare two replicas.

@@ -197,7 +197,10 @@ impl Ledger {
     fn cancel_unmet(&mut self, mut job: Job, parent: JobId, state: &str) {
         let on = job.spec.options().depends_on.iter().find(|dependency| dependency.job == parent);
         let on = on.map_or("", |dependency| dependency.on.as_str());
-        let message = format!("job {parent}, which it depends on, ended as {state}, not as {on}");
+        let message = self.wording().pick(
+            format!("job {parent}, which it depends on, ended as {state}, not as {on}"),
+            format!("its dependency on job {parent} wasn't met (required: {on}; actual: {state})"),
+        );
         job.error = Some(JobError { kind: ErrorKind::Dependency, message });
         self.change_state(job, JobState::Cancelled);
     }

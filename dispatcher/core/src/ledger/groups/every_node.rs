@@ -77,7 +77,8 @@ impl Ledger {
                 // Its member fails, and can be retried when the node is back.
                 nodes.push(row.id);
             } else {
-                left_out.push((row.id, format!("node {} {}", row.name, why_absent(row).unwrap_or("did not answer"))));
+                let why = why_absent(row).unwrap_or(self.wording().pick("did not answer", "wasn't responding"));
+                left_out.push((row.id, format!("node {} {why}", row.name)));
             }
         }
         if !left_out.is_empty() {

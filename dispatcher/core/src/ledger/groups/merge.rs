@@ -5,6 +5,7 @@ use super::{Entry, Groups};
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::join_groups;
 use crate::ledger::merge::{Affected, ChunkBuilder, Findings, MergeOrder, Split};
+use crate::ledger::wording::Wording;
 use crate::rows::tables;
 use relais_protocol::group::{GroupId, GroupInputs, GroupRow, GroupSpec};
 use relais_protocol::history::Stamp;
@@ -21,9 +22,9 @@ impl Groups {
     }
 
     /// Returns the cancel for a member that arrives after its group was stopped.
-    pub(in crate::ledger) fn cancel_of_member(&self, id: JobId) -> Option<Cancel> {
+    pub(in crate::ledger) fn cancel_of_member(&self, id: JobId, wording: Wording) -> Option<Cancel> {
         let halt = self.entry_of(id)?.row.halt.as_ref()?;
-        Some(Cancel { at: halt.wish.at, reason: halt_text(halt) })
+        Some(Cancel { at: halt.wish.at, reason: halt_text(halt, wording) })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
+use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::feature::Feature;
@@ -198,13 +199,18 @@ impl Ledger {
     fn abort(&mut self, id: GroupId) {
         let Some(entry) = self.groups.entries.get(&id) else { return };
         let most = entry.row.max_failures.unwrap_or(0);
-        self.halt(id, format!("{} of its members failed, `max_failures` is {most}", entry.failed()), true);
+        let failed = entry.failed();
+        let reason = self.wording().pick(
+            format!("{failed} of its members failed, `max_failures` is {most}"),
+            format!("{failed} of its members failed, and `max_failures` is {most}"),
+        );
+        self.halt(id, reason, true);
     }
 
     /// Cancels the next members of a stopped group.
     fn cancel_members(&mut self, id: GroupId, left: &mut u32) {
         let Some(entry) = self.groups.entries.get(&id) else { return };
-        let reason = entry.row.halt.as_ref().map(halt_text).unwrap_or_default();
+        let reason = entry.row.halt.as_ref().map(|halt| halt_text(halt, self.wording())).unwrap_or_default();
         let rest = entry.unfinished.range((Excluded(entry.row.swept), Unbounded));
         let some: Vec<JobId> = rest.take(*left as usize).copied().collect();
         let is_all = some.len() < *left as usize;
@@ -223,13 +229,21 @@ impl Ledger {
         let room = u64::from(entry.row.window).saturating_sub(entry.waiting()) as u32;
         let (row, count) = (entry.row.clone(), room.min(*left).min(entry.remaining()));
         let Some(spec) = self.group_spec(id) else {
-            self.halt(id, "what its members are made from is not in the record".to_owned(), true);
+            let reason = self
+                .wording()
+                .pick("what its members are made from is not in the record", "the template for its members is missing");
+            self.halt(id, reason.to_owned(), true);
             return;
         };
         let mut template = member(&row, &spec, 0, None);
         self.forget_deleted_parents(&mut template);
         if let Some((parent, state)) = self.failed_parent(&template) {
-            self.halt(id, format!("job {parent}, which it depends on, ended as {}", state.as_str()), true);
+            let state = state.as_str();
+            let reason = self.wording().pick(
+                format!("job {parent}, which it depends on, ended as {state}"),
+                format!("its dependency on job {parent} wasn't met (final state: {state})"),
+            );
+            self.halt(id, reason, true);
             return;
         }
         let must_wait = self.has_unfinished_parent(&template);
@@ -271,8 +285,8 @@ impl Ledger {
         let mut job = member(&entry.row, &spec, index, input);
         if let Some(halt) = &entry.row.halt {
             job.state = JobState::Cancelled;
-            job.error =
-                Some(JobError { kind: ErrorKind::Cancelled, message: format!("not created: {}", halt_text(halt)) });
+            let message = format!("not created: {}", halt_text(halt, self.wording()));
+            job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
             job.finished_at = Some(halt.wish.at);
             job.cancel = Some(halt.wish.clone());
         } else if !self.has_unfinished_parent(&job) {
@@ -334,8 +348,9 @@ impl Ledger {
     }
 }
 
-pub(super) fn halt_text(halt: &GroupCancellation) -> String {
-    let what = if halt.aborted { Cancel::GROUP_GIVEN_UP } else { "its group was cancelled" };
+pub(super) fn halt_text(halt: &GroupCancellation, wording: Wording) -> String {
+    let aborted = wording.pick(Cancel::RELEASED_GROUP_ABORTED, Cancel::GROUP_ABORTED);
+    let what = if halt.aborted { aborted } else { "its group was cancelled" };
     if halt.wish.reason.is_empty() { what.to_owned() } else { format!("{what}: {}", halt.wish.reason) }
 }
 

@@ -140,8 +140,13 @@ impl Ledger {
             self.fail_as_lost(job, ErrorKind::Lost, "its attempt was lost, and `on_lost` is `fail`");
         } else if job.losses > policy.max_lost {
             let last = job.attempts.last().and_then(|attempt| attempt.end.as_ref()?.error.as_ref());
-            let last = last.map_or_else(String::new, |error| format!("; of the last: {}", error.message));
-            let message = format!("{} attempts were lost, `max_lost` is {}{last}", job.losses, policy.max_lost);
+            let label = self.wording().pick("of the last", "last error");
+            let last = last.map_or_else(String::new, |error| format!("; {label}: {}", error.message));
+            let (losses, max_lost) = (job.losses, policy.max_lost);
+            let message = self.wording().pick(
+                format!("{losses} attempts were lost, `max_lost` is {max_lost}{last}"),
+                format!("too many attempts were lost ({losses}, but `max_lost` is {max_lost}){last}"),
+            );
             self.fail_as_lost(job, ErrorKind::LostTooOften, &message);
         } else {
             self.change_state(job, JobState::Queued);
@@ -188,7 +193,10 @@ impl Ledger {
         if !(waits && is_spent && self.numbers_all_attempts()) {
             return state;
         }
-        let message = format!("it had {} attempts, and no job can have more; submit it anew", u16::MAX);
+        let message = self.wording().pick(
+            format!("it had {} attempts, and no job can have more; submit it anew", u16::MAX),
+            format!("it reached the limit of {} attempts; submit it as a new job", u16::MAX),
+        );
         job.error = Some(JobError { kind: ErrorKind::LostTooOften, message });
         JobState::Failed
     }

@@ -5,6 +5,7 @@
 //! run, unless the next submit replaces them.
 
 use crate::ledger::Ledger;
+use crate::ledger::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
@@ -44,8 +45,9 @@ impl Replaceable {
     }
 }
 
-fn cancel_for(new: JobId, now: UnixMs) -> Cancel {
-    Cancel { at: now, reason: format!("replaced by job {new}, which has its debounce key") }
+fn cancel_for(new: JobId, now: UnixMs, wording: Wording) -> Cancel {
+    let key = wording.pick("its debounce key", "the same debounce key");
+    Cancel { at: now, reason: format!("replaced by job {new}, which has {key}") }
 }
 
 impl Ledger {
@@ -81,7 +83,7 @@ impl Ledger {
                 due_since = due_since.into_iter().chain(old.debounced_until()).min();
             }
             failures = failures.max(old.failures);
-            old.cancel = Some(cancel_for(submit.id, now));
+            old.cancel = Some(cancel_for(submit.id, now, self.wording()));
             self.end_cancelled(old);
         }
 
@@ -114,7 +116,7 @@ impl Ledger {
             }
         }
 
-        let cancel = cancel_for(new, self.now());
+        let cancel = cancel_for(new, self.now(), self.wording());
         job.error = Some(JobError { kind: ErrorKind::Cancelled, message: format!("cancelled: {}", cancel.reason) });
         job.cancel = Some(cancel);
         JobState::Cancelled

@@ -136,11 +136,11 @@ impl JobIndex {
         for job in jobs {
             match rest.range_mut(..=job.id).next_back() {
                 Some((_, block)) if block.covers(job) => block.remove(job),
-                _ => return Some(format!("the index lacks the job {}", job.id)),
+                _ => return Some(format!("job {} is missing from the index", job.id)),
             }
         }
         rest.values()
             .find(|block| !block.counts_nothing())
-            .map(|block| format!("the index has other jobs than the rows: {block:?}"))
+            .map(|block| format!("the index and the rows contain different jobs: {block:?}"))
     }
 }

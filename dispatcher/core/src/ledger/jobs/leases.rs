@@ -4,6 +4,7 @@
 //! dispatcher keeps the time of each lease. The ledger only learns that a lease has ended.
 
 use super::attempts::is_final;
+use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
@@ -69,7 +70,7 @@ impl Ledger {
         let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
             && job.role().takes_slot();
         if !runs {
-            let late = Finish { output_tail: details.output_tail, ..finish_from_lease(end.clone()) };
+            let late = Finish { output_tail: details.output_tail, ..finish_from_lease(end.clone(), self.wording()) };
             let was_leased = job.attempts.last().is_some_and(|last| last.external_worker.is_some());
             if was_leased && self.is_late_result(&job, &late) {
                 self.accept_late_result(job, late);
@@ -87,10 +88,10 @@ impl Ledger {
             return outcome;
         }
         let id = job.id;
-        let mut finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end) };
+        let mut finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end, self.wording()) };
         if self.entry_has(Feature::ReportedTimeouts)
             && has_reached_timeout(&job, self.now())
-            && let Some(error) = as_timeout(&job, &finish)
+            && let Some(error) = as_timeout(&job, &finish, self.wording())
         {
             finish.outcome = AttemptOutcome::TimedOut;
             finish.error = Some(error);
@@ -158,8 +159,10 @@ impl Ledger {
             let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
                 continue;
             };
-            let what = if let JobRole::Approval(_) = job.role() { "answered" } else { "done" };
-            let message = format!("not {what} within its timeout of {}", duration_text(ms));
+            let message = match job.role() {
+                JobRole::Approval(_) => format!("not answered within its timeout of {}", duration_text(ms)),
+                _ => timeout_text(ms, self.wording()),
+            };
             let error = JobError { kind: ErrorKind::Timeout, message };
             self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
         }
@@ -215,8 +218,10 @@ impl Ledger {
     }
 }
 
-const RELEASED_MESSAGE: &str = "given back by its worker";
-const EXPIRED_MESSAGE: &str = "its lease was over: its worker was not heard of in time";
+fn timeout_text(timeout_ms: u64, wording: Wording) -> String {
+    let timeout = duration_text(timeout_ms);
+    wording.pick(format!("not done within its timeout of {timeout}"), format!("timed out after {timeout}"))
+}
 
 fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
     Finish {
@@ -234,14 +239,23 @@ fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
     }
 }
 
-fn finish_from_lease(end: LeaseEnd) -> Finish {
+fn finish_from_lease(end: LeaseEnd, wording: Wording) -> Finish {
     let new_error = |kind, message: &str| Some(JobError { kind, message: message.to_owned() });
     let (outcome, error, result) = match end.how {
         LeaseOutcome::Completed { result } => (AttemptOutcome::Succeeded, None, result),
         LeaseOutcome::Failed(error) => (AttemptOutcome::Failed, Some(error), None),
         LeaseOutcome::FailedWithResult(error, result) => (AttemptOutcome::Failed, Some(error), Some(result)),
-        LeaseOutcome::Released => (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, RELEASED_MESSAGE), None),
-        LeaseOutcome::Expired => (AttemptOutcome::Lost, new_error(ErrorKind::Lost, EXPIRED_MESSAGE), None),
+        LeaseOutcome::Released => {
+            let message = wording.pick("given back by its worker", "released by its worker");
+            (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, message), None)
+        }
+        LeaseOutcome::Expired => {
+            let message = wording.pick(
+                "its lease was over: its worker was not heard of in time",
+                "its lease expired because the worker didn't send a heartbeat in time",
+            );
+            (AttemptOutcome::Lost, new_error(ErrorKind::Lost, message), None)
+        }
     };
     Finish { error, result, ..new_finish(end.job, end.fence, outcome) }
 }
@@ -254,25 +268,30 @@ fn has_reached_timeout(job: &Job, now: UnixMs) -> bool {
 
 /// Returns the error for a failure that a worker reports at the time-out. A final failure stays as it is, because a
 /// time-out may be retried.
-fn as_timeout(job: &Job, reported: &Finish) -> Option<JobError> {
+fn as_timeout(job: &Job, reported: &Finish, wording: Wording) -> Option<JobError> {
     let options = job.spec.options();
     let error = reported.error.as_ref().filter(|error| error.kind == ErrorKind::Worker)?;
     if is_final(&options.retry, Some(error), None) {
         return None;
     }
 
-    let timeout = duration_text(options.timeout_ms?);
-    let message = format!("not done within its timeout of {timeout}; its worker reported: {}", error.message);
+    let timed_out = timeout_text(options.timeout_ms?, wording);
+    let message = format!("{timed_out}; its worker reported: {}", error.message);
     Some(JobError { kind: ErrorKind::Timeout, message })
 }
 
 /// Returns whether the job's row already contains exactly this result.
 fn is_repeated(job: &Job, end: &LeaseEnd) -> bool {
+    // The first report may have been stored before an upgrade.
+    Wording::ALL.into_iter().any(|wording| is_stored_as(job, end, wording))
+}
+
+fn is_stored_as(job: &Job, end: &LeaseEnd, wording: Wording) -> bool {
     let attempt = job.attempts.iter().find(|attempt| attempt.fence == end.fence && attempt.external_worker.is_some());
     let Some(known) = attempt.and_then(|attempt| attempt.end.as_ref()) else { return false };
-    let reported = finish_from_lease(end.clone());
+    let reported = finish_from_lease(end.clone(), wording);
     if known.outcome == AttemptOutcome::TimedOut {
-        return as_timeout(job, &reported).is_some_and(|error| known.error == Some(error));
+        return as_timeout(job, &reported, wording).is_some_and(|error| known.error == Some(error));
     }
 
     let is_same_result = match end.how {

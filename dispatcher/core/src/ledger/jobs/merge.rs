@@ -69,13 +69,13 @@ impl Ledger {
                 (incoming, 0)
             }
         };
-        end_superseded_attempts(&mut job, self.now());
+        end_superseded_attempts(&mut job, self.now(), self.wording());
         job.changed = self.stamp();
         merged.jobs += 1;
         merged.duplicates += job.duplicate_executions().saturating_sub(duplicates);
         self.groups.mark_healing(id, job.changed);
         if split.order == MergeOrder::WorkFirst && job.rerun == 0 && job.cancel.is_none() && !job.state.is_terminal() {
-            job.cancel = self.groups.cancel_of_member(id);
+            job.cancel = self.groups.cancel_of_member(id, self.wording());
         }
         self.keep_waiting(&job);
         self.index_and_store(job);
@@ -170,7 +170,7 @@ impl Ledger {
         let mut job =
             Job { rerun, state: JobState::Blocked, failures: 0, losses: 0, error: None, finished_at: None, ..job };
 
-        end_superseded_attempts(&mut job, self.now());
+        end_superseded_attempts(&mut job, self.now(), self.wording());
         self.enter_state(job, JobState::Blocked);
     }
 
@@ -253,7 +253,10 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = format!("job {} had been submitted under its key on the other side of a split", owner.job);
+        let reason = self.wording().pick(
+            format!("job {} had been submitted under its key on the other side of a split", owner.job),
+            format!("job {} was submitted with the same idempotency key during a network split", owner.job),
+        );
         job.cancel = Some(Cancel { at: self.now(), reason });
         self.end_cancelled(job);
     }

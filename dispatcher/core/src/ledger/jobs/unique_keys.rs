@@ -151,7 +151,10 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = format!("replaced by job {new}, which has its unique key now");
+        let reason = self.wording().pick(
+            format!("replaced by job {new}, which has its unique key now"),
+            format!("replaced by job {new}, which has the same unique key"),
+        );
         job.cancel.get_or_insert(Cancel { at: self.now(), reason });
         if let JobState::Running { node, fence, .. } = job.state {
             self.jobs.put(job);
@@ -221,7 +224,10 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = format!("job {} had its unique key on the other side of a split", first.id);
+        let reason = self.wording().pick(
+            format!("job {} had its unique key on the other side of a split", first.id),
+            format!("job {} was submitted with the same unique key during a network split", first.id),
+        );
         job.cancel.get_or_insert(Cancel { at: self.now(), reason });
         self.end_cancelled(job);
     }

@@ -5,6 +5,7 @@
 //! ends superseded attempts.
 
 use super::order::{MergeOrder, running_attempt};
+use crate::ledger::wording::Wording;
 use relais_protocol::codec;
 use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::fields::field;
@@ -147,7 +148,7 @@ fn join_endings(a: &Job, b: &Job, winner: &Job) -> Vec<Ending> {
 /// Ends the attempts that are not running according to the joined state. Results for them are no longer accepted. If
 /// another retry of the job has a higher fencing token, the running attempt is superseded, too, and the job is queued
 /// again.
-pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs) {
+pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs, wording: Wording) {
     if let JobState::Running { fence, .. } = job.state
         && job.attempts.last().is_some_and(|latest| latest.fence > fence)
     {
@@ -158,16 +159,17 @@ pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs) {
         JobState::Running { fence, .. } => Some(fence),
         _ => None,
     };
+    let message = wording.pick(
+        "it ran on one side of a split while the job went on at the other",
+        "the attempt was superseded when the cluster merged after a network split",
+    );
     for attempt in job.attempts.iter_mut().filter(|attempt| Some(attempt.fence) != current && attempt.end.is_none()) {
         attempt.end = Some(AttemptEnd {
             finished_at: now,
             outcome: AttemptOutcome::Lost,
             exit_code: None,
             signal: None,
-            error: Some(JobError {
-                kind: ErrorKind::Lost,
-                message: "it ran on one side of a split while the job went on at the other".to_owned(),
-            }),
+            error: Some(JobError { kind: ErrorKind::Lost, message: message.to_owned() }),
             progress: None,
             output_tail: Vec::new(),
         });

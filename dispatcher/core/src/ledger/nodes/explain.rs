@@ -3,6 +3,7 @@
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
+use crate::ledger::wording::Wording;
 use relais_protocol::confinement::UserRule;
 use relais_protocol::failure_streak::Verdict;
 use relais_protocol::feature::Feature;
@@ -15,8 +16,6 @@ use relais_protocol::spec::Requires;
 
 const NO_ISOLATED_NODE: &str = "its queue needs an isolated node (`isolation=required`), and no suitable one is online; \
                                 start a node as root with `--job-users`, or give the queue `trusted=true`";
-const HANDLER_NOT_ISOLATED: &str = "its queue needs isolation (`isolation=required`), but a handler runs with the rights \
-                                    of its node; use a queue with `trusted=true`";
 
 /// A resource that a node has a limited amount of.
 struct ResourceKind {
@@ -41,12 +40,17 @@ const RESOURCE_KINDS: [ResourceKind; 3] = [
     ResourceKind { amount: |resources| resources.memory_bytes, format: rough_bytes_text, suffix: " of memory" },
 ];
 
+fn units_text(amount: u32, name: &str, wording: Wording) -> String {
+    let units = if amount == 1 { "unit" } else { "units" };
+    wording.pick(format!("{amount} of the resource `{name}`"), format!("{amount} {units} of resource `{name}`"))
+}
+
 /// Describes the required resources, such as `2 slots and 1.5 cores`.
-fn describe(requires: &Requires) -> String {
+fn describe(requires: &Requires, wording: Wording) -> String {
     let demand = &Resources::required_by(requires);
     let named = RESOURCE_KINDS.iter().filter(|kind| (kind.amount)(demand) > 0);
     let named = named.map(|kind| format!("{}{}", (kind.format)((kind.amount)(demand)), kind.suffix));
-    let counted = requires.resources().map(|(name, amount)| format!("{amount} of the resource `{name}`"));
+    let counted = requires.resources().map(|(name, amount)| units_text(amount, name, wording));
     named.chain(counted).collect::<Vec<_>>().join(" and ")
 }
 
@@ -64,7 +68,7 @@ impl Ledger {
         }
         let accepting_work: Vec<&NodeRow> = self.nodes.accepting_work().collect();
         let why = if accepting_work.is_empty() {
-            "no online node accepts work".to_owned()
+            self.wording().pick("no online node accepts work", "no online node is accepting jobs").to_owned()
         } else {
             self.why_no_node_matches(requires, &accepting_work)
                 .unwrap_or_else(|| self.why_nodes_are_too_small(requires, &Resources::required_by(requires)))
@@ -99,20 +103,25 @@ impl Ledger {
         }
         if let Some(node) = requires.node {
             let name = self.node(node).map_or_else(|| node.to_string(), |row| row.name.clone());
+            let is_closed = self.wording().pick("accepts no work", "isn't accepting jobs");
             return Some(format!(
-                "it can only run on node {name}, which accepts no work or no longer meets its requirements"
+                "it can only run on node {name}, which {is_closed} or no longer meets its requirements"
             ));
         }
         let offers = |kind: &String| accepting_work.iter().any(|row| row.facts.kinds.contains(kind));
         if let Some(kind) = requires.kind.as_ref().filter(|kind| !offers(kind)) {
-            return Some(format!("no online node offers kind `{kind}`"));
+            return Some(self.wording().pick(
+                format!("no online node offers kind `{kind}`"),
+                format!("no online node supports the job kind `{kind}`"),
+            ));
         }
         let is_allowed = |image: &&String| accepting_work.iter().any(|row| row.allows_image(image));
         if let Some(image) = requires.fields.image().filter(|image| !is_allowed(image)) {
-            return Some(format!(
-                "no online node allows the image {image}; see `relais start --images`. A node whose container \
-                 engine does not work allows none, and says why in its log"
-            ));
+            let hint = self.wording().pick(
+                "A node whose container engine does not work allows none, and says why in its log",
+                "If a node's container engine isn't working, the node rejects all images and logs the reason",
+            );
+            return Some(format!("no online node allows the image {image}; see `relais start --images`. {hint}"));
         }
         let offered = |key: &str, value: &str| accepting_work.iter().any(|row| row.label(key) == Some(value));
         let missing = requires.labels.iter().find(|(key, value)| !offered(key, value));
@@ -136,7 +145,12 @@ impl Ledger {
         }
 
         if requires.kind.is_some() {
-            return Some(HANDLER_NOT_ISOLATED.to_owned());
+            let why = self
+                .wording()
+                .pick("a handler runs with the rights of its node", "handlers run with their node's privileges");
+            return Some(format!(
+                "its queue needs isolation (`isolation=required`), but {why}; use a queue with `trusted=true`"
+            ));
         }
         if confinement.needs_isolation && !nodes.iter().any(|row| row.is_isolated()) {
             return Some(NO_ISOLATED_NODE.to_owned());
@@ -165,20 +179,22 @@ impl Ledger {
         for (name, amount) in requires.resources() {
             let most =
                 self.nodes.matching(requires).map(|row| self.nodes.units.all(row, name).len()).max().unwrap_or(0);
+            let units = units_text(amount, name, self.wording());
             match self.nodes.units.pools.contains_key(name) {
                 _ if amount as usize <= most => {}
                 true => {
-                    return format!("it needs {amount} of the resource `{name}`, but the cluster's pool has {most}");
+                    return format!("it needs {units}, but the cluster's pool has {most}");
                 }
                 false if most == 0 => {
                     return format!("no online node{which} has the resource `{name}`; see `relais start --resource`");
                 }
                 false => {
-                    return format!("no online node{which} has {amount} of the resource `{name}`; the most is {most}");
+                    let largest = self.wording().pick("the most is", "the largest has");
+                    return format!("no online node{which} has {units}; {largest} {most}");
                 }
             }
         }
-        format!("no single online node{which} has {}", describe(requires))
+        format!("no single online node{which} has {}", describe(requires, self.wording()))
     }
 
     /// Explains why a job does not take a node that has room for it. Returns `None` if there is no such node.
@@ -225,7 +241,11 @@ impl Ledger {
         let free =
             |name| self.nodes.matching(requires).map(|row| self.nodes.units.unused(row, name)).max().unwrap_or(0);
         if let Some((name, amount)) = requires.resources().find(|(name, amount)| *amount > free(name)) {
-            return format!("it waits for {amount} of the resource `{name}`, of which {} can be had now", free(name));
+            let (units, free) = (units_text(amount, name, self.wording()), free(name));
+            return self.wording().pick(
+                format!("it waits for {units}, of which {free} can be had now"),
+                format!("it is waiting for {units} ({free} available now)"),
+            );
         }
         match kept {
             Some((row, waits)) if waits == job.id => {
@@ -247,13 +267,17 @@ impl Ledger {
             Some(_) if most(&RESOURCE_KINDS[0]) == 0 => "all suitable slots are in use".to_owned(),
             Some(kind) => {
                 let (required, most) = ((kind.format)((kind.amount)(&demand)), (kind.format)(most(kind)));
-                format!("no suitable node has {required}{} free; the most is {most}", kind.suffix)
+                let at_most = self.wording().pick("the most is", "the most available on any node is");
+                format!("no suitable node has {required}{} free; {at_most} {most}", kind.suffix)
             }
             None if self.nodes.has_room(requires) => "a suitable node has room for it".to_owned(),
             None if requires.fields.resources().is_some() && !self.nodes.units.kept_free.is_empty() => {
-                format!("no suitable node has {} free, besides what is kept for jobs that wait", describe(requires))
+                let except = self
+                    .wording()
+                    .pick("besides what is kept for jobs that wait", "apart from capacity reserved for waiting jobs");
+                format!("no suitable node has {} free, {except}", describe(requires, self.wording()))
             }
-            None => format!("no single suitable node has {} free", describe(requires)),
+            None => format!("no single suitable node has {} free", describe(requires, self.wording())),
         }
     }
 }

@@ -434,11 +434,16 @@ impl Ledger {
 
     /// Says why an attempt is lost that this run of a node had.
     pub(in crate::ledger) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> &'static str {
+        let wording = self.wording();
         match self.nodes.row(node).filter(|_| self.entry_has(Feature::LossReasons)) {
-            Some(row) if row.incarnation > incarnation => "its node was started again",
-            Some(row) if row.node_state == NodeState::Left => "its node was stopped before the attempt had ended",
-            _ if self.entry_has(Feature::PausedAttempts) => "its node died or was unreachable for too long",
-            _ => "its node was not heard of for a lease",
+            Some(row) if row.incarnation > incarnation => {
+                wording.pick("its node was started again", "its node restarted")
+            }
+            Some(row) if row.node_state == NodeState::Left => wording.pick(
+                "its node was stopped before the attempt had ended",
+                "its node shut down before the attempt finished",
+            ),
+            _ => wording.pick("its node was not heard of for a lease", "its node died or was unreachable for too long"),
         }
     }
 

@@ -3,6 +3,7 @@
 //! Each scheduled time is *owed* until its own run or a later one has succeeded. A schedule becomes late with its oldest time that
 //! is either owed or still running, so a later success doesn't hide a run that hangs.
 
+use super::RELEASED_KEY_HELD_ELSEWHERE;
 use super::scheduled_runs::run_id;
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Cause};
@@ -132,14 +133,20 @@ impl Ledger {
             }
             Some(FiringOutcome::Skipped(_)) => {
                 let (job, why) = firing.and_then(Firing::skipped_for).unwrap_or_default();
-                (Some(format!("it was skipped, because {why}")), job)
+                let released = match firing.and_then(|firing| firing.fields.key_held()) {
+                    None => "an earlier run had not ended",
+                    Some(false) => "another job had its unique key",
+                    Some(true) => RELEASED_KEY_HELD_ELSEWHERE,
+                };
+                (Some(format!("it was skipped, because {}", self.wording().pick(released, why))), job)
             }
             Some(FiringOutcome::Missed(_)) => {
                 (Some("it was missed, because no node could submit its job".into()), None)
             }
             Some(FiringOutcome::Refused) | None => (None, None),
         };
-        let mut text = format!("the run for {owed} has not succeeded in time");
+        let is_late = self.wording().pick("has not succeeded in time", "is overdue");
+        let mut text = format!("the run for {owed} {is_late}");
         text.extend(what.map(|what| format!("; {what}")));
         self.schedules.set_health(
             name,

@@ -21,7 +21,8 @@ impl Ledger {
         let stored = self.workflow(name).ok_or_else(|| format!("the workflow `{name}` was deleted"))?;
         let schedule = self.adapted_to(stored.clone(), &run);
         if self.resolve_overlap(&schedule.name, schedule.overlap).is_some() {
-            return Err(format!("{WAITING_RUNS_MAX} runs of `{name}` already wait for their turn"));
+            let are_waiting = self.wording().pick("already wait for their turn", "are already waiting to start");
+            return Err(format!("{WAITING_RUNS_MAX} runs of `{name}` {are_waiting}"));
         }
 
         let by = match &run.started_by.parent {
@@ -30,7 +31,7 @@ impl Ledger {
         };
         let new = NewRun { id: run.id, time: run.time, by: Some(by), body_hash: 0 };
         if let Outcome::Refused(refusal) = self.create_scheduled_run(position, &schedule, &new) {
-            return Err(why_refused(&refusal));
+            return Err(why_refused(&refusal, self.wording()));
         }
 
         // A backfill would push all other runs out of the log. But `overlap` finds the open runs there.

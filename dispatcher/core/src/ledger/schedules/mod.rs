@@ -21,6 +21,7 @@ pub(in crate::ledger) use former_owners::predates;
 pub use status::ScheduleStatus;
 
 use crate::ledger::cluster::ClockError;
+use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
@@ -377,7 +378,7 @@ impl Ledger {
                     name,
                     time,
                     AlertEvent::Failed,
-                    Cause { text: why_refused(&refusal), ..Cause::default() },
+                    Cause { text: why_refused(&refusal, self.wording()), ..Cause::default() },
                 );
                 Outcome::Done
             }
@@ -400,7 +401,8 @@ impl Ledger {
         self.log_firing(name, Firing { scheduled_at: time, by_hand: None, at: self.now(), outcome, fields });
 
         if is_of_other_queue {
-            let text = format!("the run for {time} was skipped, because {KEY_HELD_ELSEWHERE}");
+            let why = self.wording().pick(RELEASED_KEY_HELD_ELSEWHERE, KEY_HELD_ELSEWHERE);
+            let text = format!("the run for {time} was skipped, because {why}");
             self.count_failure(name, time);
             self.alert_on_time(name, time, AlertEvent::Failed, Cause { text, ..Cause::default() });
         }
@@ -534,15 +536,21 @@ fn created(answer: &Outcome) -> Option<FiringOutcome> {
     }
 }
 
-fn why_refused(refusal: &Refusal) -> String {
+/// [`KEY_HELD_ELSEWHERE`] as 0.8.0 stores it.
+const RELEASED_KEY_HELD_ELSEWHERE: &str =
+    "a job of another queue had its unique key; add `scope: queue` to `unique`, or choose another key";
+
+fn why_refused(refusal: &Refusal, wording: Wording) -> String {
     let why = match refusal {
-        Refusal::UniqueHeld(_) => "another job has its unique key",
+        Refusal::UniqueHeld(_) => {
+            wording.pick("another job has its unique key", "another job holds the same unique key")
+        }
         Refusal::NoNodeMatches => "no online node meets its requirements",
-        Refusal::UnknownKind(_) => "no node offers its kind",
+        Refusal::UnknownKind(_) => wording.pick("no node offers its kind", "no node supports its job kind"),
         Refusal::FileMissing => "one of its files is missing; set the schedule again",
-        _ => "another job has its id",
+        _ => wording.pick("another job has its id", "another job has the same id"),
     };
-    format!("its job was refused: {why}")
+    wording.pick(format!("its job was refused: {why}"), format!("its job was rejected: {why}"))
 }
 
 fn empty_log(name: ScheduleName, settled: UnixMs, changed: Stamp) -> FiringLog {

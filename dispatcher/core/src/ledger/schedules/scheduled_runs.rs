@@ -103,7 +103,9 @@ impl Ledger {
             Overlap::Allow | Overlap::Replace => {}
         }
         for id in open {
-            let reason = format!("schedule {name} replaces it");
+            let reason = self
+                .wording()
+                .pick(format!("schedule {name} replaces it"), format!("replaced by a newer run of schedule {name}"));
             self.cancel_scheduled_run(id, &reason);
             if self.entry_has(Feature::ScheduleRuns) {
                 self.cancel(completion_of(id), reason);

@@ -169,7 +169,12 @@ impl Ledger {
         let requires = self.needs_of(&row.schedule.job).into_owned();
         let limit = self.service_slots(&row.schedule.job.queue);
         let text = if limit.is_some_and(|limit| counted_slots(&requires) > limit) {
-            "one instance needs more than the `service_slots` of its queue".to_owned()
+            self.wording()
+                .pick(
+                    "one instance needs more than the `service_slots` of its queue",
+                    "a single instance would exceed its queue's `service_slots` limit",
+                )
+                .to_owned()
         } else if self.nodes().any(|node| self.suits(node, &requires)) {
             return;
         } else {
@@ -185,13 +190,15 @@ impl Ledger {
 
         let failure = DeployFailure { error: cause.text.clone(), output: cause.output.clone(), job: cause.job };
         let mut changed = with_state(row, DeployState::Failed(failure));
-        let mut text = format!("deploy {number} has failed: {}", cause.text);
+        let failed = self.wording().pick("has failed", "failed");
+        let mut text = format!("deploy {number} {failed}: {}", cause.text);
 
         if let Some(good) = fallback(row)
             && let Some(rolled_back) = self.rolled_back(&changed, good, DeployCause::AutomaticRollback(good.number))
         {
             changed = rolled_back;
-            text += &format!("; the service goes back to deploy {}", good.number);
+            let rolling_back = self.wording().pick("the service goes back", "rolling back");
+            text += &format!("; {rolling_back} to deploy {}", good.number);
             self.alert_on_rollback(name, Cause { text, ..cause });
         } else {
             self.alert_on_failed_service(name, Cause { text, ..cause });

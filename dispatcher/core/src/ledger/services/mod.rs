@@ -23,6 +23,7 @@ mod stops;
 pub use status::{InstanceState, ServiceStatus};
 
 use crate::ledger::nodes::Resources;
+use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::alert::Cause;
@@ -172,7 +173,7 @@ impl Services {
 }
 
 /// Returns why the job of an instance has failed. A job that was stopped, or lost with its node, has not.
-fn failure_of(job: &Job) -> Option<String> {
+fn failure_of(job: &Job, wording: Wording) -> Option<String> {
     if job.cancel.is_some() {
         return None;
     }
@@ -181,19 +182,19 @@ fn failure_of(job: &Job) -> Option<String> {
     match &end.error {
         Some(error) if error.kind == ErrorKind::Lost => None,
         Some(error) => Some(error.message.chars().take(ERROR_CHARS).collect()),
-        None => Some("it has ended with exit code 0".to_owned()),
+        None => Some(wording.pick("it has ended with exit code 0", "it exited with code 0").to_owned()),
     }
 }
 
 /// Returns what the next job of an instance takes over from one that has ended.
-fn past_after(job: &Job, instance: &Instance, version_is_new: bool) -> Past {
+fn past_after(job: &Job, instance: &Instance, version_is_new: bool, wording: Wording) -> Past {
     let before = &instance.past;
     let node = job.attempts.last().map(|attempt| attempt.node);
     let healthy_at = job.healthy_at();
     let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(from) >= STABLE_MS);
 
     // The failures of the old version say nothing about the new one.
-    let error = if version_is_new { None } else { failure_of(job) };
+    let error = if version_is_new { None } else { failure_of(job, wording) };
     let failures = match error {
         None => 0,
         Some(_) if was_stable => 1,
@@ -314,7 +315,7 @@ impl Ledger {
     }
 
     fn report_failure(&mut self, name: &str, job: &Job) {
-        let Some(text) = failure_of(job) else { return };
+        let Some(text) = failure_of(job, self.wording()) else { return };
 
         let cause = Cause { text, ..self.cause_of_failure(job.id) };
         if job.role().instance().is_some_and(|instance| self.fails_its_deploy(instance)) {
@@ -333,7 +334,7 @@ impl Ledger {
             && let Some(instance) = job.role().instance()
         {
             let version_is_new = instance.of.version != service.version;
-            past = past_after(job, instance, version_is_new);
+            past = past_after(job, instance, version_is_new, self.wording());
             past.moves |= stops::was_stopped_to_move(job);
         }
         let state = match pause_ms(past.failures) {

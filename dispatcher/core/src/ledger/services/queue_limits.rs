@@ -52,7 +52,10 @@ impl Ledger {
     pub(in crate::ledger) fn stop_instances_of_wrong_users(&mut self, before: Vec<(JobId, Option<String>)>) {
         for (job, user) in before {
             if self.user_of_instance(job) != user {
-                self.cancel(job, "the users that its queue may run as have changed".to_owned());
+                let reason = self
+                    .wording()
+                    .pick("the users that its queue may run as have changed", "its queue's allowed users changed");
+                self.cancel(job, reason.to_owned());
             }
         }
     }

@@ -115,16 +115,17 @@ impl Ledger {
     /// Says why the job of an instance is not healthy.
     #[must_use]
     pub fn why_instance_is_down(&self, job: &Job) -> String {
+        let wording = self.wording();
         match (&job.state, &job.cancel) {
-            (JobState::Running { .. }, Some(cancel)) => format!("it is stopped because {}", cancel.reason),
+            (JobState::Running { .. }, Some(cancel)) => wording.pick(format!("it is stopped because {}", cancel.reason), format!("it is stopping because {}", cancel.reason)),
             (JobState::Running { node, .. }, None) => match self.node(*node) {
-                Some(row) if row.node_state == NodeState::Suspect => format!("its node {} does not answer", row.name),
+                Some(row) if row.node_state == NodeState::Suspect => wording.pick(format!("its node {} does not answer", row.name), format!("its node {} isn't responding", row.name)),
                 _ if job.healthy_at().is_some() => {
-                    "its health check fails too often for it to stay healthy for `healthy_for`".to_owned()
+                    wording.pick("its health check fails too often for it to stay healthy for `healthy_for`", "its health check fails intermittently, so it hasn't stayed healthy for the `healthy_for` period").to_owned()
                 }
-                _ => "it has started, and is not healthy yet".to_owned(),
+                _ => wording.pick("it has started, and is not healthy yet", "it has started, but isn't healthy yet").to_owned(),
             },
-            (JobState::Scheduled { at }, _) => format!("it keeps failing, so it starts again at {at}"),
+            (JobState::Scheduled { at }, _) => wording.pick(format!("it keeps failing, so it starts again at {at}"), format!("it keeps failing; the next restart is at {at}")),
             _ => self.why_instance_waits(job),
         }
     }
@@ -144,9 +145,15 @@ impl Ledger {
 
         let queue = &job.spec.queue;
         if let Some(limit) = self.reached_service_slots(queue, requires) {
-            return format!(
-                "the services of queue `{queue}` would take more than their `service_slots` of {limit}; stop another \
-                 service, or ask an admin for more"
+            return self.wording().pick(
+                format!(
+                    "the services of queue `{queue}` would take more than their `service_slots` of {limit}; stop \
+                     another service, or ask an admin for more"
+                ),
+                format!(
+                    "starting it would exceed the `service_slots` limit of {limit} in queue `{queue}`; stop another \
+                     service, or ask an admin to raise the limit"
+                ),
             );
         }
 
@@ -157,19 +164,32 @@ impl Ledger {
 
         if let Some(other) = &service.with {
             if self.nodes_of_service(other).is_empty() {
-                return format!("it runs with the service `{other}`, which does not run");
+                return self.wording().pick(
+                    format!("it runs with the service `{other}`, which does not run"),
+                    format!("it must run alongside service `{other}`, which isn't running"),
+                );
             }
-            return format!("it runs with the service `{other}`, whose node does not suit it or has no room");
+            return self.wording().pick(
+                format!("it runs with the service `{other}`, whose node does not suit it or has no room"),
+                format!("it must run alongside service `{other}`, whose node is unsuitable or full"),
+            );
         }
 
         let taken = self.nodes_with_port(service.port);
         if let Some(port) = service.port
             && suitable().all(|row| taken.contains(&row.id))
         {
-            return format!("another instance has the port {port} on each suitable node");
+            return self.wording().pick(
+                format!("another instance has the port {port} on each suitable node"),
+                format!("port {port} is already used by another instance on every suitable node"),
+            );
         }
         if self.nodes.has_room(requires) {
-            return "its port or what it requires is taken on its node".to_owned();
+            let why = self.wording().pick(
+                "its port or what it requires is taken on its node",
+                "its port or a resource that it requires is already in use on its node",
+            );
+            return why.to_owned();
         }
         self.why_no_node_is_free(job)
     }

@@ -2,6 +2,7 @@
 
 use super::Open;
 use crate::ledger::Ledger;
+use crate::ledger::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
@@ -9,11 +10,16 @@ use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::service::Service;
 use std::collections::BTreeSet;
 
-const FOLLOWER_FAILS: &str = "a service that runs with it keeps failing on its node";
+fn follower_fails(wording: Wording) -> &'static str {
+    wording.pick(
+        "a service that runs with it keeps failing on its node",
+        "a service that runs alongside it keeps failing on this node",
+    )
+}
 
 /// Returns whether the next job of an instance should get another node.
 pub(super) fn was_stopped_to_move(job: &Job) -> bool {
-    job.cancel.as_ref().is_some_and(|cancel| cancel.reason == FOLLOWER_FAILS)
+    job.cancel.as_ref().is_some_and(|cancel| Wording::ALL.map(follower_fails).contains(&cancel.reason.as_str()))
 }
 
 impl Ledger {
@@ -28,6 +34,7 @@ impl Ledger {
 
     fn why_stop(&self, open: &Open, wanted: &BTreeSet<u32>) -> Option<&'static str> {
         let instance = &open.instance;
+        let wording = self.wording();
         let Some((row, service)) = self.service(&instance.service) else { return Some("its service was deleted") };
         if row.paused {
             return Some("its service was stopped");
@@ -39,10 +46,15 @@ impl Ledger {
             return None;
         }
         if is_replaced || !wanted.contains(&instance.number) {
-            return Some("its service no longer has this instance");
+            return Some(
+                wording.pick("its service no longer has this instance", "its service no longer needs this instance"),
+            );
         }
         if self.is_duplicate(open) {
-            return Some("the other side of a split has started this instance, too");
+            return Some(wording.pick(
+                "the other side of a split has started this instance, too",
+                "the other side of a network split also started this instance",
+            ));
         }
 
         let change = (instance.of.version != service.version).then_some("its service was changed or restarted");
@@ -52,11 +64,14 @@ impl Ledger {
             return (!self.outlasts_jobs(open, node)).then_some("its node is stopping");
         }
         if node.stops_services() {
-            return Some("the health command of its node fails");
+            return Some(wording.pick("the health command of its node fails", "its node's health command is failing"));
         }
 
         if self.exceeds_service_slots(open) {
-            return Some("the services of its queue take more than their `service_slots`");
+            return Some(wording.pick(
+                "the services of its queue take more than their `service_slots`",
+                "the services in its queue exceed the `service_slots` limit",
+            ));
         }
         if self.confinement(&open.queue).is_some_and(|confined| !node.can_confine(&confined.0)) {
             return Some("its node lacks the isolation or the user that its queue needs");
@@ -135,7 +150,10 @@ impl Ledger {
             let nodes = self.nodes_of_service(other);
             let is_restarting = |other: &Open| other.last_node() == Some(node);
             let has_left = !nodes.is_empty() && !nodes.contains(&node) && !self.services.of(other).any(is_restarting);
-            return has_left.then_some("the service that it runs with has moved");
+            return has_left.then_some(self.wording().pick(
+                "the service that it runs with has moved",
+                "the service that it runs alongside moved to another node",
+            ));
         }
 
         // An instance that has just tried to leave found no better node.
@@ -151,6 +169,6 @@ impl Ledger {
 
         let requires = self.confined(&open.queue, &open.requires);
         let can_move = self.nodes.accepting_work().any(|row| row.id != node && self.suits(row, &requires));
-        can_move.then_some(FOLLOWER_FAILS)
+        can_move.then_some(follower_fails(self.wording()))
     }
 }

@@ -133,7 +133,7 @@ fn an_array_is_late_once_and_fails_once() {
     assert_eq!(fixture.after(1_000), ["job parts has failed"]);
     assert_eq!(
         fixture.ledger.alerts().next().unwrap().alert.cause.text,
-        "3 of 3 jobs have failed; one of them: exit code 1"
+        "3 of 3 jobs failed; example error: exit code 1"
     );
 }
 

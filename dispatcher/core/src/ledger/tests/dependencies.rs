@@ -45,7 +45,7 @@ fn unmet_dependencies_cancel_all_dependents() {
     let last = fixture.ledger.job(JobId(199)).unwrap();
     let error = last.error.unwrap();
     assert_eq!((last.state, error.kind), (JobState::Cancelled, ErrorKind::Dependency));
-    assert!(error.message.contains("ended as cancelled, not as succeeded"), "{}", error.message);
+    assert!(error.message.contains("(required: succeeded; actual: cancelled)"), "{}", error.message);
     assert_eq!(fixture.state(300), StateName::Running, "it was to run if the first failed");
     assert_eq!(fixture.state(301), StateName::Cancelled, "a cancel is no failure");
 }

@@ -94,7 +94,7 @@ fn a_handler_runs_only_the_jobs_of_trusted_queues() {
     fixture.apply(setting("isolation", "required"));
     fixture.apply(token(1, TokenRole::Submit, "photos"));
     fixture.apply(job_in("photos", 1, "resize"));
-    assert_waits(&fixture, 1, "a handler runs with the rights of its node");
+    assert_waits(&fixture, 1, "handlers run with their node's privileges");
 
     fixture.apply(configure("photos", field::Trusted(())));
     assert_eq!(fixture.state(1), StateName::Running);

@@ -66,6 +66,7 @@ mod upgrade;
 mod waiting;
 mod webhooks;
 mod week;
+mod wording;
 mod worker_only;
 
 struct Fixture {

@@ -140,10 +140,14 @@ fn resources_are_reserved_and_released() {
     fixture.apply(submit(5, asks(1, 0, 0)));
     assert_eq!(fixture.running(), [1, 3, 5], "what asks for nothing takes a slot alone");
     let why = fixture.why(2);
-    assert!(why.starts_with("it is next; no suitable node has 0.501 cores free; the most is 0 cores; node "), "{why}");
+    assert!(
+        why.starts_with(
+            "it is next; no suitable node has 0.501 cores free; the most available on any node is 0 cores; node "
+        ),
+        "{why}"
+    );
     let why = fixture.why(4);
-    let lacks_memory =
-        "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; the most is 0 B";
+    let lacks_memory = "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; the most available on any node is 0 B";
     assert!(why.starts_with(lacks_memory), "{why}");
     fixture.finish_job(3);
     assert_eq!(fixture.running(), [1, 4, 5], "job 2 lacks a thousandth of a core");

@@ -97,14 +97,16 @@ impl Ledger {
         job.body_hash = DISCARDED;
         job.state = JobState::Cancelled;
         job.ended_by = None;
-        let message = if self.entry_has(Feature::AtMostOnce) {
-            "an earlier step's outcome changed, because of a late result or a merge after a network split".to_owned()
-        } else {
-            "the merge of a split has changed a step before it".to_owned()
-        };
+        let message = self
+            .wording()
+            .pick(
+                "the merge of a split has changed a step before it",
+                "an earlier step's outcome changed, because of a late result or a merge after a network split",
+            )
+            .to_owned();
         job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
 
-        end_superseded_attempts(&mut job, self.now());
+        end_superseded_attempts(&mut job, self.now(), self.wording());
         self.enter_state(job, JobState::Cancelled);
     }
 

@@ -300,13 +300,16 @@ impl Ledger {
             return;
         }
 
+        let wording = self.wording();
         let message = match outcome {
             Outcome::Refused(Refusal::NoNodeMatches) => "no online node meets its requirements".to_owned(),
-            Outcome::Refused(Refusal::FileMissing) => "one of its files is not stored".to_owned(),
-            Outcome::Refused(Refusal::UniqueHeld(id)) | Outcome::Submitted { id, .. } => {
-                format!("job {id} has its unique key")
+            Outcome::Refused(Refusal::FileMissing) => {
+                wording.pick("one of its files is not stored", "one of its files is missing").to_owned()
             }
-            _ => "another job has its id".to_owned(),
+            Outcome::Refused(Refusal::UniqueHeld(id)) | Outcome::Submitted { id, .. } => {
+                wording.pick(format!("job {id} has its unique key"), format!("job {id} holds the same unique key"))
+            }
+            _ => wording.pick("another job has its id", "another job has the same id").to_owned(),
         };
         let error = Some(JobError { kind: ErrorKind::Spawn, message });
         self.end_without_work(position, submit, Verdict { state: StateName::Failed, error, output_tail: Vec::new() });

@@ -39,7 +39,12 @@ impl Ledger {
     /// Does nothing if the child exists.
     pub(super) fn start_trial_child(&mut self, position: JobPosition, child: Submit) -> Result<(), String> {
         match self.submit(position, child) {
-            Outcome::Refused(_) => Err("the files of its child are not stored; start a new trial".to_owned()),
+            Outcome::Refused(_) => {
+                let why = self
+                    .wording()
+                    .pick("the files of its child are not stored", "the sub-workflow's files are missing");
+                Err(format!("{why}; start a new trial"))
+            }
             _ => Ok(()),
         }
     }

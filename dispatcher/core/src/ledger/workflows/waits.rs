@@ -59,7 +59,10 @@ impl Ledger {
             (WaitChange::ContinueChild(round, fields), Some(child)) if !is_cancelled => {
                 match self.continue_run(child, round, &fields) {
                     Outcome::Done | Outcome::Refused(Refusal::RunChanged) => Ok(()),
-                    _ => Err(format!("its child could not be continued; `relais retry {child}` says why")),
+                    _ => Err(self.wording().pick(
+                        format!("its child could not be continued; `relais retry {child}` says why"),
+                        format!("its child run could not be retried; run `relais retry {child}` to see why"),
+                    )),
                 }
             }
             _ => return Outcome::Refused(Refusal::RunChanged),
@@ -93,9 +96,10 @@ impl Ledger {
         let root = highest_open.as_ref().unwrap_or(&parent);
         let total = root.descendants().saturating_add(count);
         if total > DESCENDANTS_MAX {
+            let children =
+                self.wording().pick("children, with their own children", "child runs, including nested ones");
             let why = format!(
-                "run {} would have more than {DESCENDANTS_MAX} children, with their own children; give each child several \
-                 items with `| batch(100)`",
+                "run {} would have more than {DESCENDANTS_MAX} {children}; give each child several items with `| batch(100)`",
                 root.id
             );
             let submit = Submit { id, spec: spec.clone(), body_hash: 0, submitted_by: parent.submitted_by.clone() };
@@ -120,7 +124,7 @@ impl Ledger {
         self.jobs.put(job);
 
         if is_run {
-            self.cancel(id, Cancel::TIMED_OUT.to_owned());
+            self.cancel(id, self.wording().pick(Cancel::RELEASED_TIMED_OUT, Cancel::TIMED_OUT).to_owned());
         }
     }
 }

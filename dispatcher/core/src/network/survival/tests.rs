@@ -47,7 +47,7 @@ fn the_sentence_names_each_loss() {
         ("+n1 +n2 +n3", ANY_ONE, true),
         ("+n1 +n2 -n3", "The cluster does not survive the loss of n1 or n2.", false),
         ("+n1 -n2 -n3", "Nothing: 1 of 3 voters is online, but more than half are needed.", false),
-        ("+n1 +n2 +n3 .n4", "The cluster survives the loss of any one machine, but not of two with a vote.", true),
+        ("+n1 +n2 +n3 .n4", "The cluster survives the loss of any one machine, but not of two voting ones.", true),
         ("+n1 +n2 +n3 +n4 +n5", "The cluster survives the loss of any two machines, but not of three.", true),
         ("+n1 +n2 +n3 +n4 -n5", ANY_ONE, true),
     ];

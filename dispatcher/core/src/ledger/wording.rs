@@ -1,0 +1,23 @@
+//! Chooses the wording of text that is stored in rows, such as the reason why a job was cancelled.
+//!
+//! Replicas must store identical rows, so an entry under older rules has to keep the text that 0.8.0 writes. Rows are never
+//! rewritten, so code that compares stored text must accept both wordings.
+
+/// The wording that a message uses. See [`Ledger::wording`](super::Ledger::wording).
+#[derive(Clone, Copy)]
+pub(super) enum Wording {
+    /// The text of 0.8.0 and earlier releases. It must never change.
+    Released,
+    Current,
+}
+
+impl Wording {
+    pub(super) const ALL: [Self; 2] = [Self::Released, Self::Current];
+
+    pub(super) fn pick<T>(self, released: T, current: T) -> T {
+        match self {
+            Self::Released => released,
+            Self::Current => current,
+        }
+    }
+}
