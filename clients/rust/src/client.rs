@@ -351,7 +351,7 @@ impl Client {
         };
         let response = send(&self.direct).await.map_err(|error| {
             let Disconnected { unsent, cause } = error.into();
-            Disconnected { unsent, cause: format!("with HTTPS_PROXY: {of_proxy}; without it: {cause}") }
+            Disconnected { unsent, cause: format!("through HTTPS_PROXY: {of_proxy}; direct connection: {cause}") }
         })?;
         self.avoids_proxy.store(true, Ordering::Relaxed);
         Ok(response)

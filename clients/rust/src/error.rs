@@ -13,8 +13,8 @@ pub enum Error {
     Unreachable(Vec<String>),
     /// A node may have carried it out, and it is not safe to repeat.
     #[error(
-        "lost the connection to {address} before the response was complete ({cause}); the request may or may not have been \
-         carried out, so check before you retry it"
+        "lost the connection to {address} before the response was complete ({cause}); the request may or may not have \
+         been carried out, so check whether it took effect before retrying"
     )]
     OutcomeUnknown {
         /// The node's address.
@@ -27,7 +27,7 @@ pub enum Error {
     Outdated(String),
     /// The response does not match the API's description.
     #[error(
-        "can't parse the response ({0}); check that the address is a Relais node and that its version matches this program's"
+        "can't parse the response ({0}); check that the address points to a Relais node of the same version as this client"
     )]
     InvalidResponse(#[from] serde_json::Error),
     /// The server at this URL has answered with something else than events.

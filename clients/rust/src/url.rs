@@ -42,7 +42,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let invalid = |reason: &str| Err(format!("{reason}; write HOST:PORT, like 127.0.0.1:7700"));
+        let invalid = |reason: &str| Err(format!("{reason}; use HOST:PORT, such as 127.0.0.1:7700"));
         let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
         let Ok(url) = Url::parse(&full) else {
             return invalid("not a valid address");

@@ -72,7 +72,7 @@ enum Command {
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
-    /// Mute notifications temporarily; any alerts that are still open are sent when the silence ends
+    /// Mute notifications temporarily; when the silence ends, notifications are sent for any alerts that are still open
     #[command(after_help = "Example:\n  relais alerts silence --node n2 --for 2h --note 'new disk'")]
     #[command(group(ArgGroup::new("which").args(TARGETS).required(true)))]
     Silence {

@@ -43,7 +43,7 @@ Examples:
   relais bench --jobs 100000 --clients 8
   relais bench --jobs 1000 -o json")]
 pub(crate) struct Bench {
-    /// The number of jobs to submit in batches; another 10% are submitted individually, one job per request
+    /// The number of jobs to submit in batches. The benchmark also submits a tenth as many jobs individually
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     jobs: u32,
     /// The number of jobs per batch

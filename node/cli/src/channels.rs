@@ -72,7 +72,8 @@ struct Set {
     /// Settings for this channel type. For email: host, port, tls, from, to, user
     #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
     settings: Vec<(String, Value)>,
-    /// Set a field from a stored secret (see `relais secrets`): url, password, routing_key, or secret (for signing webhooks)
+    /// Set a field from a stored secret (see `relais secrets`). The field can be url, password, routing_key, or secret
+    /// (the webhook signing key)
     #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
     /// Trust this CA certificate or self-signed certificate for the mail server (PEM)

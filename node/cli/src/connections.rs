@@ -52,7 +52,7 @@ Examples:
         #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
         names: Vec<String>,
     },
-    /// Test a connection from every node that should be able to reach it
+    /// Test a connection from every node that is allowed to use it
     #[command(after_help = "Example:\n  relais connections test share")]
     Test {
         #[command(flatten)]

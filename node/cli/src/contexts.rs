@@ -174,7 +174,7 @@ pub(crate) fn config_dir() -> Result<PathBuf, Failure> {
     let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
     let folder = folder.ok_or_else(|| {
-        Failure::Usage("can't find a home directory to store configuration files in; set HOME".to_owned())
+        Failure::Usage("can't find a home directory for the configuration files; set HOME".to_owned())
     })?;
     Ok(folder.join("relais"))
 }

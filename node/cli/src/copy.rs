@@ -65,7 +65,7 @@ pub(crate) struct CopyData {
     /// Copy only files modified before this time, or older than a duration such as 10m
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Copy only files or rows that are new since the last copy with this cursor; see `relais cursors`
+    /// Copy only files or rows that were added since the last copy that used this cursor; see `relais cursors`
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     cursor: Option<String>,
     /// How each file is verified [default: checksum]

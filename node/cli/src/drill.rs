@@ -25,9 +25,9 @@ use std::time::Duration;
 /// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum FaultKind {
-    /// Kill the dispatcher's process like `kill -9`, and restart it
+    /// Kill the dispatcher's process, as `kill -9` would, and then restart it
     Kill,
-    /// Suspend the dispatcher's process like SIGSTOP, and resume it
+    /// Suspend the dispatcher's process, as SIGSTOP would, and then resume it
     Pause,
     /// Cut the dispatcher off from all other nodes
     Cut,
@@ -105,9 +105,9 @@ impl Drill {
         let duration = relais_protocol::time::duration_text(duration);
         let (target, rounds) = (self.node.as_deref().unwrap_or("the dispatcher"), self.rounds);
         match self.kind {
-            FaultKind::Kill => format!("kill {target} {rounds} times, for {duration} each"),
-            FaultKind::Pause => format!("suspend {target} {rounds} times, for {duration} each"),
-            FaultKind::Cut => format!("cut {target} off from the other nodes {rounds} times, for {duration} each"),
+            FaultKind::Kill => format!("kill {target} {rounds} times, keeping it down for {duration} each time"),
+            FaultKind::Pause => format!("suspend {target} {rounds} times, for {duration} each time"),
+            FaultKind::Cut => format!("cut {target} off from the other nodes {rounds} times, for {duration} each time"),
             FaultKind::Handover => format!("transfer the dispatcher role {rounds} times"),
             FaultKind::Rolling => format!("restart every node {rounds} times"),
         }

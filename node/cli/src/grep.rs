@@ -230,8 +230,9 @@ impl Findings {
         match self.pages.searched_jobs {
             0 => {
                 tell!(
-                    "relais: nothing to search: none of the jobs that have started match the filters. Older jobs may have \
-                     been deleted by the retention policy. Note that --since and --until apply to a job's creation time"
+                    "relais: nothing to search: no jobs match the filters, or the matching jobs haven't started yet. \
+                     Older jobs may have been deleted by the retention policy. Note that --since and --until apply to a \
+                     job's creation time"
                 );
             }
             jobs => printer.note(&format!("no matches in the jobs that are still stored ({jobs} searched)")),

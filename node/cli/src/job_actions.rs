@@ -74,7 +74,7 @@ pub(crate) struct Retry {
     /// With --latest: don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     keep_succeeded: bool,
-    /// Do not ask for confirmation, even if work could be skipped or done twice
+    /// Do not ask for confirmation, even if the retry could skip or repeat work
     #[arg(long, requires = "ids")]
     despite_warnings: bool,
     /// Show the output until the job or run finishes, and exit with the same code as `relais wait`
@@ -315,7 +315,8 @@ async fn post_action(
     }
     if consent == Consent::DryRun {
         let why = format!(
-            "{id} is not a workflow run, or the node is too old to preview a retry; for jobs, --dry-run requires a filter"
+            "{id} is not a workflow run, or the node's version is too old to preview a retry; for jobs, --dry-run \
+             requires a filter"
         );
         return Err(Failure::Usage(why));
     }

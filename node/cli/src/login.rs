@@ -149,8 +149,8 @@ impl Login {
             Some(wanted) => found.only(wanted).ok_or_else(|| {
                 let found = found.fingerprints().join(" and ");
                 Failure::Usage(format!(
-                    "the CA of {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; don't trust \
-                     this CA until you know why they differ"
+                    "the CA presented by {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; \
+                     don't trust this CA until you know why they differ"
                 ))
             })?,
             None => found,
@@ -158,8 +158,8 @@ impl Login {
         let trust = Trust::Authority(authority.clone());
         self.responds(&trust).await.map_err(|failure| {
             Failure::Local(format!(
-                "the certificate of {address} can't be verified with the cluster's CA ({failure}); if the node uses a custom \
-                 certificate, pass its CA with --ca"
+                "the certificate presented by {address} can't be verified with the cluster's CA ({failure}); if the node \
+                 uses a custom certificate, pass its CA with --ca"
             ))
         })?;
         if self.ca_fingerprint.is_none() {
@@ -247,12 +247,12 @@ fn confirm(printer: Printer, address: &Address, authority: &Authority) -> Result
     let fingerprints = authority.fingerprints();
     if !printer.can_ask() {
         return Err(Failure::Usage(format!(
-            "this machine doesn't trust the CA of {address}; compare its fingerprint with the output of `relais cluster ca` \
-             on a node, then add --ca-fingerprint {}",
+            "this machine doesn't trust the CA presented by {address}; compare its fingerprint with the output of \
+             `relais cluster ca` on a node, then add --ca-fingerprint {}",
             fingerprints.join(" or ")
         )));
     }
-    tell!("This machine doesn't trust the certificate authority of {address} yet. Its SHA-256 fingerprint is");
+    tell!("This machine doesn't trust the certificate authority presented by {address} yet. Its SHA-256 fingerprint is");
     fingerprints.iter().for_each(|fingerprint| tell!("  {fingerprint}"));
     tell!(
         "Check that `relais cluster ca` on a node prints the same fingerprint. If not, someone may be intercepting this \

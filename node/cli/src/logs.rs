@@ -56,7 +56,7 @@ pub(crate) struct Selection {
     /// Skip this many bytes, counting both streams
     #[arg(long, value_name = "BYTES")]
     offset: Option<u64>,
-    /// Show only this many bytes from the end
+    /// Show only the last BYTES bytes
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
     /// Prefix each line with the time it was written, in UTC
@@ -76,7 +76,7 @@ impl Logs {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.follow && self.lines.is_some() && matches!(self.options.output, Format::Json | Format::Jsonl) {
             return Err(Failure::Usage(
-                "--lines can't be combined with --follow and JSON output; use --tail instead".to_owned(),
+                "--lines can't be combined with --follow when the output is JSON; use --tail instead".to_owned(),
             ));
         }
         let client = self.options.client()?;

@@ -59,8 +59,8 @@ Example:
         /// Wait until no jobs are running on the node
         #[arg(long)]
         wait: bool,
-        /// The time limit for running jobs to finish. Any that are still running afterwards are stopped, count as lost and
-        /// are restarted elsewhere
+        /// How long to let running jobs finish. After that, any remaining jobs are stopped, marked as lost and
+        /// restarted on other nodes
         #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
         deadline: Option<std::time::Duration>,
     },
@@ -230,7 +230,7 @@ fn merge_patch(settings: &[String]) -> Result<Map<String, Value>, Failure> {
     let mut labels = Map::new();
     for text in settings {
         let usage = |message: &str| Failure::Usage(format!("`{text}`: {message}"));
-        let (key, value) = text.split_once('=').ok_or_else(|| usage("write KEY=VALUE"))?;
+        let (key, value) = text.split_once('=').ok_or_else(|| usage("expected KEY=VALUE"))?;
         match (key, value, key.strip_prefix("label.")) {
             ("slots" | "labels", "start", _) => drop(patch.insert(key.to_owned(), Value::Null)),
             ("slots", number, _) => {

@@ -53,7 +53,7 @@ enum Command {
         /// The name of the queue
         name: String,
     },
-    /// Change a queue's settings, leaving the others unchanged
+    /// Change some of a queue's settings, leaving the rest unchanged
     #[command(after_help = "\
 Settings (the value `none` removes a limit):
   concurrency=N             run at most N jobs at a time across the cluster
@@ -288,7 +288,7 @@ fn check_name(name: &str) -> Result<&str, Failure> {
 /// Parses `KEY=VALUE` and returns the value as the API accepts it.
 fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
     let usage = |message: String| Failure::Usage(format!("`{text}`: {message}"));
-    let (key, value) = text.split_once('=').ok_or_else(|| usage("write KEY=VALUE".to_owned()))?;
+    let (key, value) = text.split_once('=').ok_or_else(|| usage("expected KEY=VALUE".to_owned()))?;
     let key = SETTINGS.into_iter().find(|known| *known == key.trim());
     let key = key.ok_or_else(|| usage(format!("unknown setting; the settings are {}", SETTINGS.join(", "))))?;
     let value = value.trim();
@@ -297,7 +297,7 @@ fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
     }
     let value = match key {
         "rate" | "share_rate" => {
-            let invalid = || usage("write a rate like 100/1s, or none".to_owned());
+            let invalid = || usage("expected a rate such as 100/1s, or none".to_owned());
             let (count, per) = value.split_once('/').ok_or_else(invalid)?;
             let count: u64 = count.parse().map_err(|_| invalid())?;
             json!({ "count": count, "per": per })

@@ -149,24 +149,25 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     }
     if !steps.is_empty() {
         warnings.push(format!(
-            "these steps have `on_lost: fail`, and will fail instead of starting, because the old cluster may have run them: \
-             {}. If a step already ran, use `relais runs mark-done RUN STEP --note WHY`; otherwise use `relais retry RUN`",
+            "these steps have `on_lost: fail` and may have already run on the old cluster, so they will be marked as \
+             failed instead of starting: {}. If a step already ran, use `relais runs mark-done RUN STEP --note WHY`; \
+             otherwise use `relais retry RUN`",
             some_of(steps.iter().map(|(run, step)| format!("`{step}` of run {run}")))
         ));
     }
     if !work.schedules.is_empty() {
         warnings.push(format!(
-            "these schedules came due after the backup: {}. Their catch-up runs will fail instead of starting, because the old \
-             cluster may have run them already; find them with `relais jobs --state failed`, and use `relais retry ID` \
-             for any that the old cluster didn't run",
+            "these schedules came due after the backup: {}. The old cluster may have run them already, so their catch-up \
+             runs will be marked as failed instead of starting. Find these runs with `relais jobs --state failed`, and \
+             use `relais retry ID` for any that the old cluster didn't run",
             some_of(work.schedules.iter().map(|name| format!("`{name}`")))
         ));
     }
     for workflow in &work.watching_workflows {
         warnings.push(format!(
-            "the workflow `{workflow}` will start a run for every file that arrived after the backup, which can load the \
-             same rows twice; before you start the node, check the watched folder and move any already processed \
-             files elsewhere"
+            "the workflow `{workflow}` will start a run for every file that arrived after the backup, so the same rows \
+             could be loaded twice. Before you start the node, check the watched folder for files that were already \
+             processed, and move them elsewhere"
         ));
     }
     warnings

@@ -56,7 +56,7 @@ Examples:
   relais schedules set nightly --cron '0 30 2 * * *' --time-zone Europe/Paris -- python3 report.py
   relais schedules set tick --cron '*/10 * * * * *' --missed once -f job.json")]
     Set(Box<set::Set>),
-    /// Change a schedule's settings, leaving the others unchanged
+    /// Change some of a schedule's settings, leaving the rest unchanged
     #[command(after_help = "\
 Examples:
   relais schedules update nightly --cron '0 3 * * *' --timeout 2h

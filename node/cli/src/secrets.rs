@@ -149,7 +149,7 @@ fn read_value(from: impl Read) -> io::Result<String> {
     let (mut bytes, limit) = (Vec::new(), 4 * VALUE_BYTES_MAX + 8);
     if from.take(limit as u64).read_to_end(&mut bytes)? == limit {
         return Err(io::Error::other(
-            "it is larger than 64 KiB; keep the data elsewhere, and use the secret only for the key that unlocks it",
+            "it is larger than 64 KiB; store the data elsewhere, and put only its access key in the secret",
         ));
     }
     // The error of the decoder may quote the text.

@@ -42,7 +42,7 @@ enum Command {
         after_help = "Example:\n  relais services set web --port 8080 --health-http / --wait -- python3 -m http.server 8080"
     )]
     Set(Box<set::Set>),
-    /// Change a service's settings, leaving the others unchanged
+    /// Change some of a service's settings, leaving the rest unchanged
     #[command(
         after_help = "Examples:\n  relais services update web --count 3\n  relais services update web --wait -- /srv/web/v2/server"
     )]
@@ -53,7 +53,8 @@ enum Command {
     /// Show a service and its instances
     #[command(after_help = "Example:\n  relais services show web")]
     Show(Name),
-    /// Print each healthy instance's address, or its node if the service has no port; fail if none are healthy
+    /// Print the address of each healthy instance (or its node's name, if the service has no port); fail if no instance
+    /// is healthy
     #[command(after_help = "Examples:\n  relais services where web\n  curl \"http://$(relais services where web)/\"")]
     Where(Name),
     /// Show the output of a service's instances
@@ -97,7 +98,7 @@ struct Name {
 struct Change {
     #[command(flatten)]
     name: Name,
-    /// Wait until the change has reached all instances and they stay healthy; fail if the deploy fails
+    /// Wait until all instances have been updated and remain healthy; fail if the deploy fails
     #[arg(long)]
     wait: bool,
 }

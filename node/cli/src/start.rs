@@ -55,7 +55,7 @@ pub(crate) struct Start {
     /// The address on which the node listens for other nodes (QUIC, UDP) [default: 0.0.0.0:7800]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<String>,
-    /// The address at which other nodes reach this one [default: the local address that routes to the join address]
+    /// The address that other nodes use to reach this node [default: the local address used to reach the --join address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// The URL at which clients reach the HTTP API [default: derived from --http]
@@ -99,7 +99,8 @@ pub(crate) struct Start {
     /// elsewhere
     #[arg(long, value_name = "COMMAND")]
     health_command: Option<String>,
-    /// Add a label that jobs can require; nodes with the same failure_domain=… are expected to fail together
+    /// Add a label that jobs can require; give nodes that could fail together, such as those in one rack, the same
+    /// `failure_domain` label
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Only vote and store the journal, without running jobs or becoming the dispatcher. Use this to add a small third
@@ -115,8 +116,8 @@ pub(crate) struct Start {
     #[arg(long)]
     ephemeral: bool,
     /// Join a cluster through the node with this --listen or --advertise address. After joining, the node reconnects to this
-    /// address whenever it can't find a dispatcher. If a worker-only node can't use UDP, specify the `https://` URL of a
-    /// node or load balancer instead, in which case HTTPS_PROXY applies
+    /// address whenever it can't find a dispatcher. If a worker-only node can't use UDP, specify the `https://` URL of
+    /// a node or load balancer instead. HTTPS connections respect HTTPS_PROXY
     #[arg(long, value_name = "HOST:PORT|URL")]
     join: Option<String>,
     /// The join token, from `relais token create`

@@ -69,7 +69,7 @@ pub(crate) struct Submit {
     /// Submit the valid jobs in a file even if others are invalid [default: submit none]
     #[arg(long, conflicts_with = "dry_run")]
     partial: bool,
-    /// Wait for the job to finish, and exit with its exit code
+    /// Wait for the job to finish, and return its exit code
     #[arg(long, group = "until_end")]
     wait: bool,
     /// Like --wait, but also stream the job's output

@@ -56,7 +56,7 @@ enum Command {
         /// The name of the workflow
         #[arg(value_parser = workflow_name)]
         name: String,
-        /// The version to print; any version that a stored run used is available [default: the latest]
+        /// The version to print, which can be any version used by a stored run [default: the latest]
         #[arg(value_name = "VERSION")]
         wanted: Option<String>,
     },
@@ -175,7 +175,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         );
     }
     for other in &workflow.passed_over {
-        let advice = format!("to trigger on such runs too, write {{workflow: {}, params: any}}", other.workflow);
+        let advice = format!("to trigger on runs with any parameters, use {{workflow: {}, params: any}}", other.workflow);
         table.field("ignored run", &format!("run {} has different parameters; {advice}", other.run));
     }
     table.field("calls", &workflow.calls.join(", "));

@@ -90,7 +90,7 @@ def _arguments() -> argparse.Namespace:
         type=_number(0, 3600),
         default=5,
         metavar="SECONDS",
-        help="how long a cancelled task gets to finish before it is killed (default: 5)",
+        help="the grace period before a cancelled task is killed (default: 5)",
     )
     add(
         "--max-tasks",

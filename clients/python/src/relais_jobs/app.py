@@ -1,7 +1,7 @@
 """The cluster client, which also holds an application's tasks.
 
 `Relais`, `Task` and `Call` share a module because their public types refer to each other: an app creates tasks, a task
-creates calls, and `task.app` and `call.task` lead back.
+creates calls, and `task.app` and `call.task` point back to them.
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ def _fields(value: Any) -> Json:
 
 
 def to_json(value: Any, place: str, depth: int = 0) -> Any:
-    """Converts a value to JSON. Raises a TypeError that points to any part that isn't JSON serializable."""
+    """Converts a value to JSON. If any part isn't serializable, raises a TypeError that identifies it."""
     if type(value) in _PLAIN:
         return value
     if depth > DEPTH_MAX:
@@ -113,7 +113,7 @@ def _model_json(model: Any) -> Any:
 
 
 def _with_differences(given: Any, whole: Any, again: Any) -> Any:
-    """Returns `given`, plus the parts of `whole` that differ in `again`."""
+    """Returns `given`, extended with the values from `whole` wherever `whole` and `again` differ."""
     if whole == again:
         return given
     if not all(isinstance(part, dict) for part in (given, whole, again)):

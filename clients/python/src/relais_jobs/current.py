@@ -105,7 +105,7 @@ class CurrentJob:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task should stop. Once the task has seen True, the attempt can't succeed, even if it returns."""
+        """Whether the task should stop. After this returns True, the attempt can no longer succeed."""
         self.polls_cancel = True
         self.has_seen_cancel = self.has_seen_cancel or self._is_cancelled()
         return self.has_seen_cancel

@@ -78,7 +78,7 @@ class Django(Middleware):
 
     @contextmanager
     def _around_coroutine(self) -> Iterator[None]:
-        """All coroutines query through one thread. Closing a healthy connection would break their open cursors."""
+        """All coroutines share one query thread. Closing a healthy connection would break their open cursors."""
         self._coroutines += 1
         try:
             yield

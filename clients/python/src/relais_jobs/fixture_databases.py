@@ -78,7 +78,7 @@ def _is_in_memory(connection: Any) -> bool:
 
 
 def _is_open_to_test(connection: Any) -> bool:
-    """An earlier test may have created a database that this test didn't request. This test wouldn't flush it."""
+    """An earlier test may have created a database that this test didn't request, and therefore wouldn't flush."""
     from django.core.exceptions import SynchronousOnlyOperation
 
     try:

@@ -1,6 +1,6 @@
 """Batches concurrent submissions into a single request.
 
-A lone caller sends immediately. While its request is in flight, the next caller opens a batch, which later callers
+The first caller sends immediately. While its request is in flight, the next caller opens a batch, which later callers
 join. The caller that opened a batch also sends it, so there is no background thread to start, flush at exit or lose in
 a fork.
 

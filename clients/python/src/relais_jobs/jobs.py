@@ -77,7 +77,7 @@ class Handle(Generic[R]):
 
     def _warn_in_task(self) -> None:
         if (job := running.get(None)) and isinstance(self._transport, HttpTransport):
-            advice = "this deadlocks if all workers end up waiting; use chain() or chord() instead"
+            advice = "this can deadlock if all workers end up waiting; use chain() or chord() instead"
             warnings.warn(f"task {job.task} is waiting for another job: {advice}", RuntimeWarning, stacklevel=3)
 
     def _look(self, hold: float, deadline: float) -> Ended[R] | None:

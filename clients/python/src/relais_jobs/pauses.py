@@ -1,4 +1,4 @@
-"""Measures a chained call's `delay` from the moment that the previous part finished.
+"""Measures a chained call's `delay` from when the previous part of the chain finished.
 
 The cluster measures delays from submission, so the job also carries its delay in its metadata. A worker that receives
 the job too early puts it back until the delay has elapsed. All times come from the cluster's clock.

@@ -80,12 +80,12 @@ def _span_of(job: CurrentJob) -> Any:
 
 
 def _uses_transactions() -> bool:
-    """Version 3 streams individual spans. Version 2 only does so when configured to."""
+    """Version 3 of the SDK always streams individual spans. In version 2, streaming is optional."""
     return hasattr(_sdk, "start_transaction") and _sdk.get_client().options.get("trace_lifecycle") != "stream"
 
 
 def _is_worth_reporting(error: BaseException, job: CurrentJob) -> bool:
-    """Exceptions from a stopped task don't decide its outcome. Timeouts are reported by the worker's main process."""
+    """A stopped task's exceptions don't affect its outcome. Timeouts are reported by the worker's main process."""
     return not job.cancelled and not job.will_retry(error)
 
 

@@ -32,7 +32,7 @@ def _through(middleware: Sequence[Middleware], spec: Json) -> Iterator[None]:
 
 
 def _adopt_metadata(transport: Transport, spec: Json, problem: Json) -> bool:
-    """Lets a reused key match its original job even if middleware added different metadata, such as a new trace.
+    """Copies the original job's metadata into `spec`, so that a new trace id doesn't break an idempotent resubmit.
 
     Returns whether `spec` was changed. The cluster still compares all other fields.
     """

@@ -46,7 +46,7 @@ class Ended(Generic[T]):
 
 
 class Wait(Generic[T]):
-    """`look` may long-poll for the given time. It raises TimeoutError after the deadline."""
+    """A wait for one job. `look` may long-poll for the given time, and raises TimeoutError after the deadline."""
 
     def __init__(self, id: str, look: Callable[[float, float], Ended[T] | None], timeout: float | None) -> None:
         self._id = id

@@ -7,11 +7,11 @@ use serde_json::{Map, Value, json};
 /// Who hears of trouble.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(crate) struct AlertOptions {
-    /// Notify these channels on failure, lateness and recovery, or `none` to notify nobody [default: the queue's or the cluster's
-    /// channels]
+    /// The channels to notify when a job fails, is late or recovers, or `none` to notify nobody [default: the queue's
+    /// or the cluster's channels]
     #[arg(long, value_name = "CHANNEL", value_delimiter = ',', value_parser = definitions::name)]
     alert: Vec<String>,
-    /// Raise an alert if the job hasn't succeeded within this time, measured from when the job was due
+    /// Raise an alert if the job still hasn't succeeded this long after it was due
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
     late: Option<String>,
 }

@@ -93,7 +93,7 @@ fn print_result(printer: Printer, response: &Response) -> Result<(), Failure> {
         return printer.line("recovered, but no dispatcher has been elected yet; see `relais cluster status`");
     };
     printer.line(&format!(
-        "recovered; {dispatcher} is the dispatcher and is running alone for now; add new nodes, or restart the other \
-         nodes, which will rejoin automatically"
+        "recovered; {dispatcher} is the dispatcher and is currently the only node running. Add new nodes, or restart the \
+         other nodes, which will rejoin automatically"
     ))
 }

@@ -106,8 +106,8 @@ fn check_others_are_lost(node: &NodeFile, lost: &[String]) -> Result<(), Failure
         return Ok(());
     }
     Err(failed(format!(
-        "refused: {} may have a copy of the journal; start all nodes, and this node will fetch the copy automatically; if \
-         the other nodes are permanently lost, list them all: --lost {}",
+        "refused: {} may have a copy of the journal; start all nodes so that this node can fetch the copy. If the other \
+         nodes are permanently lost, list them all: --lost {}",
         others.join(" and "),
         peers.join(",")
     )))
@@ -146,8 +146,8 @@ fn print_plan(printer: Printer, damaged_dir: &Path, journal: &DamagedJournal, lo
             table.wrapped_row(["readable", &format!("no: {reason}")]);
             table.wrapped_row([
                 "recovery",
-                "the node starts a new, empty cluster; the damaged journal is kept, so you can restore its files from a \
-                 backup later and run this command again",
+                "the node starts a new, empty cluster. The damaged journal is kept, so you can later replace its files \
+                 with backup copies and run this command again",
             ]);
         }
     }

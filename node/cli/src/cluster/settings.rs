@@ -93,28 +93,27 @@ fn description(key: &str) -> &'static str {
     match key {
         "name" => "the name of the cluster",
         "takeover" => {
-            "when the surviving node in a two-node cluster takes over: available, off, tiebreak:HOST:PORT, \
-         fence:COMMAND"
+            "the takeover policy for a two-node cluster: available, off, tiebreak:HOST:PORT, fence:COMMAND"
         }
         "takeover_after" => "how long the other node must be unreachable before a takeover",
         "lease" => "how long jobs keep running without contact with the dispatcher",
         "pair_lease" => "the same as `lease`, for a two-node cluster",
         "reassign_after" => "how long a node can be unreachable before its jobs are reassigned",
         "max_lease" => {
-            "how long a job on an unreachable node can stay paused; also the longest wait before a \
-         long-running job is reassigned"
+            "how long a job can stay paused on an unreachable node, and the maximum delay before a long-running job is \
+             reassigned"
         }
-        "retry_elsewhere" => "how long a retry can wait for a node where the job hasn't already failed",
+        "retry_elsewhere" => "how long a retry waits for a different node before it reuses one where the job failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
-        "ephemeral_timeout" => "how long an ephemeral node must be lost before it is removed",
+        "ephemeral_timeout" => "how long an ephemeral node can be unreachable before it is removed",
         "priority_aging" => {
-            "how long newer jobs can overtake a waiting job, for each point that its priority is below 100"
+            "prevents starvation: newer jobs can overtake a waiting job for at most (100 - its priority) times this duration"
         }
         "retention" => "how long finished jobs and their output are kept",
         "retention_count" => "the maximum number of finished jobs to keep",
         "retention_runs" => "how many recent runs of each schedule and workflow are exempt from the retention limits",
-        "summary_retention" => "how long to keep run summaries, and the recent runs that `retention_runs` exempts",
+        "summary_retention" => "how long to keep run summaries; also the maximum age of runs kept by `retention_runs`",
         "summary_retention_count" => "the maximum number of run summaries to keep",
         "plain_http" => "whether other machines may use unencrypted HTTP: allow, refuse",
         "idempotency_retention" => "how long an idempotency key prevents duplicate submissions",
@@ -128,9 +127,9 @@ fn description(key: &str) -> &'static str {
         }
         "output_copies" => "number of nodes that keep a finished job's output: 1 to 5",
         "alert_to" => "the channels that receive cluster alerts; also the default channels for all other alerts",
-        "alert_late" => "the default time allowed for a job or run to succeed before it counts as late, or none",
+        "alert_late" => "the default deadline after which a job or run that hasn't succeeded counts as late, or none",
         "heartbeat_url" => "a URL to call every minute, for external monitoring, or none",
-        "isolation" => "whether queues used by restricted tokens run only on isolated nodes: optional, required",
+        "isolation" => "whether a queue must use isolated nodes once a token is limited to that queue: optional, required",
         "service_slots" => "the default number of slots that each queue's services may use, or none",
         "keep_in" => "where workflows store artifacts larger than 16 MiB: CONNECTION, CONNECTION:PATH, or none",
         "page_url" => "the web UI's address, used for links in alerts, or none",

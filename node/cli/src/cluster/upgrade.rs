@@ -127,8 +127,8 @@ async fn check_running_versions(client: &Client) -> Result<(), Failure> {
     nodes.iter().find(is_old).map_or(Ok(()), |node| {
         let version = &node.version;
         Err(Failure::Local(format!(
-            "{} is running version {version}, which can't share a cluster with this version; stop all nodes and restart them \
-             with the new binary, or upgrade to version {} first",
+            "{} is running version {version}, which can't run in the same cluster as this version of Relais; stop all \
+             nodes and restart them with the new binary, or upgrade to version {} first",
             node.name,
             version_of(OLDEST_PEER_RULES)
         )))

@@ -45,11 +45,12 @@ pub(super) struct TableOptions {
     /// On the first run, start after this value of --since-column
     #[arg(long, value_name = "VALUE", requires = "since_column")]
     after: Option<String>,
-    /// Start this far before the cursor, to catch rows that commit late: a duration such as 10m, or a number
+    /// Start reading this far before the cursor's position, to catch rows that were committed late. Accepts a duration
+    /// such as 10m, or a number
     #[arg(long, value_name = "AMOUNT", requires = "since_column")]
     lookback: Option<String>,
-    /// The directory for rows that can't be copied. If the copy reads or writes files through a connection, the directory
-    /// is on that connection; otherwise, it is on the node
+    /// The directory for rows that can't be copied. If the copy reads or writes files through a connection, the path is
+    /// relative to that connection. Otherwise, it is a local path on the node
     #[arg(long, value_name = "PATH")]
     bad_rows: Option<String>,
     /// Fail if the number of bad rows exceeds this limit

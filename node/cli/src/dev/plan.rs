@@ -65,7 +65,7 @@ impl Plan {
         let count = count.unwrap_or(if existing == 0 { DEFAULT_NODES } else { existing });
         if existing > count {
             return Err(Failure::Usage(format!(
-                "{} contains a cluster of {existing} nodes, more than --nodes {count}; use --nodes {existing}, or \
+                "{} contains a cluster of {existing} nodes, but --nodes is only {count}; use --nodes {existing}, or \
                  another --data-dir",
                 folder.display()
             )));
@@ -181,7 +181,7 @@ mod tests {
         let larger = plan(Some(4), "127.0.0.1:7700", folder.path()).unwrap();
         assert_eq!(larger.joining_nodes(), 2);
         let error = plan(Some(2), "127.0.0.1:7700", folder.path()).unwrap_err();
-        let expected = "contains a cluster of 3 nodes, more than --nodes 2; use --nodes 3, or another --data-dir";
+        let expected = "contains a cluster of 3 nodes, but --nodes is only 2; use --nodes 3, or another --data-dir";
         assert!(error.ends_with(expected), "{error}");
     }
 

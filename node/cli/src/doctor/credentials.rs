@@ -20,8 +20,8 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
     if tokens.iter().all(|token| token.kind == "join") {
         return Finding::good(
             "tokens",
-            "there are no API tokens, so anyone on a node's machine has full access; create a token before you put a proxy in \
-             front of a node",
+            "there are no API tokens, so anyone with access to a node's machine has full control; create a token before \
+             you put a proxy in front of a node",
         );
     }
 
@@ -68,8 +68,8 @@ pub(super) fn check_open_nodes(nodes: &[types::Node], _: Option<UnixMs>) -> Vec<
         Some(Finding::warning(
             format!("node {}", node.name),
             format!(
-                "advertises {address}, but the cluster has no API tokens: behind a proxy or with --insecure-http, anyone who \
-                 can reach that address may be able to run commands"
+                "advertises {address}, but the cluster has no API tokens. If the node is behind a proxy or uses \
+                 --insecure-http, anyone who can reach that address may be able to run commands"
             ),
             "create a token: `relais token create --role admin`",
         ))

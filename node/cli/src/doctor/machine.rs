@@ -32,8 +32,8 @@ fn damaged_journal(data_dir: &Path, damaged: &Path) -> Finding {
         "journal",
         format!("a damaged journal was moved aside to {}", damaged.display()),
         format!(
-            "if this node is back online, it received a copy from the cluster and you can delete that directory; if the \
-             node is still waiting for a copy, stop the node and run `relais cluster recover --data-dir {}`",
+            "if this node is back online, it has already fetched a new copy of the journal, so you can delete the \
+             damaged one. If the node is still waiting for a copy, stop it and run `relais cluster recover --data-dir {}`",
             data_dir.display()
         ),
     )
@@ -92,13 +92,14 @@ fn check_free_space(subject: String, free: u64, total: u64) -> Finding {
     let percent = free * 100 / total.max(1);
     let detail = format!("{} free of {} ({percent}%)", format_bytes(free as f64), format_bytes(total as f64));
     if free < MIN_FREE_BYTES {
-        return Finding::bad(subject, detail, "free up disk space; below --min-free, the node stops accepting work");
+        return Finding::bad(subject, detail, "free up disk space; the node stops accepting work when free space falls \
+            below --min-free");
     }
     if percent < MIN_FREE_PERCENT {
         return Finding::warning(
             subject,
             detail,
-            "free up disk space, or keep finished jobs for less time: `relais cluster set retention=DURATION`",
+            "free up disk space, or shorten the retention period for finished jobs: `relais cluster set retention=DURATION`",
         );
     }
     Finding::good(subject, detail)

@@ -59,7 +59,8 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
     let finding = |suspension: &types::NodeSuspension| {
         let detail = format!("suspended {}", describe_suspension(suspension));
         let next = format!(
-            "fix the node; it resumes automatically, or you can resume it now with `relais node undrain {name}`"
+            "fix the problem on the node; the suspension then ends automatically, or you can end it now with `relais \
+             node undrain {name}`"
         );
         Finding::warning(format!("node {name}"), detail, next)
     };
@@ -74,7 +75,7 @@ fn check_worker_limits(node: &types::Node) -> Option<Finding> {
             format!("node {}", node.name),
             "is a remote worker that can receive any job, along with that job's secrets",
             format!(
-                "run `relais node delete {}`, then rejoin it with a token from `relais token create --worker-only \
+                "run `relais node delete {}`, then add the node again with a token from `relais token create --worker-only \
                  --reserved`; if the node is meant to run every job, use `--queue '*'` instead of `--reserved`",
                 node.name
             ),
@@ -161,7 +162,7 @@ fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Respon
         _ if is_elsewhere => {
             format!("the node's API listens on {address}, which is only reachable from that node's machine")
         }
-        Some(name) => format!("its advertised address, {address}, reaches node {name} instead"),
+        Some(name) => format!("its advertised address, {address}, points to node {name} instead"),
         None if node.worker_only && response.is_err() => {
             format!("it is worker-only and isn't responding at {address}")
         }
@@ -318,7 +319,7 @@ mod tests {
         let (level, detail) = why("other".into(), "127.0.0.1:7700", Some("a")).unwrap();
         assert!(level == Level::Skipped && detail.contains("only reachable from that node's machine"), "{detail}");
         assert!(why("other".into(), "127.0.0.1:7700", None).is_some(), "nothing is wrong with that node");
-        assert!(why("other".into(), "balancer.test:7700", Some("a")).unwrap().1.contains("reaches node a instead"));
+        assert!(why("other".into(), "balancer.test:7700", Some("a")).unwrap().1.contains("points to node a instead"));
         assert_eq!(why("other".into(), "127.0.0.1:7700", Some("b")), None, "a tunnel leads to it");
         assert_eq!(why(machine_id(), "127.0.0.1:7700", None), None, "it should respond, which is a warning");
     }

@@ -84,7 +84,7 @@ impl Finder {
         }
 
         if walk.found.is_empty() {
-            return Err(format!("{} contains no files, or only excluded ones", local.display()));
+            return Err(format!("{} contains no files, or all of its files are excluded", local.display()));
         }
         let sizes: Vec<_> = walk.found.iter().map(|found| (found.remote.as_str(), found.metadata.len())).collect();
         if let Some(why) = excess(&sizes) {

@@ -184,8 +184,8 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             })?;
             if owner == Owner::User {
                 return Err(Failure::Local(format!(
-                    "`last` means your most recently submitted job, but none was found; specify a job id; the newest job in \
-                     the cluster is {} ({})",
+                    "`last` means your most recently submitted job, but none was found, so specify a job id. The newest \
+                     job in the cluster is {} ({})",
                     newest.id,
                     newest.title()
                 )));

@@ -120,7 +120,7 @@ fn webhook(webhook: &types::Webhook, now: Option<UnixMs>) -> String {
         text.push_str(&format!(", {tries} {} failed", if tries == 1 { "try" } else { "tries" }));
     }
     if let Some(next) = &webhook.next_try_at {
-        text.push_str(&format!(", the next try is due {}", relative_time(Some(next), now)));
+        text.push_str(&format!(", next retry due {}", relative_time(Some(next), now)));
     }
     if let Some(error) = &webhook.error {
         text.push_str(&format!(": {error}"));

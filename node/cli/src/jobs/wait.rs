@@ -24,8 +24,8 @@ const EXIT_GAVE_UP: u8 = 124;
 /// Wait for jobs to finish, and exit with the job's exit code
 #[derive(clap::Args)]
 #[command(after_help = "\
-If you pass several jobs, the command exits with the code of the first job in the list that did not
-succeed.
+If you pass several jobs, the command returns the exit code of the first unsuccessful job in the
+list.
 
 Examples:
   relais wait last

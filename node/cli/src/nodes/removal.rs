@@ -25,7 +25,7 @@ pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration
     match response.json::<types::Node>()?.version.as_str() {
         version if Feature::Services.is_in(rules_of(version)) => Ok(response),
         version => Err(Failure::Local(format!(
-            "{name} was drained, but the deadline was ignored because it isn't supported by the node's version, {version}"
+            "{name} was drained, but the deadline was ignored because version {version} doesn't support drain deadlines"
         ))),
     }
 }

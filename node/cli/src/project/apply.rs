@@ -62,7 +62,8 @@ struct Files {
     /// Also delete objects that are no longer defined in this project's files
     #[arg(long)]
     prune: bool,
-    /// Fail without changing anything if there are warnings, or if an object removed from the project would keep running
+    /// Fail without changing anything if there are warnings, or if an object that is no longer in the project's files
+    /// would keep running
     #[arg(long)]
     strict: bool,
     /// Whether a dry run names files that the cluster lacks.
@@ -217,7 +218,7 @@ impl Files {
         if leftovers.iter().any(|leftover| leftover.is_active) {
             leftovers::print(&leftovers);
             return Err(Failure::Usage(
-                "objects removed from the project are still running, which --strict doesn't allow; \
+                "objects that were removed from the project are still running, which --strict doesn't allow; \
                 nothing was changed"
                     .to_owned(),
             ));

@@ -220,8 +220,8 @@ impl Documents {
 
         for Lookalike { path, kind, name } in &lookalikes {
             warnings.push(format!(
-                "{}: warning: the {kind} `{name}` was not applied, because this file is uploaded as data by a `files` \
-                 list; move the file, or list it under `ignore` in {PROJECT_FILE}",
+                "{}: warning: the {kind} `{name}` was not applied, because this file appears in a `files` list and is \
+                 uploaded as data; move the file, or list it under `ignore` in {PROJECT_FILE}",
                 path.display()
             ));
         }
@@ -301,8 +301,8 @@ pub(super) fn cluster_of(path: &Path, environment: &str) -> Result<Option<String
     };
     if field.is_variable && files_beside(path)?.iter().any(reads_it) {
         tell!(
-            "relais: `cluster` is used as a variable in `{environment}`, so the target cluster is not checked; move it under \
-            `vars`"
+            "relais: `cluster` is used as a variable in `{environment}`, so the target cluster is not checked; move the \
+             variable under `vars`"
         );
         return Ok(None);
     }

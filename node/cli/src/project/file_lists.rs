@@ -106,8 +106,8 @@ impl Reader<'_> {
         }
 
         if !excluded.is_empty() && !has_folder {
-            let why = "an exclusion only applies to directories in the same list, and this list has none; move it to the list \
-                that includes the directory";
+            let why = "an exclusion only applies to directories in the same list, but this list contains no directories; \
+                move the exclusion to the list that includes the directory";
             return Err((pointer.to_owned(), why.to_owned()));
         }
         Ok(Rc::new(Node::List(entries)))

@@ -262,7 +262,7 @@ impl Crontab {
 fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
     let zone = entry.variables.get("CRON_TZ").cloned().or_else(|| machine.time_zone());
     zone.unwrap_or_else(|| {
-        machine.warn(entry.line, "can't determine the name of this machine's time zone, so this entry will use UTC");
+        machine.warn(entry.line, "can't determine this machine's time zone, so this entry will use UTC");
         "UTC".to_owned()
     })
 }

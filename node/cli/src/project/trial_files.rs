@@ -78,7 +78,8 @@ fn find_child(files: &[PathBuf], name: &str, environment: Option<&str>) -> Resul
         mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
         Failure::Usage(format!(
             "the trial calls the workflow `{name}`, which isn't defined in any readable file in this project or directory. \
-             Trials never call stored workflows, so add that workflow's file, which you can create with `relais export`"
+             Trials never call stored workflows, so add a file that defines this workflow. You can generate one with \
+             `relais export`"
         ))
     })
 }

@@ -19,7 +19,8 @@ pub(super) struct Preview {
     /// Don't run on these dates, such as 2026-12-31, or 12-25 for every year
     #[arg(long, value_name = "DATE", value_delimiter = ',')]
     skip_dates: Vec<String>,
-    /// If a run falls on a skipped date, move it to the previous or next working day. `never` drops the run without a warning
+    /// If a run falls on a skipped date, move it to the previous or next working day. With `never`, the run is skipped
+    /// without a warning
     #[arg(long, value_name = "WHERE", value_parser = ["before", "after", "never"])]
     move_skipped: Option<String>,
 }

@@ -34,7 +34,8 @@ struct Settings {
     /// Don't run on these dates, such as 2026-12-31, or 12-25 for every year
     #[arg(long, value_name = "DATE", value_delimiter = ',')]
     skip_dates: Vec<String>,
-    /// If a run falls on a skipped date, move it to the previous or next working day. `never` drops the run without a warning
+    /// If a run falls on a skipped date, move it to the previous or next working day. With `never`, the run is skipped
+    /// without a warning
     #[arg(long, value_name = "WHERE", value_parser = ["before", "after", "never"])]
     move_skipped: Option<String>,
     /// What to do about runs that were missed because no node could submit the job: skip them, catch up with a single run
@@ -45,7 +46,7 @@ struct Settings {
     /// run behind it [default: allow]
     #[arg(long, value_parser = ["allow", "forbid", "replace", "queue"])]
     overlap: Option<String>,
-    /// How late a run may start; if it hasn't started by then, it is abandoned
+    /// Let a run expire if it hasn't started this long after its scheduled time
     #[arg(long, value_name = "DURATION")]
     start_deadline: Option<String>,
     /// Delay each run by a random amount, up to this maximum

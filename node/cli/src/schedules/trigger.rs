@@ -20,10 +20,10 @@ pub(crate) struct Trigger {
     /// The name of the schedule
     #[arg(value_name = "NAME", value_parser = schedule_name)]
     pub(crate) name: String,
-    /// The scheduled time to run for, such as `2026-12-24` or `2026-12-24 02:30`, in the schedule's time zone [default: now]
+    /// The run's scheduled time, such as `2026-12-24` or `2026-12-24 02:30`, in the schedule's time zone [default: now]
     #[arg(long, value_name = "TIME")]
     pub(crate) time: Option<String>,
-    /// Wait for the run to finish, and exit with its exit code
+    /// Wait for the run to finish, and return its exit code
     #[arg(long)]
     pub(crate) wait: bool,
     /// Like --wait, but also stream the run's output

@@ -55,7 +55,7 @@ pub(super) struct Set {
     /// The interval between health checks [default: 5s]
     #[arg(long, value_name = "DURATION")]
     health_every: Option<String>,
-    /// The timeout for each health check [default: the interval, limited to between 1s and 5s]
+    /// The timeout for each health check [default: the check interval, but at least 1s and at most 5s]
     #[arg(long, value_name = "DURATION")]
     health_timeout: Option<String>,
     /// Replace an instance after this many consecutive failed checks [default: 3]

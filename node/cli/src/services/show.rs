@@ -113,7 +113,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
         text.extend(one.node.iter().map(|node| format!(" on {node}")));
         text.extend(one.address.iter().map(|address| format!(" at {address}")));
         text.extend(one.started_at.iter().map(|at| format!(", started {}", relative_time(Some(at), response.date))));
-        text.extend(one.outdated.then_some(", with an earlier definition"));
+        text.extend(one.outdated.then_some(", using an outdated definition"));
         table.field(&format!("instance {}", one.number), &format!("{text}; job {}", one.job));
         table.field("  why", one.reason.as_deref().unwrap_or_default());
         table.field("  older secrets", &one.outdated_secrets.join(", "));

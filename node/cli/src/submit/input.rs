@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use std::io::Read;
 use std::path::Path;
 
-const NO_JOB: &str = "no job found; write {\"kind\": …, \"payload\": …}";
+const NO_JOB: &str = "no job found; expected {\"kind\": …, \"payload\": …}";
 
 /// The job specs of an input, as JSON objects.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl Input {
             if !value.get().starts_with('{') {
                 let start: String = value.get().chars().take(30).collect();
                 return Err(format!(
-                    "item {index} (counting from 0) is `{start}`, not a job spec; write {{\"kind\": …, \"payload\": …}}"
+                    "item {index} (counting from 0) is `{start}`, not a job spec; expected {{\"kind\": …, \"payload\": …}}"
                 ));
             }
         }

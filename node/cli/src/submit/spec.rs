@@ -31,7 +31,7 @@ pub(crate) struct JobOptions {
     /// Stop an attempt if it runs for longer than this
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<String>,
-    /// The time between SIGTERM and SIGKILL when the job is cancelled, times out, or its node stops [default: 5s]
+    /// The time between SIGTERM and SIGKILL when the job is cancelled or times out, or when its node stops [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace: Option<String>,
     #[command(flatten)]
@@ -110,7 +110,7 @@ pub(crate) struct JobOptions {
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<String>,
     /// Where to run the job: on the least loaded node (spread), on the most loaded node (pack), or once on each node (every).
-    /// every_or_fail is like every, but counts a matching node that is down or drained as a failure
+    /// `every_or_fail` is like `every`, but reports a failure for each matching node that is down or drained
     #[arg(long, value_name = "STRATEGY", value_parser = ["spread", "pack", "every", "every_or_fail"])]
     placement: Option<String>,
     /// Delay the job's start by this long
@@ -119,7 +119,7 @@ pub(crate) struct JobOptions {
     /// Don't start the job before this time, such as `2026-11-23 02:00` or `02:00` in local time
     #[arg(long, value_name = "TIME")]
     at: Option<StartTime>,
-    /// Let the job expire if it hasn't started by this time, in the same format as --at
+    /// Let the job expire if it hasn't started by this time. Accepts the same formats as --at
     #[arg(long, value_name = "TIME")]
     expires_at: Option<StartTime>,
     /// The working directory [default: a new private directory]
@@ -351,7 +351,7 @@ fn read_stdin_file(path: &Path) -> Result<String, Failure> {
 fn concurrency(text: &str) -> Result<(String, u32), String> {
     let with_limit = text.rsplit_once('=').and_then(|(key, limit)| Some((key.to_owned(), limit.parse().ok()?)));
     match with_limit.unwrap_or_else(|| (text.to_owned(), 1)) {
-        (key, _) if key.is_empty() => Err("the key is missing; write KEY or KEY=LIMIT".to_owned()),
+        (key, _) if key.is_empty() => Err("the key is missing; use KEY or KEY=LIMIT".to_owned()),
         (_, 0) => Err("a limit of 0 would prevent any job from running; use 1 or more".to_owned()),
         key_and_limit => Ok(key_and_limit),
     }
@@ -384,7 +384,7 @@ fn size(text: &str) -> Result<String, String> {
 /// Parses `FIRST-LAST`, both inclusive, or `COUNT`, which starts at 0. Returns the first number and the count.
 fn array(text: &str) -> Result<(u32, u32), String> {
     let number =
-        |text: &str| text.parse::<u32>().map_err(|_| "not a valid array; write FIRST-LAST or COUNT".to_owned());
+        |text: &str| text.parse::<u32>().map_err(|_| "not a valid array; use FIRST-LAST or COUNT".to_owned());
     let (first, count) = match text.split_once('-') {
         Some((first, last)) => {
             let (first, last) = (number(first)?, number(last)?);
@@ -406,6 +406,6 @@ fn duration(text: &str) -> Result<String, String> {
 fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("not a valid pair; write NAME=VALUE".to_owned()),
+        _ => Err("not a valid pair; use NAME=VALUE".to_owned()),
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct MarkDone {
     /// Continue even if later steps would be missing results or artifacts
     #[arg(long)]
     without_outputs: bool,
-    /// Continue even if work could be skipped or done twice
+    /// Continue even if this could skip or repeat work
     #[arg(long)]
     despite_warnings: bool,
     /// Show which steps would run without changing anything
@@ -54,7 +54,7 @@ struct Body<'a> {
 }
 
 fn step_result(text: &str) -> Result<(String, Box<RawValue>), &'static str> {
-    let (step, json) = pair(text).map_err(|_| "write STEP=JSON")?;
+    let (step, json) = pair(text).map_err(|_| "expected STEP=JSON")?;
     let result =
         RawValue::from_string(json).map_err(|_| "the result is not valid JSON; strings must be in double quotes")?;
     Ok((step, result))

@@ -37,7 +37,7 @@ pub(super) struct RetryRuns {
     /// With --latest, don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "latest")]
     keep_succeeded: bool,
-    /// Retry runs even if work could be skipped or done twice
+    /// Retry runs even if this could skip or repeat work
     #[arg(long)]
     despite_warnings: bool,
     /// Show what would happen to each run without changing anything
@@ -144,7 +144,7 @@ fn report(printer: Printer, response: &Response) -> Result<u8, Failure> {
     if refused > 0 {
         let has_warnings = runs.iter().any(|run| run.refusal.is_some() && !run.warnings.is_empty());
         let advice = if has_warnings {
-            "; add --despite-warnings to retry even if work could be skipped or done twice"
+            "; add --despite-warnings to retry even if this could skip or repeat work"
         } else {
             ""
         };

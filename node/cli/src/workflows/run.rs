@@ -34,7 +34,7 @@ pub(crate) struct Run {
     workflow: String,
     #[command(flatten)]
     params: Params,
-    /// The scheduled time to run for, such as `2026-12-24` or `2026-12-24 02:30`, in the workflow's time zone [default: now]
+    /// The run's scheduled time, such as `2026-12-24` or `2026-12-24 02:30`, in the workflow's time zone [default: now]
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
     #[command(flatten)]
@@ -61,7 +61,7 @@ pub(super) struct Params {
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write KEY=VALUE")
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
 impl Params {

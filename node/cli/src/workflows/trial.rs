@@ -24,10 +24,11 @@ pub(super) struct TrialOptions {
     /// Run only this step (trial runs only)
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
-    /// Advance the cursors that real runs use, so real runs will skip the data that the trial loads (trial runs only)
+    /// Advance the same cursors that real runs use. Real runs will then skip any data that the trial loads (trial runs
+    /// only)
     #[arg(long)]
     move_cursors: bool,
-    /// Show each step and its known values without starting anything (trial runs only)
+    /// Show each step, with the values that are known in advance, without starting anything (trial runs only)
     #[arg(long, conflicts_with_all = ["wait", "follow"])]
     dry_run: bool,
 }
@@ -110,8 +111,8 @@ fn announce(preview: &TrialPreview) {
     }
     for cursor in &preview.cursors {
         tell!(
-            "relais: warning: if real runs use the same destination, this trial advances their cursor {cursor}, so real \
-             runs will skip the data that the trial loads"
+            "relais: warning: this trial advances the cursor {cursor}. If real runs use the same destination, they will \
+             skip the data that the trial loads"
         );
     }
 }

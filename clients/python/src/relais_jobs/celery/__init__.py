@@ -1,6 +1,6 @@
 """Runs Celery applications on Relais.
 
-    task.delay() ─► Transport ─► a job ─► worker ─► Celery's tracer ─► the end of the attempt, with the result
+    task.delay() ─► Transport ─► a job ─► worker ─► Celery's tracer ─► the attempt's final report and result
     result.get() ─► Backend ───► the jobs that have the task's id as a label
 
 Celery still provides tasks, signals, serializers and canvas. Relais replaces the broker, the process pool and beat.

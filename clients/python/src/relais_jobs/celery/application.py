@@ -125,7 +125,7 @@ class CeleryApplication(Application):
         )
 
     def _queues_to_consume(self, config: Config) -> list[str]:
-        """As in Celery, a queue that appears only in a route is consumed only by workers that ask for it."""
+        """As in Celery, a worker ignores queues that appear only in routes, unless it is told to consume them."""
         excluded = {routing.plain_name(queue) for queue in config.excluded_queues}
         chosen = map(routing.plain_name, config.queues or list(self.celery.amqp.queues.consume_from))
         queues = [queue for queue in dict.fromkeys(chosen) if queue not in excluded]
@@ -282,8 +282,8 @@ def _load(place: str) -> Any:
 
     if not issubclass(app.connection_for_write().get_transport_cls(), Transport):
         raise RelaisError(
-            f"{place} still sends its tasks to a broker; set {SETTINGS}, and remove broker_url if it starts with "
-            "`NAME+`"
+            f"{place} still sends its tasks to a broker; set {SETTINGS}, and remove broker_url if its scheme "
+            "contains a `+`"
         )
     if isinstance(app.backend, RPCBackend):
         raise RelaisError(

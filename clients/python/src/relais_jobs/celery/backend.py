@@ -1,6 +1,6 @@
 """The Celery result backend.
 
-A running task's state is sent with its attempt's reports, so it needs no extra request.
+Updates to a running task's state are included in the attempt's reports, so they need no extra requests.
 """
 
 from __future__ import annotations
@@ -263,7 +263,7 @@ class Backend(BaseBackend):
 
 
 def _is_plain_value(stored: Json, own: Delivery) -> bool:
-    """Returns whether the job's result can be the bare return value, which is what users and workflows expect."""
+    """Returns whether the return value can be stored unwrapped, which is what users and workflows expect."""
     if stored["status"] != states.SUCCESS or records.is_packed(stored) or is_envelope(stored["result"]):
         return False
     return not own.is_from_celery or (stored.keys() <= USUAL_KEYS and "children" not in stored)

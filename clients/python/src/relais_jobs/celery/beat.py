@@ -142,7 +142,7 @@ def warnings(app: Any) -> Iterator[str]:
     if app.conf.beat_scheduler != "celery.beat:PersistentScheduler":
         yield (
             f"entries that exist only in {app.conf.beat_scheduler} are not applied; if you keep running `celery beat` "
-            "for them, the applied schedules will run twice"
+            "for those entries, the entries that were applied will run twice"
         )
 
     get_client = getattr(sys.modules.get("sentry_sdk"), "get_client", None)

@@ -35,8 +35,7 @@ class Delivery:
     chord_error: BaseException | None = None
 
     def cluster_time(self) -> str:
-        """Returns the cluster's time. Other processes' states use that clock, and the local clock may differ.
-        """
+        """Returns the cluster's time, so that timestamps from different machines can be compared."""
         now = datetime.fromtimestamp(time.monotonic() + self.clock_offset, timezone.utc)
         return now.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

@@ -293,7 +293,7 @@ def _are_equal(one: Any, other: Any) -> bool:
 
 
 def _as_result(value: Any) -> Any:
-    """Lets the job show a small result even when another result backend is in use."""
+    """Lets a small result appear on the job even when another result backend is in use."""
     try:
         data = encode(value)
         return records.parse_json(data) if len(data) < STORED_BYTES_MAX else None

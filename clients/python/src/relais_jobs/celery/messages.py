@@ -145,7 +145,7 @@ def _storable_options(message: Message) -> Json:
 
 
 def _as_json(fields: Json) -> Any:
-    """kombu tags values such as dates. Most messages contain none, so they skip that step."""
+    """Applies kombu's encoding for types such as dates. Most messages have only plain values and skip this step."""
     if all(type(value) in (str, int, bool) for value in fields.values()):
         return fields
     return json.loads(kombu_json.dumps(fields))

@@ -17,7 +17,7 @@ from .task_states import PENDING, is_envelope
 
 
 def succeeded(own: Delivery, value: Any) -> End:
-    """`value` is the result if Relais is not the backend."""
+    """Reports a success. `value` is used as the result if Relais is not the result backend."""
     return End("complete", {"result": own.result if own.status == states.SUCCESS else value})
 
 

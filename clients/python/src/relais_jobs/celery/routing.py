@@ -99,7 +99,7 @@ def is_built_in(task: str) -> bool:
 def first_own_task(value: Any) -> str | None:
     """Finds one of the application's own tasks in the arguments of a built-in task.
 
-    Every application has the built-in tasks, so the job is routed by this task to reach the right workers.
+    Built-in tasks exist in every application, so routing uses the application's own task to pick the right workers.
     """
     if isinstance(value, dict):
         task = value.get("task")

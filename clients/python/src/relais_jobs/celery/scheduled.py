@@ -49,7 +49,7 @@ def expiry_of(job: Json, payload: Json) -> str | None:
 
 @contextlib.contextmanager
 def without_publish_signals() -> Iterator[None]:
-    """A schedule's message is only a template. Signal receivers would wait for a task that never arrives."""
+    """Mutes the publish signals. A schedule's message is only a template, so no task is actually sent."""
     muted = (signals.before_task_publish, signals.after_task_publish, signals.task_sent)
     receivers = [list(signal.receivers) for signal in muted]
     for signal in muted:

@@ -83,7 +83,7 @@ def unused_settings(app: Any, *, is_backend: bool) -> Iterator[tuple[str, str]]:
     if url.scheme and url.scheme not in broker_url.SCHEMES:
         reason = (
             f"the URL's database number or virtual host only selects the namespace `{url.namespace}`; if another "
-            "deployment uses the same namespace, separate them with relais://NODE/NAMESPACE"
+            "deployment uses the same namespace, choose a different one with relais://NODE/NAMESPACE"
         )
         yield "broker_url's host", reason
     for name in app.conf.broker_transport_options:

@@ -24,7 +24,7 @@ running_result: ContextVar[Any] = ContextVar("running_result")
 
 
 class Signals(Middleware):
-    """Wraps the application's middleware, because that middleware can still fail an attempt."""
+    """Runs outside the application's middleware, which can still make an attempt fail after the task returns."""
 
     def __init__(self, app: Relais) -> None:
         self._app = app

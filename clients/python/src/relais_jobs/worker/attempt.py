@@ -82,7 +82,7 @@ class Attempt:
 
     @property
     def may_follow_mishap(self) -> bool:
-        """Whether another attempt may follow an interruption or crash, even if only to notify the app."""
+        """Whether the job may get another attempt after an interruption or crash, if only to notify the app."""
         return not self.order["at_most_once"] or bool(self.order.get("reports_mishaps"))
 
     @property
@@ -114,7 +114,7 @@ class Attempt:
         return self.end is not None or is_full or now >= self.reported_at + pause
 
     def reports(self, bytes_max: int) -> list[Report]:
-        """Returns a heartbeat, or the final report once the remaining output fits in it. A checkpoint is sent first."""
+        """Returns a heartbeat, or the final report if it can hold all remaining output. Any checkpoint goes first."""
         output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
         if self.end is None or sent < self.written:
             return [Report(self, "heartbeat", self.news | output, sent, False)]

@@ -1,6 +1,6 @@
 """Leases jobs for a pool, and reports on them.
 
-One request at a time carries the reports and asks for as many jobs as there is room for. While the pool is idle, a
+Reports are sent in one request at a time, which also asks for enough jobs to fill the pool. While the pool is idle, a
 second request long-polls for jobs. Each runs in its own thread, which passes the response to the main loop.
 """
 

@@ -1,4 +1,4 @@
-"""Runs plain functions in a child's main thread, and stops them by raising an exception in them."""
+"""Runs plain functions in a child's main thread, and raises an exception in that thread to stop them."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def flush_output() -> None:
 
 
 def exit_fork(end: End) -> NoReturn:
-    """Exits a process that a task forked, once it returns from the task. It must not report on the job."""
+    """Exits a process forked by a task when it returns from the task, because only the parent may report results."""
     error = end.body.get("error")
     if error is None:
         os._exit(0)

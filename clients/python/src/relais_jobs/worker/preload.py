@@ -115,7 +115,7 @@ class Template:
         return pid
 
     def reap(self, pid: int) -> None:
-        """A dead keeper stays a zombie until this call, so that killing it by pid can't hit another process."""
+        """Reaps a dead keeper. Until then it stays a zombie, so that its pid can't be reused by another process."""
         if not self.error():
             with contextlib.suppress(OSError):
                 self.requests.sendall(_request("reap", str(pid)))

@@ -36,7 +36,7 @@ impl Node {
             Self::List(_) => Err("a list".to_owned()),
             scalar => Err(format!("`{}`", scalar.as_text().chars().take(30).collect::<String>())),
         }
-        .map_err(|found| format!("{found}, not a job spec; write a map with `kind` and `payload`"))
+        .map_err(|found| format!("{found}, not a job spec; expected a map with `kind` and `payload`"))
     }
 
     /// Returns any value as JSON. Its type says which parts are text.
