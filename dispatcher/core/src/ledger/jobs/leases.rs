@@ -220,7 +220,7 @@ impl Ledger {
 
 fn timeout_text(timeout_ms: u64, wording: Wording) -> String {
     let timeout = duration_text(timeout_ms);
-    wording.pick(format!("not done within its timeout of {timeout}"), format!("timed out after {timeout}"))
+    wording.pick(format!("not done within its timeout of {timeout}"), format!("exceeded its timeout of {timeout}"))
 }
 
 fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {

@@ -117,15 +117,29 @@ impl Ledger {
     pub fn why_instance_is_down(&self, job: &Job) -> String {
         let wording = self.wording();
         match (&job.state, &job.cancel) {
-            (JobState::Running { .. }, Some(cancel)) => wording.pick(format!("it is stopped because {}", cancel.reason), format!("it is stopping because {}", cancel.reason)),
+            (JobState::Running { .. }, Some(cancel)) => wording.pick(
+                format!("it is stopped because {}", cancel.reason),
+                format!("it is stopping because {}", cancel.reason),
+            ),
             (JobState::Running { node, .. }, None) => match self.node(*node) {
-                Some(row) if row.node_state == NodeState::Suspect => wording.pick(format!("its node {} does not answer", row.name), format!("its node {} isn't responding", row.name)),
-                _ if job.healthy_at().is_some() => {
-                    wording.pick("its health check fails too often for it to stay healthy for `healthy_for`", "its health check fails intermittently, so it hasn't stayed healthy for the `healthy_for` period").to_owned()
-                }
-                _ => wording.pick("it has started, and is not healthy yet", "it has started, but isn't healthy yet").to_owned(),
+                Some(row) if row.node_state == NodeState::Suspect => wording.pick(
+                    format!("its node {} does not answer", row.name),
+                    format!("its node {} isn't responding", row.name),
+                ),
+                _ if job.healthy_at().is_some() => wording
+                    .pick(
+                        "its health check fails too often for it to stay healthy for `healthy_for`",
+                        "its health check fails intermittently, so it hasn't stayed healthy for `healthy_for`",
+                    )
+                    .to_owned(),
+                _ => wording
+                    .pick("it has started, and is not healthy yet", "it has started, but isn't healthy yet")
+                    .to_owned(),
             },
-            (JobState::Scheduled { at }, _) => wording.pick(format!("it keeps failing, so it starts again at {at}"), format!("it keeps failing; the next restart is at {at}")),
+            (JobState::Scheduled { at }, _) => wording.pick(
+                format!("it keeps failing, so it starts again at {at}"),
+                format!("it keeps failing; the next restart is at {at}"),
+            ),
             _ => self.why_instance_waits(job),
         }
     }

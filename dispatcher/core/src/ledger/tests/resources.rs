@@ -147,7 +147,8 @@ fn resources_are_reserved_and_released() {
         "{why}"
     );
     let why = fixture.why(4);
-    let lacks_memory = "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; the most available on any node is 0 B";
+    let lacks_memory = "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; \
+                        the most available on any node is 0 B";
     assert!(why.starts_with(lacks_memory), "{why}");
     fixture.finish_job(3);
     assert_eq!(fixture.running(), [1, 4, 5], "job 2 lacks a thousandth of a core");

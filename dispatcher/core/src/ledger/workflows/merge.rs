@@ -4,7 +4,6 @@ use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::end_superseded_attempts;
 use crate::ledger::merge::{Affected, Findings, Rank};
-use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
