@@ -1,4 +1,4 @@
-# An image of one node: docker build --file deploy/container/Dockerfile --tag relais .
+# Builds the image for a node: docker build --file deploy/container/Dockerfile --tag relais .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

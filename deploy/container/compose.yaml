@@ -1,7 +1,7 @@
 # Three nodes on one machine: docker compose --file deploy/container/compose.yaml up
 #
-# The API of n1 is at http://127.0.0.1:7700. Only this machine can reach it, so it needs no token. Before you publish
-# the port to others, create one: docker compose exec n1 relais token create --role admin
+# n1 serves the API at http://127.0.0.1:7700. Only this machine can reach it, so it needs no token. Before you expose
+# the port to other machines, create a token: docker compose exec n1 relais token create --role admin
 
 name: relais
 
@@ -10,7 +10,7 @@ x-node: &node
   build: {context: ../.., dockerfile: deploy/container/Dockerfile}
   init: true
   stop_grace_period: 2m
-  # Only with this policy do both Docker and Podman start a container again after a reboot.
+  # This is the only policy that restarts a container after a reboot in both Docker and Podman.
   restart: always
 
 x-environment: &environment
@@ -31,7 +31,7 @@ services:
     volumes: ["n1:/var/lib/relais"]
     networks: {default: {ipv4_address: 172.30.78.11}}
 
-  # Creates the join token with which the others start for the first time.
+  # Creates the join token that the other nodes need on their first start.
   token:
     <<: *node
     user: root
@@ -56,7 +56,7 @@ services:
     volumes: ["n3:/var/lib/relais", "join:/join:ro"]
     networks: {default: {ipv4_address: 172.30.78.13}}
 
-# Nodes remember the addresses of the others, so each one needs a fixed address.
+# Nodes remember each other's addresses, so each node needs a fixed address.
 networks:
   default:
     ipam: {config: [{subnet: 172.30.78.0/24}]}

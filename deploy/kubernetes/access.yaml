@@ -1,4 +1,4 @@
-# The rights of the init container, which keeps the Secret `relais-cluster`. Nodes and jobs don't get them.
+# Permissions for the init container, which manages the `relais-cluster` Secret. Nodes and jobs don't have these permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,7 +14,7 @@ rules:
     resources: [secrets]
     resourceNames: [relais-cluster]
     verbs: [get]
-  # Kubernetes can't limit this verb to a name.
+  # Kubernetes can't restrict `create` to a resource name.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]

@@ -1,4 +1,4 @@
-# A cluster of three nodes. docs/operations/kubernetes.md has the steps.
+# A three-node cluster. See docs/operations/kubernetes.md for instructions.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: relais
@@ -9,7 +9,7 @@ configMapGenerator:
   - name: relais-prepare
     files: [prepare.sh]
 
-# Build deploy/container/Dockerfile, and name your own registry here.
+# Build deploy/container/Dockerfile, and put your registry's name here.
 images:
   - name: relais
     newName: registry.example.com/relais

@@ -5,7 +5,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: relais-nodes
-  # After an outage, no node is ready before a majority runs. So no pod may wait for the one before it.
+  # After an outage, no node is ready until a majority is running, so pods must not wait for each other to start.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -18,18 +18,18 @@ spec:
         app.kubernetes.io/name: relais
     spec:
       serviceAccountName: relais
-      # These variables would begin with RELAIS_, like the settings of a node.
+      # Service link variables would start with RELAIS_, the same prefix as the node's settings.
       enableServiceLinks: false
-      # The pod's first process then reaps the processes that jobs leave behind.
+      # This lets the pod's first process reap the processes that jobs leave behind.
       shareProcessNamespace: true
-      # Longer than RELAIS_STOP_TIMEOUT and the grace of a job together.
+      # Must be longer than RELAIS_STOP_TIMEOUT plus a job's grace period.
       terminationGracePeriodSeconds: 210
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
         runAsGroup: 999
         fsGroup: 999
-        # Otherwise each start would make the node's keys readable for the group.
+        # Otherwise every start would make the node's keys group-readable.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       affinity:
@@ -59,7 +59,7 @@ spec:
               value: /var/lib/relais/data
             - name: RELAIS_STOP_TIMEOUT
               value: 1m
-            # A volume can get another device number when it is attached again. The StatefulSet runs each node only once.
+            # A volume's device number can change when it is reattached. The StatefulSet never runs two copies of a node.
             - name: RELAIS_ACCEPT_MOVED
               value: "1"
           securityContext: &unprivileged

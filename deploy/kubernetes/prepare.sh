@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
-# Runs before the node of a pod. If its volume is empty, it gets a join token, or founds the cluster.
+# Runs before a pod's node starts. If the volume is empty, this script fetches a join token or creates the cluster.
 #
-# The Secret records that the cluster exists. Only the first pod founds one, and only if Kubernetes says that there is no such
-# Secret. Silence of the other nodes would prove nothing: they may all be down.
+# The Secret records that the cluster exists. Only the first pod creates a cluster, and only if Kubernetes confirms that the
+# Secret doesn't exist. A lack of response from the other nodes proves nothing, because they may all be down.
 set -euo pipefail
 umask 077
 
 SECRET=relais-cluster
 ACCOUNT=/run/relais/kubernetes
 SETTINGS=/run/relais/join/relais.toml
-# This file exists from before the cluster is founded until the Secret is stored.
+# This file is written before the cluster is created, and removed once the Secret is stored.
 FOUNDING=$RELAIS_DATA_DIR.founding
 
 scratch=$(mktemp --directory)
 trap 'rm -rf "$scratch"' EXIT
 
-# Sends a request about Secrets. Prints the status, which is 000 without an answer, and leaves the answer in a file.
+# Calls the Secrets API. Prints the HTTP status (000 if there is no response), and saves the response body to a file.
 ask_kubernetes() {
     curl --silent --show-error --max-time 10 --noproxy '*' --output "$scratch/answer" --write-out '%{http_code}' \
         --cacert $ACCOUNT/ca.crt --header @<(echo "Authorization: Bearer $(<$ACCOUNT/token)") \
@@ -43,7 +43,7 @@ found_cluster() {
     touch "$FOUNDING"
     sync "$(dirname "$FOUNDING")"
 
-    # Its standard output has a join token, which must stay out of the log.
+    # The node's standard output contains a join token, which must stay out of the log.
     relais start >/dev/null &
     local node=$!
     until curl --silent --fail --noproxy '*' --output /dev/null http://127.0.0.1:7700/readyz; do
@@ -61,9 +61,9 @@ store_secret() {
     jq --null-input --arg name $SECRET --rawfile token "$scratch/token" --rawfile ca "$scratch/ca.pem" \
         '{metadata: {name: $name}, stringData: {token: $token | rtrimstr("\n"), "ca.pem": $ca}}' >"$scratch/secret"
 
-    # 409 follows a request whose answer was lost.
+    # 409 means that an earlier request succeeded but its response was lost.
     until [[ $(ask_kubernetes "" --json "@$scratch/secret") =~ 201|409 ]]; do
-        wait_because "Kubernetes has not stored the Secret $SECRET: $(jq --raw-output .message "$scratch/answer")"
+        wait_because "couldn't store the Secret $SECRET: $(jq --raw-output .message "$scratch/answer")"
     done
 }
 
@@ -84,18 +84,18 @@ until has_identity && [ ! -e "$FOUNDING" ]; do
         rm "$FOUNDING"
     elif [ "$status" = 200 ]; then
         fetch_join_token && exit
-        wait_because "the cluster exists, but has given no join token; see docs/operations/kubernetes.md if this lasts"
+        wait_because "the cluster exists, but hasn't issued a join token; see docs/operations/kubernetes.md if this persists"
     elif [ "$status" != 404 ]; then
         wait_because "Kubernetes has answered $status for the Secret $SECRET; check the Role and the network policies"
     elif another_node_answers; then
-        wait_because "a cluster runs, but the Secret $SECRET is missing; docs/operations/kubernetes.md says how to store it again"
+        wait_because "a cluster is running, but the Secret $SECRET is missing; see docs/operations/kubernetes.md to recreate it"
     elif [[ $RELAIS_NAME != *-0 ]]; then
-        wait_because "the first pod has not founded the cluster yet"
+        wait_because "the first pod hasn't created the cluster yet"
     else
         found_cluster
         store_secret
     fi
 done
 
-# With this setting, the node itself never founds a cluster.
+# With this setting, the node itself never creates a cluster.
 echo "join = \"$NODES:7800\"" >$SETTINGS

@@ -9,7 +9,7 @@ spec:
   ports:
     - {name: api, port: 7700}
 ---
-# Gives each pod a name that follows it.
+# Gives each pod a stable DNS name.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
-# deploy/release builds this package from the files of the archive, and defines relais_version, tree and deploy.
+# deploy/release builds this package from the archive's contents, and defines relais_version, tree and deploy.
 
-# The program is stripped already. Every version of rpm can read gzip.
+# The binary is already stripped. Every version of rpm can read gzip.
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
@@ -39,7 +39,7 @@ getent passwd relais >/dev/null || useradd --system --gid relais --home-dir /var
 
 %post
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
-# The script of the Debian package sets up podman, and lets the jobs of an old node finish.
+# The Debian package's script sets up podman, and lets the old node's jobs finish during an upgrade.
 if [ "$1" = 1 ]; then
     sh /usr/share/relais/postinst configure
 else

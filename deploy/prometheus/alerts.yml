@@ -1,5 +1,5 @@
 # Alerts for a Relais cluster that is scraped as `job="relais"`, as in prometheus.yml.
-# Every node with a journal replica counts all jobs and attempts of the cluster. So use `max`, never `sum`.
+# Every node with a journal replica reports cluster-wide job and attempt totals, so aggregate them with `max`, not `sum`.
 groups:
   - name: relais-cluster
     rules:
@@ -8,36 +8,36 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not respond"
+          summary: "{{ $labels.instance }} isn't responding"
           description: "If the node stays unreachable, its running jobs are restarted on other nodes."
-          next_step: "Run `relais nodes` at another node to see its last state. Start the node again with the same data directory."
+          next_step: "Run `relais nodes` on another node to see this node's last known state. Restart the node with the same data directory."
 
       - alert: RelaisNoDispatcher
         expr: max(relais_has_dispatcher{job="relais"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node hears a dispatcher"
-          description: "No job is accepted or started. Running jobs are paused until there is a dispatcher again."
-          next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are lost for good, run `relais cluster recover`."
+          summary: "No node can reach a dispatcher"
+          description: "Jobs can't be submitted or started. Running jobs are paused until a dispatcher is available again."
+          next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are permanently lost, run `relais cluster recover`."
 
       - alert: RelaisNodeCutOff
         expr: relais_data_outdated{job="relais"} == 1 and on () max(relais_has_dispatcher{job="relais"}) == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers from old data"
-          description: "The other nodes have a dispatcher, but this node does not hear it."
-          next_step: "Run `relais doctor` at that node, and repair its network."
+          summary: "{{ $labels.instance }} is serving stale data"
+          description: "The other nodes have a dispatcher, but this node can't reach it."
+          next_step: "Run `relais doctor` on that node, and fix its network connection."
 
       - alert: RelaisSeveralDispatchers
         expr: sum(relais_is_dispatcher{job="relais"}) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} nodes hold the dispatcher role"
-          description: "Both nodes of a pair continue alone after a network failure, or Prometheus scrapes two clusters as one job."
-          next_step: "Run `relais cluster status` at each node. If the generations differ, repair the network, and the nodes merge. If the cluster ids differ, scrape the clusters as separate jobs."
+          summary: "{{ $value }} nodes are acting as the dispatcher"
+          description: "Either both nodes of a two-node cluster are running independently after a network failure, or Prometheus is scraping two clusters as one job."
+          next_step: "Run `relais cluster status` on each node. If the generations differ, repair the network so that the nodes can merge. If the cluster IDs differ, scrape the clusters as separate jobs."
 
       - alert: RelaisNoHighAvailability
         expr: max(relais_high_availability{job="relais"}) == 0 and max(relais_journal_voters{job="relais"}) > 1
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "The cluster would not survive the loss of one more machine"
           description: "A voter is missing, or all voters are on one machine."
-          next_step: "Run `relais cluster status` to see which losses the cluster survives. Start the missing voter, or add another node."
+          next_step: "Run `relais cluster status` to see which failures the cluster can tolerate. Start the missing voter, or add another node."
 
       - alert: RelaisNodeOffline
         expr: max(relais_nodes{job="relais", standing="offline"}) > 0
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $value }} nodes are offline"
           description: "They stopped responding, so their running jobs are restarted on other nodes."
-          next_step: "Run `relais nodes` to see which nodes are offline and since when."
+          next_step: "Run `relais nodes` to see which nodes are offline and for how long."
 
       - alert: RelaisNodeLimited
         expr: relais_limited{job="relais"} == 1
@@ -63,17 +63,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is limited"
-          description: "Its disk is full or broken, it lacks file descriptors or processes, its health command fails, its clock is wrong, or one of its actors keeps crashing."
+          description: "Its disk is full or broken, it is running out of file descriptors or processes, its health command is failing, its clock is wrong, or one of its actors keeps crashing."
           next_step: "Run `relais nodes` to see the reason, and `relais doctor` on that machine for details."
 
-      # Prometheus may not reach each worker, for example behind a firewall.
+      # Prometheus may not be able to reach every worker, for example if some are behind a firewall.
       - alert: RelaisNodesUnfit
         expr: max(relais_nodes_unfit{job="relais"}) > sum(relais_limited{job="relais"})
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "A node that Prometheus does not scrape is unfit"
-          description: "The node has reported a fault of its own, such as a full disk or a failed health command."
+          description: "The node reported a local problem, such as a full disk or a failed health command."
           next_step: "Run `relais nodes` to see the node and the reason."
 
       - alert: RelaisNodeSuspended
@@ -82,41 +82,41 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A node is suspended for a queue"
-          description: "It keeps failing jobs that succeed on other nodes, so it gets only single jobs of that queue."
-          next_step: "Run `relais nodes` to see the node, the queue and the last job that has failed."
+          description: "The queue's jobs keep failing on this node but succeed on others, so the node receives only occasional jobs from that queue."
+          next_step: "Run `relais nodes` to see the node, the queue and the last failed job."
 
       - alert: RelaisFailsOverOften
         expr: max(delta(relais_epoch{job="relais"}[1h])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The dispatcher role moved {{ $value }} times within an hour"
-          description: "At each change, no jobs are accepted or started for some tenths of a second."
-          next_step: "Run `relais cluster failovers` to see the causes. Check the commit latency for a slow disk, and the lost connections for a bad network."
+          summary: "The dispatcher role moved {{ $value }} times in the last hour"
+          description: "Each time the role moves, jobs can't be submitted or started for a few tenths of a second."
+          next_step: "Run `relais cluster failovers` to see the causes. High commit latency suggests a slow disk, and lost connections suggest a network problem."
 
       - alert: RelaisReplicasDiffer
         expr: increase(relais_replicas_differ_total{job="relais"}[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "A replica's data differs from that of {{ $labels.instance }}"
-          description: "All replicas must have the same data. The data of this replica is damaged."
-          next_step: "Find the name of the replica in the log of {{ $labels.instance }}, and stop that node. Keep a copy of its data directory for `relais journal verify`. Then join it again with an empty data directory."
+          summary: "A replica's data doesn't match the data on {{ $labels.instance }}"
+          description: "All replicas must contain identical data, so this replica is corrupt."
+          next_step: "Find the replica's name in the log on {{ $labels.instance }}, and stop that node. Keep a copy of its data directory for `relais journal verify`. Then rejoin the node with an empty data directory."
 
       - alert: RelaisCertificateExpires
         expr: relais_certificate_expiry_time_seconds{job="relais", certificate!="authority"} - time() < 20 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}"
-          description: "The node should have renewed it 30 days before the end. Other nodes refuse an expired certificate."
-          next_step: "Find the reason in the log of {{ $labels.instance }}. The node must reach a voter, and the clocks must be right."
+          summary: "A certificate on {{ $labels.instance }} ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}"
+          description: "The node should have renewed it 30 days before it expires. Other nodes reject expired certificates."
+          next_step: "Look for the cause in the log on {{ $labels.instance }}. The node must be able to reach a voter, and the clocks must be correct."
 
       - alert: RelaisAuthorityExpires
         expr: min(relais_certificate_expiry_time_seconds{job="relais", certificate="authority"}) - time() < 180 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The certificate authority of the cluster expires in {{ $value | humanizeDuration }}"
-          description: "All certificates of the cluster depend on it."
+          summary: "The cluster's certificate authority (CA) expires in {{ $value | humanizeDuration }}"
+          description: "All of the cluster's certificates depend on this CA."
           next_step: "Run `relais cluster rotate-ca` while all nodes are online."
 
       - alert: RelaisBackupOverdue
@@ -124,7 +124,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The scheduled backups fail or are late"
+          summary: "Scheduled backups are failing or overdue"
           description: "If all machines are lost, everything since the last backup is lost."
           next_step: "Run `relais cluster status` to see the reason."
 
@@ -137,16 +137,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The oldest job of queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}"
+          summary: "The oldest job in queue {{ $labels.queue }} has been waiting for {{ $value | humanizeDuration }}"
           description: "All slots are in use, a limit applies, or no node meets the job's requirements."
-          next_step: "Run `relais jobs --queue {{ $labels.queue }} --state queued`, then `relais explain ID` to see why a job waits."
+          next_step: "Run `relais jobs --queue {{ $labels.queue }} --state queued`, then `relais explain ID` to see why a job is waiting."
 
       - alert: RelaisScheduleFails
         expr: max by (schedule) (relais_schedule_status{job="relais", status=~"failing|late"})
         labels: {severity: critical}
         annotations:
-          summary: "A run of schedule {{ $labels.schedule }} has failed or is late"
-          description: "The alert ends when the failure is mended or dismissed, or when the schedule is paused."
+          summary: "A run of schedule {{ $labels.schedule }} failed or is late"
+          description: "This alert clears when the failure is resolved or dismissed, or when the schedule is paused."
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais logs ID`."
 
       - alert: RelaisScheduleFallsBehind
@@ -154,8 +154,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The runs of schedule {{ $labels.schedule }} are skipped, missed or cancelled, or they wait or lack something"
-          description: "No run has failed, but the work is not done either."
+          summary: "Schedule {{ $labels.schedule }} has skipped, missed, cancelled or waiting runs, or is missing a secret, connection or channel"
+          description: "No run failed, but the scheduled work isn't getting done."
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais explain ID`."
 
       - alert: RelaisAlertsUndelivered
@@ -163,9 +163,9 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} alerts of Relais have not reached their channels"
-          description: "Each is tried for a day."
-          next_step: "Run `relais alerts` to see the error, and `relais channels test NAME` after a repair."
+          summary: "{{ $value }} Relais alerts haven't been delivered to their channels"
+          description: "Relais keeps retrying each delivery for a day."
+          next_step: "Run `relais alerts` to see the error. After you fix it, run `relais channels test NAME`."
 
       - alert: RelaisJobsFail
         expr: |
@@ -174,25 +174,25 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the jobs fail"
-          description: "This is the share over 15 minutes. Attempts that are retried don't count."
-          next_step: "Run `relais jobs --state failed` to list them, and `relais logs ID` to see the output of one."
+          summary: "{{ $value | humanizePercentage }} of jobs are failing"
+          description: "This is the failure rate over the last 15 minutes. Attempts that are retried don't count."
+          next_step: "Run `relais jobs --state failed` to list them, and `relais logs ID` to see a job's output."
 
       - alert: RelaisAttemptsLost
         expr: max(increase(relais_attempts_finished_total{job="relais", outcome="lost"}[15m])) > 10
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} attempts were lost within 15 minutes"
+          summary: "{{ $value | humanize }} attempts were lost in the last 15 minutes"
           description: "Their nodes died, were cut off from the dispatcher, or could not start them."
-          next_step: "Run `relais nodes`, and read the logs of the nodes that ran them. If one job takes down its node each time, it fails with `lost_too_often`."
+          next_step: "Run `relais nodes`, and check the logs on the nodes that ran these attempts. A job that takes down its node on every attempt fails with `lost_too_often`."
 
       - alert: RelaisStaleReports
         expr: increase(relais_stale_reports_total{job="relais"}[10m]) > 50
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refused {{ $value | humanize }} reports from workers that follow another dispatcher"
-          description: "A few are normal after a failover. Many mean that a node does not learn of the current dispatcher."
-          next_step: "Run `relais cluster status` at each node. All must show the same epoch and dispatcher."
+          summary: "{{ $labels.instance }} rejected {{ $value | humanize }} reports from workers that follow another dispatcher"
+          description: "A few are normal after a failover. A large number means that a node hasn't discovered the current dispatcher."
+          next_step: "Run `relais cluster status` on each node. Every node must show the same epoch and dispatcher."
 
   - name: relais-services
     rules:
@@ -202,7 +202,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Service {{ $labels.service }} is down or keeps failing"
-          description: "No instance is healthy, or an instance has failed twice or more in a row."
+          description: "No instance is healthy, or an instance failed at least twice in a row."
           next_step: "Run `relais services show {{ $labels.service }}`, then `relais services logs {{ $labels.service }}`."
 
       - alert: RelaisServiceDegraded
@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Some instances of service {{ $labels.service }} are not healthy"
-          description: "They find no node, or take long to start."
+          description: "Either no node is available to run them, or they are slow to start."
           next_step: "Run `relais services show {{ $labels.service }}` to see why."
 
   - name: relais-node
@@ -222,9 +222,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The 99th percentile of the commit latency is {{ $value | humanizeDuration }}"
-          description: "Every submit and every result waits until a majority of the voters has it on disk."
-          next_step: "Compare the sync times of the nodes in the dashboard. The usual cause is a disk that other programs use too. If all disks are fast, check the network latency between the voters."
+          summary: "The 99th percentile commit latency is {{ $value | humanizeDuration }}"
+          description: "Every submission and job result waits until a majority of the voters have written it to disk."
+          next_step: "Compare the nodes' sync times on the dashboard. The usual cause is a disk shared with other programs. If all disks are fast, check the network latency between the voters."
 
       - alert: RelaisDiskFillsUp
         expr: |
@@ -233,16 +233,16 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is running out of disk space: {{ $value | humanize1024 }}B are free"
-          description: "At this rate the disk is full within 4 hours, or less than 1 GB is free. If a majority of the voters has no space, submits fail with 507."
-          next_step: "Free disk space, or keep ended jobs for a shorter time: `relais cluster set retention=2d`."
+          summary: "{{ $labels.instance }} is running out of disk space: {{ $value | humanize1024 }}B free"
+          description: "Less than 1 GB is free, or the disk will be full within 4 hours at the current rate. If a majority of the voters run out of space, submissions fail with 507."
+          next_step: "Free up disk space, or shorten the retention period for finished jobs: `relais cluster set retention=2d`."
 
       - alert: RelaisOutputLogLosesLines
         expr: increase(relais_output_log_lines_lost_total{job="relais"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} drops lines of its output log"
-          description: "The file of `--output-log` can't be written, or jobs print faster than it takes their lines."
+          summary: "{{ $labels.instance }} is dropping lines from its output log"
+          description: "The node can't write to the `--output-log` file, or jobs are producing output faster than it can be written."
           next_step: "Look for an error in the node's log, and check the disk and the log shipper."
 
       - alert: RelaisActorStuck
@@ -250,16 +250,16 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.actor }} actor of {{ $labels.instance }} has not run for {{ $value | humanizeDuration }}"
-          description: "It normally runs many times per second. The machine is overloaded, or the actor hangs."
+          summary: "The {{ $labels.actor }} actor on {{ $labels.instance }} has not run for {{ $value | humanizeDuration }}"
+          description: "This actor normally runs many times per second. Either the machine is overloaded or the actor is stuck."
           next_step: "Run `relais node show NAME` to see all actors. If the machine is not overloaded, restart the node."
 
       - alert: RelaisActorDied
         expr: increase(relais_actor_restarts_total{job="relais"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.actor }} actor of {{ $labels.instance }} crashed and was restarted"
-          description: "After five crashes within a minute the node stops with exit code 70."
+          summary: "The {{ $labels.actor }} actor on {{ $labels.instance }} crashed and was restarted"
+          description: "If an actor crashes five times within a minute, the node exits with code 70."
           next_step: "Find the panic in the node's log, and report it."
 
       - alert: RelaisMailboxFillsUp
@@ -267,8 +267,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} inputs wait for the {{ $labels.actor }} actor of {{ $labels.instance }}"
-          description: "If more than 50,000 wait, the dispatcher refuses new ones with 503."
+          summary: "{{ $value | humanize }} messages are queued for the {{ $labels.actor }} actor on {{ $labels.instance }}"
+          description: "If more than 50,000 messages are queued, the dispatcher rejects new requests with 503."
           next_step: "Submit jobs in batches (POST /v1/jobs:batch), and check the commit latency."
 
       - alert: RelaisFilesRunOut
@@ -276,11 +276,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: "Without free file descriptors, connections wait and jobs can't start."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors"
+          description: "If the node runs out of file descriptors, new connections have to wait and jobs can't start."
           next_step: "Raise the limit (`LimitNOFILE=` or `ulimit -n`), or find the client that keeps connections open."
 
-      # For a health probe, 503 is an ordinary answer. Its many successes would also hide real errors.
+      # Health probes are excluded: 503 is a normal response to them, and their many successful requests would mask real errors.
       - alert: RelaisHttpErrors
         expr: |
           sum by (instance) (rate(relais_http_requests_total{job="relais", code="5xx", route!~"/readyz|/livez|/v1/services/.+/here"}[5m]))
@@ -288,6 +288,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} responds to {{ $value | humanizePercentage }} of its requests with a 5xx status"
-          description: "The status is 503 while there is no dispatcher, and 507 while a majority of the voters has no disk space."
-          next_step: "Run `relais cluster status` to see the reason. Each response contains it, too."
+          summary: "{{ $labels.instance }} is responding to {{ $value | humanizePercentage }} of requests with a 5xx status"
+          description: "The node returns 503 while there is no dispatcher, and 507 while a majority of the voters are out of disk space."
+          next_step: "Run `relais cluster status` to see the reason. Each error response also includes the reason."

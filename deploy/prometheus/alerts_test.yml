@@ -20,7 +20,7 @@ tests:
       - {eval_time: 19m, alertname: RelaisNoHighAvailability, exp_alerts: []}
       - {eval_time: 19m, alertname: RelaisFailsOverOften, exp_alerts: []}
 
-  - name: one node that hears the dispatcher is enough; without one the alert fires after 30 seconds
+  - name: one node in contact with the dispatcher is enough; otherwise the alert fires after 30 seconds
     interval: 15s
     input_series:
       - {series: 'relais_has_dispatcher{job="relais", instance="a"}', values: '0x40'}
@@ -34,11 +34,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No node hears a dispatcher"
-              description: "No job is accepted or started. Running jobs are paused until there is a dispatcher again."
-              next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are lost for good, run `relais cluster recover`."
+              summary: "No node can reach a dispatcher"
+              description: "Jobs can't be submitted or started. Running jobs are paused until a dispatcher is available again."
+              next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are permanently lost, run `relais cluster recover`."
 
-  - name: certificates that were not renewed in time, and an old authority
+  - name: certificates that were not renewed in time, and an expiring CA
     interval: 5m
     input_series:
       - {series: 'relais_certificate_expiry_time_seconds{job="relais", instance="a", certificate="node"}', values: '1730000x40'}
@@ -52,16 +52,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: relais, instance: a, certificate: node}
             exp_annotations:
-              summary: "A certificate of a (node) expires in 19d 22h 33m 20s"
-              description: "The node should have renewed it 30 days before the end. Other nodes refuse an expired certificate."
-              next_step: "Find the reason in the log of a. The node must reach a voter, and the clocks must be right."
+              summary: "A certificate on a (node) expires in 19d 22h 33m 20s"
+              description: "The node should have renewed it 30 days before it expires. Other nodes reject expired certificates."
+              next_step: "Look for the cause in the log on a. The node must be able to reach a voter, and the clocks must be correct."
       - eval_time: 2h
         alertname: RelaisAuthorityExpires
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "The certificate authority of the cluster expires in 179d 22h 0m 0s"
-              description: "All certificates of the cluster depend on it."
+              summary: "The cluster's certificate authority (CA) expires in 179d 22h 0m 0s"
+              description: "All of the cluster's certificates depend on this CA."
               next_step: "Run `relais cluster rotate-ca` while all nodes are online."
 
   - name: waiting jobs in paused queues cause no alert
@@ -77,11 +77,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, queue: slow}
             exp_annotations:
-              summary: "The oldest job of queue slow has waited 19m 50s"
+              summary: "The oldest job in queue slow has been waiting for 19m 50s"
               description: "All slots are in use, a limit applies, or no node meets the job's requirements."
-              next_step: "Run `relais jobs --queue slow --state queued`, then `relais explain ID` to see why a job waits."
+              next_step: "Run `relais jobs --queue slow --state queued`, then `relais explain ID` to see why a job is waiting."
 
-  - name: each schedule in trouble has one alert although every node reports it
+  - name: each unhealthy schedule raises one alert even though every node reports it
     interval: 15s
     input_series:
       - {series: 'relais_schedule_status{job="relais", instance="a", schedule="bills", status="failing"}', values: '1x80'}
@@ -95,27 +95,27 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, schedule: bills}
             exp_annotations:
-              summary: "A run of schedule bills has failed or is late"
-              description: "The alert ends when the failure is mended or dismissed, or when the schedule is paused."
+              summary: "A run of schedule bills failed or is late"
+              description: "This alert clears when the failure is resolved or dismissed, or when the schedule is paused."
               next_step: "Run `relais schedules show bills`, then `relais logs ID`."
       - eval_time: 16m
         alertname: RelaisScheduleFallsBehind
         exp_alerts:
           - exp_labels: {severity: warning, schedule: sync}
             exp_annotations:
-              summary: "The runs of schedule sync are skipped, missed or cancelled, or they wait or lack something"
-              description: "No run has failed, but the work is not done either."
+              summary: "Schedule sync has skipped, missed, cancelled or waiting runs, or is missing a secret, connection or channel"
+              description: "No run failed, but the scheduled work isn't getting done."
               next_step: "Run `relais schedules show sync`, then `relais explain ID`."
       - eval_time: 11m
         alertname: RelaisAlertsUndelivered
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "2 alerts of Relais have not reached their channels"
-              description: "Each is tried for a day."
-              next_step: "Run `relais alerts` to see the error, and `relais channels test NAME` after a repair."
+              summary: "2 Relais alerts haven't been delivered to their channels"
+              description: "Relais keeps retrying each delivery for a day."
+              next_step: "Run `relais alerts` to see the error. After you fix it, run `relais channels test NAME`."
 
-  - name: the share of failed jobs is right although every node counts all jobs
+  - name: the job failure rate is correct even though every node counts all jobs
     interval: 15s
     input_series:
       - {series: 'relais_jobs_finished_total{job="relais", instance="a", outcome="succeeded"}', values: '0+8x200'}
@@ -128,11 +128,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "20% of the jobs fail"
-              description: "This is the share over 15 minutes. Attempts that are retried don't count."
-              next_step: "Run `relais jobs --state failed` to list them, and `relais logs ID` to see the output of one."
+              summary: "20% of jobs are failing"
+              description: "This is the failure rate over the last 15 minutes. Attempts that are retried don't count."
+              next_step: "Run `relais jobs --state failed` to list them, and `relais logs ID` to see a job's output."
 
-  - name: a node that is cut off is named, unless no node has a dispatcher
+  - name: a disconnected node raises an alert, unless no node has a dispatcher
     interval: 1m
     input_series:
       - {series: 'relais_data_outdated{job="relais", instance="a"}', values: '1x10'}
@@ -143,12 +143,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: relais, instance: a}
             exp_annotations:
-              summary: "a answers from old data"
-              description: "The other nodes have a dispatcher, but this node does not hear it."
-              next_step: "Run `relais doctor` at that node, and repair its network."
+              summary: "a is serving stale data"
+              description: "The other nodes have a dispatcher, but this node can't reach it."
+              next_step: "Run `relais doctor` on that node, and fix its network connection."
       - {eval_time: 9m, alertname: RelaisNodeCutOff, exp_alerts: []}
 
-  - name: a failing service is named, but neither a stopped one nor a health probe
+  - name: a failing service raises an alert, but stopped services and health probes don't
     interval: 1m
     input_series:
       - {series: 'relais_service_status{job="relais", instance="a", service="web", status="failing"}', values: '1x20'}
@@ -163,5 +163,5 @@ tests:
           - exp_labels: {severity: critical, service: web}
             exp_annotations:
               summary: "Service web is down or keeps failing"
-              description: "No instance is healthy, or an instance has failed twice or more in a row."
+              description: "No instance is healthy, or an instance failed at least twice in a row."
               next_step: "Run `relais services show web`, then `relais services logs web`."

@@ -1,5 +1,5 @@
-# An example for three nodes. If you have a prometheus.yml already, copy only the rule file and the job into it. Replace
-# the addresses with the HTTP addresses of your nodes.
+# An example for three nodes. If you already have a prometheus.yml, copy only the rule file and the job into it. Replace
+# the targets with your nodes' HTTP addresses.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -9,11 +9,11 @@ rule_files:
 
 scrape_configs:
   - job_name: relais
-    # Only if the cluster has API tokens already, create one for Prometheus:
-    # `relais token create --role read --name prometheus`. The first token would lock out all clients without one.
+    # Create a token for Prometheus only if the cluster already has API tokens:
+    # `relais token create --role read --name prometheus`. Creating the first token locks out clients that don't have one.
     # authorization:
     #   credentials_file: /etc/prometheus/relais.token
-    # For nodes on other machines, with the certificate authority from `relais cluster ca`:
+    # For nodes on other machines, use HTTPS with the CA certificate from `relais cluster ca`:
     # scheme: https
     # tls_config:
     #   ca_file: /etc/prometheus/relais-ca.pem
