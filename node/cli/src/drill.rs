@@ -15,6 +15,7 @@ mod report;
 use crate::args::{self, ClientOptions};
 use crate::bench::set_retention;
 use crate::failure::Failure;
+use crate::output::humanize::plural;
 use crate::peers::Peers;
 use clients::LoadClients;
 use faults::FaultInjector;
@@ -103,13 +104,14 @@ impl Drill {
     fn description(&self) -> String {
         let duration = u64::try_from(self.duration.as_millis()).unwrap_or(u64::MAX);
         let duration = relais_protocol::time::duration_text(duration);
-        let (target, rounds) = (self.node.as_deref().unwrap_or("the dispatcher"), self.rounds);
+        let target = self.node.as_deref().unwrap_or("the dispatcher");
+        let times = plural(self.rounds, "time");
         match self.kind {
-            FaultKind::Kill => format!("kill {target} {rounds} times, keeping it down for {duration} each time"),
-            FaultKind::Pause => format!("suspend {target} {rounds} times, for {duration} each time"),
-            FaultKind::Cut => format!("cut {target} off from the other nodes {rounds} times, for {duration} each time"),
-            FaultKind::Handover => format!("transfer the dispatcher role {rounds} times"),
-            FaultKind::Rolling => format!("restart every node {rounds} times"),
+            FaultKind::Kill => format!("kill {target} {times}, keeping it down for {duration} each time"),
+            FaultKind::Pause => format!("suspend {target} {times}, for {duration} each time"),
+            FaultKind::Cut => format!("cut {target} off from the other nodes {times}, for {duration} each time"),
+            FaultKind::Handover => format!("transfer the dispatcher role {times}"),
+            FaultKind::Rolling => format!("restart every node {times}"),
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::bench::clients::LoadClients;
 use crate::bench::{QUEUE, running_cluster};
 use crate::failure::Failure;
 use crate::jobs::list::all_matching;
+use crate::output::humanize::plural;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, types};
@@ -129,18 +130,18 @@ impl Report {
         let mut table = Table::key_values(printer);
         let failovers = match self.epoch_after - self.epoch_before.min(self.epoch_after) {
             0 => "no failovers".to_owned(),
-            count => format!("{count} failovers"),
+            count => plural(count, "failover"),
         };
         table.field("cluster", &format!("{}, {} nodes online, {failovers}", self.mode, self.nodes));
-        table.field("submits in batches", &format!("{}/s", self.batched_submits_per_second));
-        table.field("jobs from submit to end", &format!("{}/s", self.done_per_second));
-        table.field("submits, one per request", &format!("{}/s", self.single_submits_per_second));
-        table.field("latency of a submit", &self.single_submit.text());
-        table.field("latency from submit to end", &self.submit_to_done.text());
+        table.field("batched submissions", &format!("{}/s", self.batched_submits_per_second));
+        table.field("completed jobs", &format!("{}/s", self.done_per_second));
+        table.field("single submissions", &format!("{}/s", self.single_submits_per_second));
+        table.field("submission latency", &self.single_submit.text());
+        table.field("end-to-end latency", &self.submit_to_done.text());
         table.field("acknowledged", &self.acknowledged.to_string());
         table.field("lost", &self.lost.to_string());
         table.field("duplicates", &self.duplicates.to_string());
-        table.field("not succeeded", &self.not_succeeded.to_string());
+        table.field("unsuccessful", &self.not_succeeded.to_string());
         table.field("jobs", &format!("queue {QUEUE}, label bench={}; deleted after a minute", self.label));
         table.field("result", self.verdict());
         table.print()

@@ -120,7 +120,7 @@ impl Report {
         );
         totals.field("submitted", &self.submitted.to_string());
         totals.field("acknowledged", &self.acknowledged.to_string());
-        totals.field("repeated submits", &self.failed_attempts.to_string());
+        totals.field("retried submissions", &self.failed_attempts.to_string());
         totals.field("refused", &one_line(&self.refused.join("; ")));
         totals.field("lost", &self.lost.to_string());
         totals.field("duplicates", &self.duplicates.to_string());
