@@ -13,9 +13,12 @@ use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 /// The number of tests that run in parallel. A test mostly waits for its cluster, so several fit on each core.
 static PERMITS: LazyLock<usize> = LazyLock::new(|| 4 * std::thread::available_parallelism().map_or(1, usize::from));
 
+/// Nearly a whole core. Eight browsers on two cores run ten times slower than one does, and so reach their timeouts.
+const HEAVY_PERMITS: usize = 3;
+
 struct State {
     taken: usize,
-    /// The number of tests that have one permit, or wait for it.
+    /// The number of permits that non-exclusive tests hold or are waiting for.
     shared: usize,
     /// The number of tests that wait for all permits.
     exclusive: usize,
@@ -42,6 +45,14 @@ impl TestPermit {
         Self::of_thread(1)
     }
 
+    /// Waits for several permits, for a test that keeps a core busy.
+    ///
+    /// # Panics
+    /// When the thread already has a single permit.
+    pub fn heavy() -> Self {
+        Self::of_thread(HEAVY_PERMITS)
+    }
+
     /// Waits for all permits, for a test that measures times or loads the machine.
     ///
     /// # Panics
@@ -63,7 +74,7 @@ impl TestPermit {
                 *held = Arc::downgrade(&taken);
                 taken
             });
-            assert!(permits.0 >= wanted, "a test asks for the whole machine before it starts its first cluster");
+            assert!(permits.0 >= wanted, "a test must ask for more permits before it starts its first cluster");
             Self { permits }
         })
     }
@@ -77,7 +88,11 @@ impl HeldPermits {
     fn take(wanted: usize) -> Self {
         let mut state = state();
         let is_alone = wanted == *PERMITS;
-        *(if is_alone { &mut state.exclusive } else { &mut state.shared }) += 1;
+        if is_alone {
+            state.exclusive += 1;
+        } else {
+            state.shared += wanted;
+        }
         // This test may complete the number that the others wait for.
         CHANGED.notify_all();
         let must_wait = |state: &mut State| {
@@ -95,7 +110,9 @@ impl Drop for HeldPermits {
     fn drop(&mut self) {
         let mut state = state();
         state.taken -= self.0;
-        state.shared -= usize::from(self.0 < *PERMITS);
+        if self.0 < *PERMITS {
+            state.shared -= self.0;
+        }
         CHANGED.notify_all();
     }
 }
@@ -123,6 +140,14 @@ mod tests {
                     assert_eq!(exclusive.load(Ordering::SeqCst), 0);
                     std::thread::yield_now();
                     shared.fetch_sub(1, Ordering::SeqCst);
+                });
+                scope.spawn(|| {
+                    let _permit = TestPermit::heavy();
+                    let _nested = TestPermit::shared();
+                    assert!(shared.fetch_add(HEAVY_PERMITS, Ordering::SeqCst) + HEAVY_PERMITS <= *PERMITS);
+                    assert_eq!(exclusive.load(Ordering::SeqCst), 0);
+                    std::thread::yield_now();
+                    shared.fetch_sub(HEAVY_PERMITS, Ordering::SeqCst);
                 });
                 scope.spawn(|| {
                     let _permit = TestPermit::exclusive();

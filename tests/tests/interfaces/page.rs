@@ -73,6 +73,7 @@ fn with_worker_only_node() -> Cluster {
 
 fn browse_by(scheme: &str, part: &str, start: fn() -> Cluster) {
     prepare();
+    let _turn = TestPermit::heavy();
     let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
     let mut cluster = start();
     let authority = cluster.nodes[0].data_dir.join("identity/ca.pem");
@@ -109,7 +110,7 @@ fn browse_by(scheme: &str, part: &str, start: fn() -> Cluster) {
 #[ignore = "needs Node.js"]
 fn the_built_page_matches_its_source() {
     prepare();
-    let _turn = TestPermit::shared();
+    let _turn = TestPermit::heavy();
     for script in ["tests/unit.mjs", "tests/fresh.mjs"] {
         let output = run("node", &[script]).expect("node runs");
         println!("{}", said(&output));
@@ -121,7 +122,7 @@ fn the_built_page_matches_its_source() {
 #[ignore = "needs Chromium, Node.js and mdBook"]
 fn the_site_of_the_manual_has_no_dead_link_and_its_search_finds_the_pages() {
     prepare();
-    let _turn = TestPermit::shared();
+    let _turn = TestPermit::heavy();
     let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
     let site = tempfile::tempdir().expect("a folder");
 
@@ -139,7 +140,7 @@ fn every_view_opens_without_errors() {
 #[test]
 #[ignore = "needs Chromium and Node.js"]
 fn the_page_is_live_over_https_and_survives_a_failover() {
-    let _turn = tier::alone_if_long();
+    let _turn = tier::is_long().then(TestPermit::exclusive);
     browse_by("https", "live", three_nodes);
 }
 

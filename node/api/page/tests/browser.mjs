@@ -125,7 +125,8 @@ for (const name of wanted) {
     console.log(`# ${name}: passed in ${Date.now() - began} ms`);
   } catch (error) {
     failed = true;
-    console.log(`# ${name}: FAILED: ${error.stack ?? error}`);
+    // Unlike stdout, stderr isn't captured, so the cause appears next to the test's result instead of above the node logs.
+    console.error(`# ${name}: FAILED: ${error.stack ?? error}`);
     break;
   }
 }
