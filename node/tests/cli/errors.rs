@@ -22,9 +22,9 @@ fn invalid_input_is_refused_with_the_next_step() {
         ),
         (
             &["submit", "-f", &no_job],
-            "no.json: item 0 (counting from 0) is `1`, not a job spec; write {\"kind\": …, \"payload\": …}",
+            "no.json: item 0 (counting from 0) is `1`, not a job spec; expected {\"kind\": …, \"payload\": …}",
         ),
-        (&["submit", "-f", &empty], "empty: no job found; write"),
+        (&["submit", "-f", &empty], "empty: no job found; expected"),
         (
             &["submit", "-f", "/nowhere"],
             "can't read /nowhere: No such file or directory (os error 2); pass a readable job file to -f",
@@ -37,7 +37,7 @@ fn invalid_input_is_refused_with_the_next_step() {
         (&["start", "--name", "N 1"], "name `N 1` (--name) is not a valid node name; use 1 to 63 characters"),
         (&["start", "--config", &unknown], "relais.toml line 2: unknown field `slot`"),
         (&["start", "--label", "zone"], "label `zone` (--label) is not a valid label; use KEY=VALUE, such as zone=eu"),
-        (&["start", "--join", "10.0.0.5:7800"], "--join needs the cluster's join token; create a token by running"),
+        (&["start", "--join", "10.0.0.5:7800"], "--join needs the cluster's join token; run `relais token create`"),
     ];
     let node = FakeNode::new(|_, _| Reply::problem(500, "unexpected request"));
     for (words, expected) in table {
@@ -70,7 +70,7 @@ fn refused_requests_show_the_invalid_field_and_the_next_step() {
         (400, 1, "correct the request and send it again"),
         (401, 77, "set a valid API token in RELAIS_TOKEN or with --token-file"),
         (403, 77, "use an API token whose role allows this"),
-        (404, 1, "see what exists with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"),
+        (404, 1, "list the available objects with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"),
         (413, 1, "send a smaller request"),
         (422, 1, "correct the request and send it again"),
         (429, 1, "wait a moment and try again"),
@@ -121,7 +121,7 @@ fn a_request_that_may_have_been_carried_out_is_not_repeated() {
     let result = run(&[&broken, &other], &["cluster", "handover"]);
     assert_eq!(result.code, 1);
     assert!(
-        result.err.contains("may or may not have been carried out, so check before you retry it"),
+        result.err.contains("may or may not have been carried out, so check whether it took effect before retrying"),
         "{}",
         result.err
     );

@@ -56,7 +56,7 @@ fn another_users_job_is_shown_but_never_changed() {
             let result: crate::fake_node::Run = output.unwrap().into();
             assert_eq!(result.code, 1);
             assert!(
-                result.err.contains("specify a job id; the newest job in the cluster is 0abc (payroll)"),
+                result.err.contains("specify a job id. The newest job in the cluster is 0abc (payroll)"),
                 "{}",
                 result.err
             );

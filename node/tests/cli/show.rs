@@ -52,7 +52,7 @@ fn the_delivery_of_a_webhook_is_shown() {
     let body = job("succeeded", json!({"notify": {"webhook": webhook}}));
     let node = FakeNode::new(move |_, _| Reply::json(200, &body));
     let out = run(&[&node], &["job", "0196"]).out;
-    assert!(out.contains("pending, 2 tries failed, the next try is due in 8s: x:80 answered 503"), "{out}");
+    assert!(out.contains("pending, 2 tries failed, next retry due in 8s: x:80 answered 503"), "{out}");
 }
 
 #[test]

@@ -32,7 +32,7 @@ const LOGS: [&str; 2] = ["n1.log", "n2.log"];
 /// The moments of a takeover and of a merge, in the words of the log.
 const TAKEOVER: [&str; 3] = ["taking over;", "the journal was forked", "this node is the dispatcher"];
 const MERGE: [&str; 4] =
-    ["rejoining it", "the dispatcher merged", "rejoined with an empty journal", "changing the voters"];
+    ["history; rejoining", "the dispatcher merged", "rejoined with an empty journal", "changing the voters"];
 
 #[derive(Clone, Copy, Debug)]
 enum Action {

@@ -64,7 +64,7 @@ fn credentials_that_may_only_upload_work() {
             false => answer("403 Forbidden", ""),
         });
         let copy = |from: &str, to: &str| Copy::new(&source.end().at(from), &server.via(only_writes).at(to));
-        copy("", "drop/").run().fails(2, "for a list request").fails(2, "`existing` to overwrite");
+        copy("", "drop/").run().fails(2, "for a list request").fails(2, "`existing` to `overwrite`");
         copy("", "drop/").set("existing", "overwrite").set("mode", "move").run().fails(2, "for a list request");
         assert_eq!(copy("", "drop/").set("existing", "overwrite").run().ok().result["verified"]["md5"], 2);
         copy("a", "drop/a").set("existing", "overwrite").run().ok();

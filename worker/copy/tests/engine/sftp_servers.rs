@@ -56,9 +56,9 @@ fn a_user_who_may_only_upload_is_told_the_options() {
     let (root, source) = (Folder::new(), files(0, 1));
     let server = sftp_with(&root, "Subsystem sftp internal-sftp -p open,write,close");
     let mut copy = Copy::new(&source.end(), &server.end.with("in_place", true));
-    copy.run().fails(2, "`existing` to overwrite");
+    copy.run().fails(2, "`existing` to `overwrite`");
     let mut copy = copy.set("existing", "overwrite");
-    copy.run().fails(2, "`verify` to size");
+    copy.run().fails(2, "`verify` to `size`");
     copy.set("verify", "size").run().ok();
     root.assert_equals(&source);
 }

@@ -192,5 +192,5 @@ async fn a_team_can_name_the_clusters_store_without_access_to_its_connection() {
     ask(&server, "lab", "PUT workflows/model", workflow("store:elsewhere")).await.problem(403);
 
     let opened = done(&server, "root", "PUT connections/store", store("lab")).await;
-    assert!(opened["warnings"].to_string().contains("any team can use it to read them"), "{opened}");
+    assert!(opened["warnings"].to_string().contains("can read each other's artifacts"), "{opened}");
 }

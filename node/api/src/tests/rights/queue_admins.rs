@@ -154,5 +154,5 @@ async fn a_strict_first_apply_has_a_connection_with_its_sql_and_leaves_out_the_c
 
     let applied =
         done(&server, "etl", "POST apply", json!({"project": "etl", "strict": true, "documents": documents})).await;
-    assert!(applied["warnings"].to_string().contains("keeps the value 4"), "{applied}");
+    assert!(applied["warnings"].to_string().contains("set by a cluster admin still applies: 4"), "{applied}");
 }
