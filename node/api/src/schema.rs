@@ -27,7 +27,7 @@ schemas! {
         ErrorKind::LostTooOften, ErrorKind::Cancelled, ErrorKind::Expired, ErrorKind::Dependency, ErrorKind::Worker,
         ErrorKind::WorkerFinal, ErrorKind::Rejected,
     ].map(ErrorKind::as_str));
-    FiringOutcome = one_of("The outcome of a scheduled time.", &["fired", "skipped", "missed", "refused"]);
+    FiringOutcome = one_of("What happened at a scheduled time.", &["fired", "skipped", "missed", "refused"]);
     RunState = one_of("The state of a run, or the reason why no run started at a scheduled time. `unknown` means that the job \
         was created by an earlier version of Relais and has since been deleted.",
         &[&StateName::ALL.map(StateName::as_str)[..], &["skipped", "missed", "refused", "unknown"]].concat());
@@ -37,7 +37,8 @@ schemas! {
     InstanceState = one_of("The state of a service instance.",
         &[&relais_core::ledger::InstanceState::NAMES[..], &[UNKNOWN]].concat());
     DeployState = one_of("The state of a deploy.", &["running", "succeeded", "failed", "superseded"]);
-    DeployCause = one_of("Why a deploy started. `existing` means that the definition predates the cluster's deploy history.",
+    DeployCause = one_of("Why a deploy started. `existing` means that the service was defined before the cluster began \
+        recording deploys.",
         &["create", "change", "restart", "rollback", "automatic_rollback", "existing"]);
     ServiceChanges = json!({"type": "object", "example": {"count": 3, "health": {"every": "2s"}},
         "description": "The `ServiceSpec` fields to change. `null` resets a field to its default."});
@@ -68,7 +69,7 @@ schemas! {
         &["read", "submit", "admin", "join", "run", "work"]);
     QueuePattern = text("A queue name, or a prefix followed by `*`.",
         "^([a-z0-9][a-z0-9._-]{0,63}\\*?|\\*)$", "etl-*");
-    AuditResult = one_of("Whether the request made its change, or was rejected because the token lacked permission.", &["done", "refused"]);
+    AuditResult = one_of("Whether the request was carried out, or was rejected because the token lacked permission.", &["done", "refused"]);
     NodeName = text("The name of a node.", "^[a-z0-9][a-z0-9._-]{0,62}$", "n1");
     Priority = json!({"type": "integer", "minimum": 0, "maximum": 100, "default": 50,
         "description": "Jobs with a higher priority start first."});
@@ -105,7 +106,7 @@ schemas! {
                 "description": "The number of additional warnings that aren't listed in the results, if any."},
             "durability": {"$ref": "#/components/schemas/Durability"}}});
     BatchResult = json!({"type": "object", "required": ["status"],
-        "description": "The status that the item would have received as a separate request, and its job id or problem.",
+        "description": "The item's job id or error, and the HTTP status that a separate request would have returned.",
         "properties": {
             "status": {"type": "integer", "minimum": 200, "maximum": 599},
             "id": {"$ref": "#/components/schemas/Id"},
@@ -122,7 +123,8 @@ schemas! {
                 "propertyNames": {"type": "string", "pattern": "^[a-z0-9][a-z0-9._/-]{0,62}$"},
                 "additionalProperties": {"type": ["string", "null"], "maxLength": 200},
                 "description": "Labels to change; null removes a label. A node may have at most 16 labels."}}});
-    StepState = one_of("The state of a step. An unanswered approval is `waiting`. The last four values are final states.",
+    StepState = one_of("The state of a step. An approval step is `waiting` until someone approves or rejects it. \
+        The last four values are final states.",
         &["pending", "queued", "running", "retrying", "waiting", "succeeded", "failed", "cancelled", "skipped"]);
     CursorCommit = one_of("When a cursor moves: after its `step` succeeds, or after the whole `run` succeeds.", &["step", "run"]);
     CursorValue = json!({"type": ["string", "number"], "example": "2026-03-01 00:00:00",
@@ -202,8 +204,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "lease" => (
             duration(),
-            "How long a node keeps running jobs after losing contact with the dispatcher, before it pauses \
-            them (2s to 5m).",
+            "How long a node can be out of contact with the dispatcher before the node pauses its jobs \
+            (2s to 5m).",
         ),
         "pair_lease" => (
             duration(),
@@ -217,8 +219,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "max_lease" => (
             duration(),
-            "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). Relais also waits longer \
-             before reassigning a long-running job: 5% of the time that the job has been running, up to this limit.",
+            "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). This also limits the extra \
+             wait before a long-running job is reassigned. The extra wait is 5% of the job's running time so far.",
         ),
         "retry_elsewhere" => (
             duration(),
@@ -248,7 +250,7 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "summary_retention" => (
             duration(),
-            "How long run summaries are kept (1s to 3650d). This limit also applies to the runs that `retention_runs` preserves.",
+            "How long run summaries are kept (1s to 3650d). Runs kept by `retention_runs` are also deleted after this time.",
         ),
         "summary_retention_count" => (
             json!({"type": "integer", "minimum": 0, "maximum": 1_000_000}),

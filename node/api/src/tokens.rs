@@ -36,8 +36,8 @@ const FIRST_TOKEN: &str = "this is the cluster's first API token. From now on, e
 const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `relais token create --role admin` on a \
     node's machine";
 /// The warning for a join token that admits worker-only nodes without limits to a cluster without API tokens.
-const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anyone with a shell on the new worker can submit jobs to \
-    all nodes; to prevent this, run `relais token create --role admin`, or create the join token with --reserved";
+const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anyone with a shell on the new worker can run jobs on \
+    any node; to prevent this, run `relais token create --role admin`, or create the join token with --reserved";
 /// The default lifetime of a join token.
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.

@@ -37,7 +37,7 @@ impl Logout {
             Ok(_) => "the session is no longer valid",
             Err(Error::Refused(problem)) if problem.status == 401 => "its token was no longer valid",
             Err(Error::Refused(problem)) if [404, 409].contains(&problem.status) => {
-                "its API token stays valid until you run `relais token revoke`"
+                "the context's API token stays valid until you run `relais token revoke`"
             }
             Err(error) => return Err(error.into()),
         };

@@ -61,7 +61,7 @@ impl DuplicateGuard {
         let name = self.node.name_of(by);
         crate::base::exit::refuse_copy(&format!(
             "the data directory {} is a copy, and node `{name}` reports that the original is still running ({reason}); \
-             permanently shut down the original first, or use an empty --data-dir and join as a new node",
+             shut down the original node permanently, or join as a new node with an empty --data-dir",
             self.node.folders.path().display()
         ));
     }

@@ -170,8 +170,8 @@ impl KeptStores {
             let name = &used.store.connection;
             if !self.node.election.view().is_voter || !sees(&self.node.ledger.read(), self.node.id, name) {
                 return Err(InputError::Refused(format!(
-                    "only a voter with access to the connection `{name}` can read this file; send the request to one \
-                     of those voters, or copy {name}:{}{file}",
+                    "only a voter with access to the connection `{name}` can read this file; send the request to such \
+                     a voter, or copy the file directly from {name}:{}{file}",
                     used.folder()
                 )));
             }

@@ -22,8 +22,8 @@ impl StopSignals {
             again: listen(SignalKind::user_defined2())?,
         };
         if let Some(Err(error)) = spawner.map(Spawner::await_stop) {
-            tracing::warn!(%error, "could not install a signal handler; any jobs killed by the signal that stops this \
-                node will count as failed");
+            tracing::warn!(%error, "could not install a signal handler; if a signal that stops this node also kills \
+                its jobs, those jobs will count as failed");
         }
         Ok(signals)
     }

@@ -224,7 +224,7 @@ def _task_name(work: Handle[Any], info: Json) -> str:
 
 
 def read_input(transport: Transport, tasks: Mapping[str, Task[..., Any]], shape: Any, parents: list[str]) -> Input:
-    """Returns the result of the previous part of a task's chain. `tasks` contains this worker's registered tasks."""
+    """Returns the result of the previous part of the chain. `tasks` lists what is registered on this worker."""
     kinds = shape if isinstance(shape, list) else [shape]
     gone = (
         "the result of an earlier task in the chain was deleted; increase the retention period and resubmit the chain"

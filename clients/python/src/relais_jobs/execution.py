@@ -67,7 +67,7 @@ def order_of(job: Json) -> Json:
 
 
 def fails_for_good(order: Json, end: End) -> bool:
-    """Returns whether a failed or timed-out attempt is the job's last. Any action but "fail" means a timeout."""
+    """Returns whether a failed or timed-out attempt won't be retried. An action other than "fail" means a timeout."""
     if end.action != "fail":
         return not retries.follows(order, None)
     return not (end.body.get("retryable", True) and retries.follows(order, end.body["error"]["type"]))
@@ -169,7 +169,7 @@ def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
     if order["unknown"] or not isinstance(job.args, list) or not isinstance(job.kwargs, dict):
         raise Fail('a task\'s payload must look like {"args": [1], "kwargs": {"to": "a"}}')
     if job.task not in app.tasks:
-        raise LookupError(f"task {job.task} no longer exists because the code has changed; restart the worker")
+        raise LookupError(f"task {job.task} no longer exists in the updated code; restart the worker")
 
     task = app.tasks[job.task]
     job.retry_on = task.retry_on
@@ -177,7 +177,7 @@ def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
 
 
 def _too_early(app: Relais, order: Json) -> End | None:
-    """Releases a chained job if its `delay` hasn't elapsed. Middleware doesn't run, because the task hasn't started."""
+    """Requeues a chained job if its `delay` hasn't elapsed. This skips middleware, because the task hasn't started."""
     seconds = pauses.time_left(app.transport, order["id"], order["pause"])
     return End("release", {"delay": duration(seconds)}) if seconds > 0 else None
 
@@ -206,8 +206,8 @@ def _storable(task: Task[..., Any], result: object, job: CurrentJob) -> Any:
     if isinstance(result, CoroutineType):
         result.close()
         raise Fail(
-            "the task returned a coroutine that was never awaited; await it, or use `async def` for the wrapper in "
-            "its decorator"
+            "the task returned a coroutine that was never awaited; await it, or if the task has a decorator, define "
+            "the decorator's wrapper with `async def`"
         )
 
     try:

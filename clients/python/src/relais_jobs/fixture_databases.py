@@ -78,7 +78,10 @@ def _is_in_memory(connection: Any) -> bool:
 
 
 def _is_open_to_test(connection: Any) -> bool:
-    """An earlier test may have created a database that this test didn't request, and therefore wouldn't flush."""
+    """Returns whether this test may use the database.
+
+    An earlier test may have created the database, but this test only flushes the databases that it requested.
+    """
     from django.core.exceptions import SynchronousOnlyOperation
 
     try:
@@ -93,7 +96,7 @@ def _is_open_to_test(connection: Any) -> bool:
 
 
 def install() -> None:
-    """Runs in every process that imports the library, but does nothing outside the fixture's worker."""
+    """Guards Django's database connections in the test fixture's worker. Does nothing in any other process."""
     if VARIABLE not in os.environ or importlib.util.find_spec("django") is None:
         return
 

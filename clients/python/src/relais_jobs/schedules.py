@@ -66,7 +66,7 @@ def stored(app: Relais, project: str) -> list[Json]:
 
 
 def _owner(project: str) -> str:
-    """A YAML project can have the same name, and the two must not delete each other's objects."""
+    """Prefixes the name, so that a Python project and a YAML project with the same name don't share objects."""
     return f"python-{project}"
 
 
@@ -85,7 +85,7 @@ def _replace(app: Relais, project: str, documents: list[Json], dry_run: bool) ->
 
 
 def _delete_all(app: Relais, project: str, dry_run: bool) -> list[str]:
-    """Deletes the schedules one by one, because the cluster rejects an apply with no documents."""
+    """Deletes the schedules one by one, because the cluster rejects an `apply` request that has no documents."""
     names = [document["schedule"] for document in stored(app, project)]
     if not dry_run:
         for name in names:

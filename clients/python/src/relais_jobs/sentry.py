@@ -90,7 +90,7 @@ def _is_worth_reporting(error: BaseException, job: CurrentJob) -> bool:
 
 
 def _report_worker_error(record: logging.LogRecord) -> bool:
-    """Only the worker's main process sees timeouts and crashes. It logs them, but Sentry may not capture logs."""
+    """Reports the timeouts and crashes that the worker's main process logs, unless Sentry already captures logs."""
     if record.levelno >= logging.ERROR and not _reports_logged_errors():
         EventHandler().handle(record)
     return True

@@ -1,4 +1,4 @@
-"""Sends new jobs to the cluster through their app's middleware."""
+"""Passes new jobs through the application's middleware and submits them to the cluster."""
 
 from __future__ import annotations
 

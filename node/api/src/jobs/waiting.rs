@@ -29,8 +29,8 @@ pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     if !job.role().takes_slot() && job.state.name() == StateName::Running {
-        let detail = "this workflow run, approval step or wait step has already started. `relais explain` shows what it is \
-            waiting for";
+        let detail = "this job has already started. It is a workflow run, an approval step or a wait step; `relais explain` \
+            shows what it is waiting for";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 
@@ -48,8 +48,8 @@ pub(crate) async fn update(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, &request.object, freshness)?;
     if !job.role().takes_slot() {
-        let detail = "workflow runs, approval steps and wait steps don't use a slot, so they have no priority. Change the \
-            priority of a step's job instead";
+        let detail = "workflow runs, approval steps and wait steps have no priority, because they don't use a slot. Change \
+            the priority of a job that the workflow started instead";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
 

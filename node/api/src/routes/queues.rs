@@ -130,8 +130,8 @@ fn schedules() -> Vec<Operation> {
             // As much as a job with files.
             .body_bytes_max(24 << 20)
             .details(
-                "Send `(left out)` to keep one of the schedule's hidden values. If you also change what the job does or where it \
-                 runs, keeping a hidden value requires the `admin` role.",
+                "To keep one of the schedule's hidden values, send `(left out)` in its place. This requires the `admin` role if you \
+                 also change what the job does or where it runs.",
             )
             .request_body(schema_of::<RawSchedule<'_>>())
             .response(201, schedule(), "The schedule was created.")

@@ -25,7 +25,7 @@ fn of_admins() -> Vec<Operation> {
             .problems(&[404]),
         operation("PUT", "/v1/sign-on", "setSignOn", "Set the single sign-on provider and rules")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| setup::set(api, request).boxed())
-            .details("Once sign-on is set up, every request requires a token. The rules also apply to existing logins.")
+            .details("Once sign-on is set up, every request requires a token. New rules also apply to existing logins.")
             .request_body(schema_of::<Settings>())
             .response(200, Json(schema_of::<SignOnView>()), "The settings.")
             .problems(&[409]),

@@ -101,7 +101,7 @@ impl NextRound {
             warnings.push(DONE_TWICE.to_owned());
         }
         if let Some(parent) = self.run.parent() {
-            warnings.push(format!("this is a child run, and retrying it won't resume the parent run {}", parent.run));
+            warnings.push(format!("this is a child run; retrying it won't resume its parent (run {})", parent.run));
         }
         warnings
     }

@@ -38,7 +38,7 @@ pub(super) fn limit_grants(caller: &Caller, mut grants: Vec<Grant>) -> Result<Ve
 /// Approvals, jobs and the audit trail know a token by its name, so a team must not take the name of somebody else's.
 pub(super) fn check_name(ledger: &Ledger, caller: &Caller, name: &str) -> Result<(), Problem> {
     if ledger.tokens().any(|token| token.name.eq_ignore_ascii_case(name) && !manages(caller, token)) {
-        let detail = "is already used by a token with access to other queues; choose another name";
+        let detail = "is already used by a token that you can't manage; choose another name";
         return Err(Problem::of_field(ProblemKind::Forbidden, "/name", detail));
     }
     Ok(())
@@ -53,7 +53,7 @@ pub(super) fn limit_end(ledger: &Ledger, caller: &Caller, wanted: Option<UnixMs>
     let own = ledger.tokens().find(|token| Some(token.id) == caller.details.token).and_then(|token| token.expires_at);
     match own.zip(wanted) {
         Some((own, wanted)) if wanted > own => {
-            let detail = format!("is too long, because the new token would outlast your own token, which expires at {own}; \
+            let detail = format!("would make the new token outlast your own token, which expires at {own}; \
                 choose a shorter duration");
             Err(Problem::of_field(ProblemKind::Forbidden, "/ttl", detail))
         }

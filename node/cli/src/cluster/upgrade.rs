@@ -37,7 +37,7 @@ pub(super) struct Upgrade {
     /// The command for connecting to a node's machine; {node} is replaced with the node's name [default: all nodes are local]
     #[arg(long, value_name = "COMMAND", requires = "binary")]
     ssh: Option<String>,
-    /// How long to wait for a node to stop, and for it to become healthy again
+    /// How long to wait for each node to stop, and then to become healthy again
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration_ms)]
     node_timeout: u64,
     /// Enable the new version's features now; you can't roll back afterwards

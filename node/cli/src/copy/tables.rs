@@ -45,7 +45,7 @@ pub(super) struct TableOptions {
     /// On the first run, start after this value of --since-column
     #[arg(long, value_name = "VALUE", requires = "since_column")]
     after: Option<String>,
-    /// Start reading this far before the cursor's position, to catch rows that were committed late. Accepts a duration
+    /// How far to look back from the cursor's position, to catch rows that were committed late. Accepts a duration
     /// such as 10m, or a number
     #[arg(long, value_name = "AMOUNT", requires = "since_column")]
     lookback: Option<String>,

@@ -197,7 +197,7 @@ impl Supervisor {
             )));
         }
         if code == Some(0) {
-            tell!("dev: {description}; it was asked to stop, so it won't be restarted");
+            tell!("dev: {description}; the shutdown was requested, so the node won't be restarted");
         } else if code == Some(i32::from(EXIT_REMOVED)) {
             tell!("dev: {description}; it was removed from the cluster, so it won't be restarted");
         } else if node.immediate_failures >= MAX_IMMEDIATE_FAILURES {

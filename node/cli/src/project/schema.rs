@@ -63,7 +63,7 @@ pub(crate) fn project_file() -> Value {
     json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
         "project": {"type": "string", "description": "The name of the project. Only valid in relais.yaml."},
         "queues": {"type": "array", "items": {"type": "string"},
-            "description": "The queues of the team that owns the project. An empty list means the whole cluster."},
+            "description": "The queues of the team that owns the project. Use an empty list if a cluster admin owns it."},
         "vars": {"type": "object", "description": "Variables that any document can read as `vars.NAME`."},
         "environments": {"type": "object", "description": "Per-environment overrides, selected with `--env NAME`.",
             "additionalProperties": {"type": ["object", "null"], "properties": {

@@ -76,7 +76,7 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
         push(
             errors,
             "/payload",
-            "exceeds 64 KiB, the limit for a group, where every job gets a copy of the payload; put the data in a file instead",
+            "is limited to 64 KiB in a group, because every job gets a copy; put the data in a file instead",
         );
     }
     Some(array)
@@ -143,7 +143,7 @@ pub(super) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option
     check_context(text, Context::FollowUp, "/on_complete", errors);
     if let Some(array) = &follows.array {
         let pointer = format!("/on_complete{}", array.pointer(&follows.spec));
-        push(errors, &pointer, "creates several jobs, but the follow-up must be a single job; remove it");
+        push(errors, &pointer, "creates several jobs, but the follow-up must be a single job; remove this field");
     }
     Some(follows)
 }

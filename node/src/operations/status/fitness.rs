@@ -65,8 +65,8 @@ pub(super) fn warnings(rows: &[NodeRow], up: &BTreeSet<NodeId>, stalled: &BTreeS
         }
         if row.suspensions().next().is_some() {
             warnings.push(format!(
-                "node {name} is suspended from a queue, because the queue's jobs fail on that node but succeed \
-                elsewhere; {advice}"
+                "node {name} is suspended from a queue, because that queue's jobs fail on this node but succeed on \
+                other nodes; {advice}"
             ));
         }
     }

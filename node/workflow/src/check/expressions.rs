@@ -121,8 +121,8 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
     let (found, rest) = match path {
         [name @ ("item" | "index"), ..] if !names.roots.contains(name) => {
             return Err(format!(
-                "`{name}` is only available in a step with `for_each`, and can't be used in `if`, because that \
-                 condition applies to the whole step. To filter items, have an earlier step return the list that you want"
+                "`{name}` is only available in a step with `for_each`, and never in `if`, which applies to the whole step. \
+                 To filter the items, return a filtered list from an earlier step"
             ));
         }
         // The variables were checked when their values were put in.

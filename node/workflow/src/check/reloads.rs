@@ -78,17 +78,17 @@ impl<'a> WatchedFolder<'a> {
         } else if self.place != before.place && before.place.starts_with(&self.place) {
             (
                 "/path",
-                "this folder contains the previously watched folder, so more files count as new, including any \
-                that were moved here after processing",
+                "the new path is above the previously watched folder, so more files count as new, including any \
+                that were already processed and then moved here",
             )
         } else if self.place == before.place && folders_left_out.any(is_taken_now) {
-            ("", "previously excluded files are now included, even those that were moved after being processed")
+            ("", "previously excluded files now count as new, even if they were already processed and then moved")
         } else {
             return None;
         };
         Some(Warning::new(
             &format!("/on/files{field}"),
-            format!("{cause}, and each file will trigger a run; {LEAVE_OUT_OLD_FILES}"),
+            format!("{cause}. Each of these files will trigger a run; {LEAVE_OUT_OLD_FILES}"),
         ))
     }
 

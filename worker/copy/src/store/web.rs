@@ -157,7 +157,7 @@ impl Web {
         let body = self.document(&mut self.open(request).await?).await?;
         quick_xml::de::from_str(&String::from_utf8_lossy(&body)).map_err(|_| {
             Kind::Transient
-                .because("the response is not in the XML format expected for this storage type; check `endpoint`")
+                .because("the response is not the XML that this type of storage should return; check `endpoint`")
         })
     }
 
@@ -339,7 +339,7 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
             (Kind::Damaged, "make sure that nothing else is writing to this file")
         }
         (_, "BlobArchived" | "BlobBeingRehydrated" | "InvalidObjectState") => {
-            (Kind::Forbidden, "the file is in an archive tier; restore it")
+            (Kind::Forbidden, "the file is in an archive tier; restore the file first")
         }
         (_, "InvalidBlobOrBlock") => (
             Kind::Conflict,

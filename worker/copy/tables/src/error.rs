@@ -63,7 +63,8 @@ impl Error {
     pub(crate) fn other_work(delete_receipt: &str) -> Self {
         Self::Fatal(format!(
             "an earlier attempt already committed its changes, but since then the job was modified or an earlier step \
-             was rerun; check the data, then either mark the step as done, or run `{delete_receipt}` and retry to commit again"
+             was rerun. Check the data. To keep it as it is, mark the step as done. To commit again, run \
+                 `{delete_receipt}` and retry"
         ))
     }
 

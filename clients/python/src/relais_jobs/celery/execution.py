@@ -209,7 +209,7 @@ class Execution:
         return outcomes.failed(info.retval, None, own, value.traceback)
 
     def _announce_termination(self, request: Any) -> None:
-        """Sends `task_revoked` only for a cancellation. The worker also stops tasks at their time limit and on exit."""
+        """Sends `task_revoked` if the task was cancelled, but not if it timed out or the worker is shutting down."""
         self.job.in_function = False
         with contextlib.suppress(RelaisError):
             if signals.task_revoked.receivers and self.client.job(self.job.id).info()["cancel_requested"]:
@@ -256,9 +256,9 @@ class Execution:
         return self._cancel_job(f"{task_states.HANDED_OVER} {id}")._replace(note=traceback)
 
     def _cancel_job(self, reason: str) -> End:
-        """Workers can't report a cancellation directly.
+        """Cancels the job by requesting cancellation and then releasing the job.
 
-        Releasing a job after requesting cancellation has that effect.
+        A worker has no way to report a job as cancelled directly.
         """
         self.client.transport.send("POST", f"jobs/{self.job.id}:cancel", encode({"reason": reason}))
         # With a delay, the worker does not take this for a task that it has interrupted.
@@ -266,7 +266,10 @@ class Execution:
 
 
 def _is_counted_in_chord(request: Any) -> bool:
-    """Redis and django-celery-results count a chord's finished tasks. A failed task also ends its chain."""
+    """Returns whether the result backend counts this task towards a chord, as Redis and django-celery-results do.
+
+    Chords later in the task's chain are included, because a failure ends the whole chain.
+    """
     canvas = request.message.payload[2] or {}
     chords = [canvas.get("chord"), *(later.get("options", {}).get("chord") for later in canvas.get("chain") or ())]
 
@@ -293,7 +296,7 @@ def _are_equal(one: Any, other: Any) -> bool:
 
 
 def _as_result(value: Any) -> Any:
-    """Lets a small result appear on the job even when another result backend is in use."""
+    """Returns a small result as JSON, so that the job can show it even when another result backend is in use."""
     try:
         data = encode(value)
         return records.parse_json(data) if len(data) < STORED_BYTES_MAX else None

@@ -27,13 +27,13 @@ def new_result(task: Any, id: str, args: Sequence[Any], kwargs: Json) -> Any:
 
 
 def update(result: Any, **fields: object) -> None:
-    """Tasks and results are frozen, and only their backend is meant to modify them."""
+    """Sets fields on a frozen task or result. Django expects only the backend to do this."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
 
 
 def stored_fields(app: Relais, job: Json) -> Json:
-    """Returns the result fields that change as the job progresses."""
+    """Returns the TaskResult fields that change as the job progresses."""
     attempts = job["attempts"]
     failed = [attempt for attempt in attempts if attempt["outcome"] in ("failed", "timed_out")]
 

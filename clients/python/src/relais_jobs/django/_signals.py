@@ -24,7 +24,7 @@ running_result: ContextVar[Any] = ContextVar("running_result")
 
 
 class Signals(Middleware):
-    """Runs outside the application's middleware, which can still make an attempt fail after the task returns."""
+    """Wraps the application's middleware, because that middleware can fail an attempt after the task has returned."""
 
     def __init__(self, app: Relais) -> None:
         self._app = app
@@ -84,7 +84,10 @@ class Signals(Middleware):
             update(result, status=Status.FAILED, finished_at=timezone.now())
 
     def _stored(self, job: CurrentJob) -> Json | None:
-        """Returns None if the cluster is unreachable, the token lacks read access, or a test runs without a cluster."""
+        """Returns the job as stored in the cluster.
+
+        Returns None if the cluster is unreachable, if the token lacks read access, or in a test without a cluster.
+        """
         try:
             stored = self._app.job(job.id).info()
         except RelaisError:

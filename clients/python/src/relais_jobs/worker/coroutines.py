@@ -31,9 +31,9 @@ LOOK_EVERY = 0.02
 # Unlike `RELEASE`, this does not fail a task that runs at most once.
 NOT_BEGUN = End("release", {"delay": "0ms"})
 TASKS_SPARED = (
-    "relais: replacing this process, because the stopped task left behind asyncio tasks that other coroutines may "
-    "need; open shared clients in an async app.on_process_start hook, and cancel the task's own asyncio tasks in "
-    "`finally`\n"
+    "relais: replacing this process, because the stopped job left behind asyncio tasks that other coroutines may "
+    "need. To avoid this, open shared clients in an async app.on_process_start hook, and cancel the job's own "
+    "asyncio tasks in `finally`\n"
 )
 
 _lease: ContextVar[str] = ContextVar("lease", default="")
@@ -90,7 +90,7 @@ class Coroutines:
         self.is_spoiled = False
 
     async def run(self, on_ready: Callable[[], None] = lambda: None) -> None:
-        """Start and stop hooks run in the same asyncio task, because clients that use a task group require it."""
+        """Runs the start and stop hooks in one asyncio task, which is required by clients that use a task group."""
         loop = asyncio.get_running_loop()
         loop.set_task_factory(create_task)
         await self.app.start_loop()
@@ -199,7 +199,7 @@ class Coroutines:
             await _pause(LOOK_EVERY if is_stopped or not is_retired else SETTLE_LIMIT)
 
     def _interrupt(self, work: Work) -> bool:
-        """Stops an attempt's work, except what other coroutines might need. Returns whether everything was stopped.
+        """Stops an attempt, but spares anything that other coroutines might need. Returns whether nothing was spared.
 
         There is no way to tell an attempt's own asyncio tasks from those that serve a shared client. These tasks, and
         any subprocesses they may talk to, therefore keep running while other coroutines are active. If that takes too

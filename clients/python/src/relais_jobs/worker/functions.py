@@ -99,7 +99,7 @@ class Functions:
             return [job.id for job in current.of_process] == [job_id] and self.channel.has_message()
 
     def _wake_after(self, seconds: float) -> None:
-        """The worker runs the timer. A timer in this process would need SIGALRM or a thread, which can break tasks."""
+        """Asks the worker to wake this process. A local timer would need SIGALRM or a thread, which can break tasks."""
         if seconds < math.inf:
             self.channel.send("", "wake", seconds)
 
@@ -137,7 +137,7 @@ def flush_output() -> None:
 
 
 def exit_fork(end: End) -> NoReturn:
-    """Exits a process forked by a task when it returns from the task, because only the parent may report results."""
+    """Exits a process that a task forked, once the task function returns. Only the parent may report results."""
     error = end.body.get("error")
     if error is None:
         os._exit(0)

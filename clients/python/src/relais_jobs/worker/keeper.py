@@ -1,4 +1,4 @@
-"""The parent of a task process. It adopts the tasks' orphans, and kills them when the task process exits.
+"""The parent of a task process. It adopts orphaned subprocesses, and kills them when the task process exits.
 
 This stops subprocesses from escaping by starting a new session or double-forking. If the task process adopted them
 itself, they would be lost when it crashed, and `os.wait` in a task would find children that the task never started.
@@ -44,7 +44,10 @@ def adopt_orphans() -> None:
 
 
 def split(report_to: int | None = None) -> None:
-    """Forks, and returns only in the child. If the worker isn't the parent, the exit code is written to `report_to`."""
+    """Forks, and returns only in the child. The parent becomes the keeper.
+
+    If the worker can't wait for the keeper directly, pass `report_to` to receive the child's exit code.
+    """
     adopt_orphans()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     # A blocked SIGTERM stays pending. By that, the worker sees that all of its processes have got the signal.

@@ -16,7 +16,7 @@ PRINT_STACK = signal.SIGRTMIN + 10 if _HAS_REAL_TIME else signal.SIGUSR2
 
 
 def survive_sigterm() -> None:
-    """Lets this process survive a service manager's SIGTERM. Its subprocesses still terminate as usual."""
+    """Lets this process survive a SIGTERM from a service manager. SIGTERM still terminates subprocesses as usual."""
     forking = threading.local()
 
     def do_nothing(*_: object) -> None:

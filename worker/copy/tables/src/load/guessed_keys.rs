@@ -19,8 +19,8 @@ pub(super) fn keep_apart(columns: &mut [Column], key: &[String]) -> Result<()> {
 /// Checks a value of the key against the type that was guessed from an earlier file.
 pub(super) fn check(column: &Column, text: &str, tally: &Tally) -> Result<()> {
     if column.kind == Type::Int64 && !text.parse::<i64>().is_ok_and(|number| number.to_string() == text) {
-        let problem = "could overwrite a row whose key is written differently but has the same numeric value (use a text \
-            column, or set `allow_inexact`)";
+        let problem = "would be stored as a number, so it could overwrite a row whose key is written differently \
+            (007 would match 7; use a text column, or set `allow_inexact`)";
         return Err(Error::bad_value(&column.name, text, problem));
     }
 

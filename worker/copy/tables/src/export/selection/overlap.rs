@@ -224,8 +224,8 @@ impl Planner<'_> {
             self.overlap.older.push(Slice::whole(self.selection.query(Some(&recent))));
         } else if may_hide_rows {
             self.overlap.warnings.push(
-                "too many source rows changed near the cursor's position to check each row, so rows that were \
-                 committed late may have been missed; to copy every row, use a destination with `upsert`"
+                "too many source rows changed near the cursor's position, so they couldn't be checked individually. \
+                 Rows that were committed late may have been missed; to copy every row, use a destination with `upsert`"
                     .to_owned(),
             );
         } else {
@@ -363,7 +363,7 @@ impl Planner<'_> {
         let Self { window, mut overlap, mut boundary, left_out, .. } = self;
         if left_out > 0 {
             overlap.warnings.push(format!(
-                "skipped {} that appeared or changed in the source without a newer value in `{}`, because copying \
+                "skipped {} that appeared or changed in the source without a newer value in `{}`. Copying \
                  such rows could create duplicates; compare the source with the destination, or use `upsert` to \
                  include these rows",
                 rows_in_words(left_out),
