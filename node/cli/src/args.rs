@@ -136,7 +136,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
 fn warn_of_old_data(node: &Address) {
     tell!(
         "warning: {node} can't reach a dispatcher, so its data may be stale; anything shown as running or healthy may \
-         have stopped in the meantime. See `relais cluster status` for the reason"
+         have since stopped. Run `relais cluster status` to find the cause"
     );
 }
 

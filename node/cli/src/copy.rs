@@ -89,7 +89,7 @@ pub(crate) struct CopyData {
     /// The time zone of the cron expression [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "schedule")]
     time_zone: Option<String>,
-    /// The name of the job and, with --schedule, of the schedule
+    /// The job's name. With --schedule, this is also the schedule's name
     #[arg(long)]
     name: Option<String>,
     /// The queue [default: default]
@@ -162,8 +162,8 @@ impl CopyData {
         let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
             tell!(
-                "relais: a path without a connection is local to whichever node runs the job; use --require or a \
-                 connection to choose the node"
+                "relais: a path without a connection is local to whichever node runs the job; to choose the node, \
+                 use --require or specify a connection"
             );
         }
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {

@@ -150,7 +150,7 @@ impl Login {
                 let found = found.fingerprints().join(" and ");
                 Failure::Usage(format!(
                     "the CA presented by {address} has the fingerprint {found}, which doesn't match --ca-fingerprint; \
-                     don't trust this CA until you know why they differ"
+                     don't trust this CA until you know why the fingerprints differ"
                 ))
             })?,
             None => found,

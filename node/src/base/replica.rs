@@ -408,7 +408,7 @@ impl Replica {
         let at = self.metadata.last.lock().at.unwrap_or_default();
         let ago = self.node.clock.mono().0.saturating_sub(at);
         (ago > METADATA_AGE_MAX_MS + self.node.network.round_trip().allowance_ms())
-            .then(|| format!("this node has no journal, and the dispatcher has not responded for {ago} ms"))
+            .then(|| format!("this node doesn't store the journal, and the dispatcher has not responded for {ago} ms"))
     }
 }
 

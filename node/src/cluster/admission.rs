@@ -179,7 +179,7 @@ impl Admission {
         let secret_hash = SecretHash::of(&join.secret).0;
         let token = ledger.tokens().find(|token| token.hash == secret_hash);
         let Some((token, old)) = token.zip(ledger.nodes().find(|row| row.name == *name)) else {
-            return Err("either the join token or the old node with this name was just removed; try again".into());
+            return Err("the join token was just removed, or the node that previously had this name is gone; try again".into());
         };
 
         let is_alike = old.is_worker_only() && old.limits() == token.fields.worker_limits();
@@ -292,7 +292,7 @@ impl Admission {
         match self.node.identity.read().ca_keys_pem() {
             keys if votes && !keys.is_empty() => ControlAnswer::CaKey(keys),
             _ => ControlAnswer::Refused(
-                "only voters can request the CA key, and only from a node that has it".to_owned(),
+                "either the requesting node is not a voter, or the node it asked doesn't have the CA key".to_owned(),
             ),
         }
     }

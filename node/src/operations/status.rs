@@ -186,16 +186,17 @@ impl Status {
     fn merge_warnings(&self) -> Vec<String> {
         let highest = self.node.election.view().dispatcher_term.generation;
         if self.replica.history.follows().is_some_and(|own| own < highest) {
-            let warning = "a merge is pending: the cluster continued without this node, which has not rejoined yet; if this \
-                persists, see the node's log";
+            let warning = "a merge is pending: this node has not yet rejoined the cluster, which kept running without it; \
+                if this persists, see the node's log";
             return vec![warning.to_owned()];
         }
 
         let describe = |row: &NodeRow| {
             let name = &row.name;
             format!(
-                "a merge is pending: this node doesn't know about any jobs that `{name}` accepted while it was cut \
-                 off; start `{name}` or repair the network. If it is permanently gone, run `relais node delete {name}`"
+                "a merge is pending: this node doesn't know about any jobs that `{name}` accepted while the two were \
+                 disconnected; start `{name}` or repair the network. If that node is permanently gone, run \
+                 `relais node delete {name}`"
             )
         };
         let ledger = self.node.ledger.read();
@@ -321,7 +322,7 @@ impl Status {
             let other = self.node.ledger.read().nodes().find(is_other).map(|row| row.name.clone());
             let other = other.unwrap_or_else(|| "the other".to_owned());
             let why = format!(
-                "one node of the pair is running alone, so acknowledged jobs are stored on only one disk until `{other}` is back"
+                "one node of the pair is running alone; until `{other}` is back, acknowledged jobs are stored on only one disk"
             );
             return ("running (limited)".to_owned(), why);
         }

@@ -89,8 +89,8 @@ fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
         _ => return Ok(()),
     };
     Err(StartFailed(format!(
-        "this node joined as {has_joined_as}; omit {flag}. To change its role, start the node without that flag, run \
-         `relais leave --purge`, and then rejoin with the flag"
+        "this node joined as {has_joined_as}; omit {flag}. To change its role, first start the node without that flag. \
+         Then run `relais leave --purge` and rejoin with the flag"
     )))
 }
 

@@ -66,7 +66,7 @@ def _arguments() -> argparse.Namespace:
         "--concurrency",
         type=_number(1, 10_000),
         metavar="N",
-        help="run up to N plain functions and N coroutines at once (default: one function per core, 100 coroutines)",
+        help="run up to N plain functions and N coroutines at once (default: 100 coroutines, and one function per core)",
     )
     add(
         "-Q",

@@ -64,13 +64,13 @@ class CurrentJob:
         return isinstance(error, (Retry, *self.retry_on)) and not isinstance(error, Fail)
 
     def is_hit_by_other_stop(self, error: BaseException) -> bool:
-        """Stopping a coroutine cancels whatever it awaits, which also affects other coroutines awaiting that object."""
+        """Returns whether this task may have been cancelled only because it shares an awaitable with a stopped task."""
         if not isinstance(error, asyncio.CancelledError) or isinstance(error, SoftTimeout) or self._at_most_once:
             return False
         return self.follows_other_stop() and not self._is_cancelled()
 
     def will_retry(self, error: BaseException) -> bool:
-        """Returns whether the job will get another attempt if this one raises `error`."""
+        """Returns whether the job will get another attempt if the current attempt raises `error`."""
         is_stopped = self.has_seen_cancel or self._is_cancelled()
         if self.has_timed_out and (is_stopped or self.is_retryable(error)):
             # The cluster counts this as a timeout, whatever the task has raised.

@@ -35,7 +35,7 @@ def joined(inputs: list[Input]) -> Input:
 
 
 def argument(given: Input, hint: Any) -> Any:
-    """Returns the value for a parameter with this annotation. Raises TypeError if the value's class would change."""
+    """Converts an input to the annotated type. Raises TypeError if that would change the original value's class."""
     if fits(given.returned, hint):
         return given.returned
 
@@ -45,15 +45,15 @@ def argument(given: Input, hint: Any) -> Any:
 
 
 def check_link(name: str, hint: Any, source: Annotations) -> None:
-    """Raises TypeError if the annotations alone show that task `name` can't accept the result of `source`."""
+    """Raises TypeError if, judging by the type annotations, task `name` can't accept the result of `source`."""
     taken = _classes(hint)
     given = _classes(source.result_hint)
     if not (taken and given and all(map(is_restored, taken + given))):
         return
     if not any(issubclass(kind, tuple(taken)) for kind in given):
         raise TypeError(
-            f"{name} accepts {_names(taken)}, but the previous part of the chain returns {_names(given)}; add that "
-            "type to the annotation of its first parameter"
+            f"{name} accepts {_names(taken)}, but the previous part of the chain returns {_names(given)}; add the "
+            "returned type to the annotation of the task's first parameter"
         )
 
 

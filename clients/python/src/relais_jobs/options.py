@@ -99,8 +99,8 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
         case "at_most_once":
             if value and given.get("retries") and "retry_on" not in given:
                 raise TypeError(
-                    "`retries` could run an `at_most_once` task twice; list the exceptions that are safe to retry in "
-                    "`retry_on`"
+                    "`retries` could run an `at_most_once` task twice; use `retry_on` to list the exceptions that are "
+                    "safe to retry"
                 )
             return {"retry": {"on_lost": "fail" if value else "retry"}}
         case "timeout" | "delay":

@@ -56,8 +56,8 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
 /// Only the schedule or the workflow of an incremental copy knows how far that has come.
 fn increments_warning(original: &JobSpec) -> Option<Warning> {
     let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
-    let detail = "a clone of an incremental copy starts from the beginning, and copies everything that earlier runs already \
-        copied; to get only new data, trigger the original job's schedule or workflow";
+    let detail = "a clone of an incremental copy starts from the beginning, so it repeats the work of earlier runs; \
+        to get only new data, trigger the original job's schedule or workflow";
     if is_incremental && Json::parse(&original.payload).ok()?.given("cursor").is_some() {
         return Some(Warning::new(
             "/payload/cursor",

@@ -160,10 +160,10 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     Some(if job.state == JobState::Cancelled {
         format!("{error}; {attempt} was lost and its outcome is unknown, so {advice}")
     } else if is_reported {
-        format!("{error}; {attempt} was the last to start; {advice}")
+        format!("{error}; {attempt} was the most recent; {advice}")
     } else {
         format!(
-            "{error}; {attempt} was the last to start, and its result will still be accepted if it arrives; {advice}"
+            "{error}; {attempt} was the most recent, and its result will still be accepted if it arrives; {advice}"
         )
     })
 }
@@ -173,8 +173,8 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         && let Some(earlier) = api.backend.ledger().reopened_run_before(job)
     {
         return format!(
-            "it is waiting for run {earlier} in the same backfill; that run was reopened when the cluster recovered from a \
-             network split"
+            "it is waiting for run {earlier} in the same backfill; that run became active again when the cluster \
+             recovered from a network split"
         );
     }
     if let Some(explanation) = explanation_of_unknown_outcome(api, job, names) {
@@ -268,7 +268,7 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
         let last = job
             .attempts
             .last()
-            .map_or_else(String::new, |last| format!("; {} was the last to start", attempt_name(last, names)));
+            .map_or_else(String::new, |last| format!("; {} was the most recent", attempt_name(last, names)));
         return format!("{}{last}; {again}", message(job).unwrap_or("it failed"));
     }
     let was_given_up = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_none());

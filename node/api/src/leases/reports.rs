@@ -287,8 +287,8 @@ pub(super) fn lease_ended(job: JobId, fence: Fence) -> Problem {
     Problem::new(
         ProblemKind::Conflict,
         format!(
-            "the lease on job {job} with fencing token {fence} has ended: it expired or was completed, or another attempt has \
-             started. Stop working on the job, and request another lease"
+            "the lease on job {job} with fencing token {fence} has ended because it expired, was completed, or was \
+             superseded by another attempt. Stop working on the job, and request another lease"
         ),
     )
 }

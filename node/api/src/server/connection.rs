@@ -230,7 +230,7 @@ impl Connection {
             Either::Right(tls) => tls.get_ref().0,
         };
         if let Err(error) = setsockopt(socket, sockopt::Linger, &at_once) {
-            tracing::debug!(%error, "can't discard the unsent data of a closed connection");
+            tracing::debug!(%error, "can't discard unsent data while closing a connection");
         }
     }
 

@@ -20,8 +20,8 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
     if tokens.iter().all(|token| token.kind == "join") {
         return Finding::good(
             "tokens",
-            "there are no API tokens, so anyone with access to a node's machine has full control; create a token before \
-             you put a proxy in front of a node",
+            "there are no API tokens, so anyone with access to a machine that hosts a node has full control; create \
+             a token before you put a node behind a proxy",
         );
     }
 
@@ -32,8 +32,8 @@ pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Find
     if !tokens.iter().any(|token| is_of_cluster_admin(token) && state(token, now) == "valid") {
         return Finding::warning(
             "tokens",
-            "there is no valid admin token for the whole cluster",
-            "create one on a node's machine with `relais token create --role admin`",
+            "there is no valid admin token with cluster-wide access",
+            "to create one, run `relais token create --role admin` on a machine that hosts a node",
         );
     }
     check_ends_of_tokens(tokens, now)

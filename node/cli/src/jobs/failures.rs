@@ -72,6 +72,6 @@ fn print_groups(printer: Printer, groups: &[FailureGroup], now: Option<UnixMs>) 
         table.row([&group.id, &group.count.to_string(), &group.name, &group.queue, &last, &group.error]);
     }
     table.print()?;
-    printer.note("to retry a group, run `relais retry --failure ID` with the same filters");
+    printer.note("to retry a group, run `relais retry --failure ID` with the filters that you used here");
     Ok(())
 }

@@ -31,10 +31,10 @@ pub(crate) struct Filter {
     /// Only jobs with this name; `relais jobs` also matches part of a name
     #[arg(long)]
     name: Option<String>,
-    /// Only jobs that are running or ran on this node
+    /// Only jobs that ran on this node or are running there now
     #[arg(long)]
     node: Option<String>,
-    /// Only jobs created at or after this time: either relative (`1h` means an hour ago) or local (`2026-11-23 02:00`)
+    /// Only jobs created at or after this time, such as `1h` (an hour ago) or `2026-11-23 02:00` (local time)
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     since: Option<String>,
     /// Only jobs in this group

@@ -25,8 +25,8 @@ const SYSTEM_FILE: &str = "/etc/crontab";
 const SYSTEM_VARIABLES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
 /// Cron never makes up for the time that its machine was off. A minute still covers a failover or a short network outage.
 const START_DEADLINE: &str = "1m";
-const PASSWORD_ADVICE: &str = "store it with `relais secrets set NAME`, pass it in `env` as `{secret: NAME}`, and remove it \
-    from this output before sharing it";
+const PASSWORD_ADVICE: &str = "store it with `relais secrets set NAME`, pass it in `env` as `{secret: NAME}`, and remove \
+    the password before you share this output";
 
 /// Convert another scheduler's jobs to YAML for `relais apply`, without changing anything
 #[derive(clap::Args)]

@@ -50,7 +50,7 @@ async fn waiting_step(client: &Client, id: &str, verb: &str) -> Result<String, F
         [only] => Ok(only.to_owned()),
         [] => Err(Failure::Usage(format!("no step of this run is waiting for approval; see `relais runs show {id}`"))),
         _ => {
-            Err(Failure::Usage(format!("{} are waiting; choose one with `relais {verb} {id} STEP`", names.join(", "))))
+            Err(Failure::Usage(format!("{} are waiting for approval; choose one with `relais {verb} {id} STEP`", names.join(", "))))
         }
     }
 }

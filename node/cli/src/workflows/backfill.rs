@@ -67,8 +67,8 @@ impl Backfill {
                 if left_out > 0 {
                     let skipped = plural(left_out, "scheduled time");
                     tell!(
-                        "relais: skipped {skipped} that already had a successful or active run; add --again to repeat the \
-                         successful runs"
+                        "relais: skipped {skipped} that already had a successful or active run; add --again to rerun \
+                         those that succeeded"
                     );
                 }
             }

@@ -37,7 +37,7 @@ pub(super) struct RetryRuns {
     /// With --latest, don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "latest")]
     keep_succeeded: bool,
-    /// Retry runs even if this could skip or repeat work
+    /// Retry the runs even if doing so could skip or repeat work
     #[arg(long)]
     despite_warnings: bool,
     /// Show what would happen to each run without changing anything

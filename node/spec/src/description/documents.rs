@@ -131,7 +131,7 @@ fn health() -> Type {
         Field::new(
             "command",
             command,
-            "A program and its arguments. It runs in the instance's environment and must exit with code 0.",
+            "A program and its arguments. The program runs in the instance's environment and must exit with code 0.",
         ),
         Field::new("notify", flag(), "The program sends `READY=1` to its `NOTIFY_SOCKET`, as under systemd."),
         Field::new("every", duration(), "The interval between checks, from 100ms to 1h; 5s by default."),
@@ -187,7 +187,7 @@ pub fn connection() -> Type {
         Field::new(
             "sql",
             flag(),
-            "Who can run SQL: everyone with access to the connection (`true`), or nobody (`false`). By default, only \
+            "If `true`, anyone with access to the connection can run SQL. If `false`, nobody can. If omitted, only \
              admins can.",
         ),
         Field::new("host_key", text(), "The SFTP server's public host key."),

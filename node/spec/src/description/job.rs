@@ -29,7 +29,7 @@ pub fn of_kind(kind: JobKind) -> &'static Type {
     RECORDS[kind as usize].get_or_init(|| {
         let name = Field::new("kind", text().shown_as::<schema::Kind>(), "What the job does.").required();
         let fields = [name, payload::field(kind)].into_iter().chain(FIELDS.iter().cloned());
-        record(fields.collect()).named("JobSpec", "A job to submit. `null` is the same as an omitted field.")
+        record(fields.collect()).named("JobSpec", "A job to submit. Fields set to `null` are treated as omitted.")
     })
 }
 
@@ -97,7 +97,7 @@ fn of_identity() -> Vec<Field> {
         )
         .not_cloned()
         .not_in(FollowUp, "is not needed, because the follow-up job is submitted only once; remove it")
-        .not_in(Schedule, "would cause the schedule's later runs to be treated as duplicates of the first; remove it")
+        .not_in(Schedule, "would make every run after the schedule's first run count as a duplicate; remove it")
         .not_in(Step, "is not needed in a step, because a step is submitted only once; remove it"),
     ]
 }
@@ -177,7 +177,7 @@ fn file() -> Type {
         Field::new(
             "path",
             text_of_length(1..=1_000),
-            "The path within the job's working directory, or `.` to refer to a stored list of files.",
+            "The file's path within the job's working directory. Use `.` if this entry refers to a stored list of files.",
         )
         .required(),
         Field::new("content", text(), "The file's content, as text."),
@@ -250,12 +250,12 @@ fn of_turns() -> Vec<Field> {
     .named("ConcurrencySpec", "How many jobs with the same key may run at once.");
 
     let debounce = record(vec![
-        Field::new("key", key(), "Jobs with the same key replace each other.").required(),
+        Field::new("key", key(), "A new job replaces a waiting job with the same key.").required(),
         Field::new(
             "delay",
             duration(),
-            "How long to wait before queuing the job. A newer job submitted during this \
-            time replaces it.",
+            "How long to wait before queuing the job. If a newer job with the same key is submitted during this \
+            time, it replaces the waiting job.",
         )
         .required(),
         Field::new(
@@ -265,11 +265,11 @@ fn of_turns() -> Vec<Field> {
              is queued.",
         ),
     ])
-    .named("DebounceSpec", "A new job replaces earlier jobs that have the same key, queue and `share`.");
+    .named("DebounceSpec", "A new job replaces earlier jobs with the same debounce key, queue and `share` value.");
 
     vec![
         Field::new("unique", unique, "Prevents duplicate jobs for the same work.")
-            .not_in(FollowUp, "is not supported, because the follow-up job must always be submitted; remove it"),
+            .not_in(FollowUp, "is not supported, because it could prevent the follow-up job from being submitted; remove it"),
         Field::new("concurrency", concurrency, "Limits how many jobs with the same key run concurrently."),
         Field::new(
             "share",
@@ -322,7 +322,7 @@ fn of_relatives() -> Vec<Field> {
         .not_cloned()
         .not_in(FollowUp, "is only valid in a batch; remove it")
         .not_in(Schedule, "is only valid in a batch; remove it")
-        .not_in(Step, "is not supported in a step; `needs` refers to steps by name"),
+        .not_in(Step, "is not supported in a step; to depend on a step, list its name in `needs`"),
         // `count` and `inputs` exclude each other.
         Field::new("array", array, "Creates a group of similar jobs.")
             .never_merged()
@@ -364,7 +364,7 @@ pub fn alert() -> Field {
             "Raises an alert if the job or run still hasn't succeeded this long after it was due. The minimum is 1s.",
         ),
     ])
-    .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue, then from the cluster.");
+    .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue or, failing that, from the cluster.");
 
     Field::new("alert", rule, "Which channels receive alerts, and when a job or run is considered late.")
 }

@@ -64,7 +64,7 @@ async fn connect_trusted(settings: &Email) -> Result<AsyncSmtpConnection, Undeli
         let host = &settings.host;
         if !is_valid_for(&shown, host) {
             return Err(because(format!(
-                "the certificate in `ca` has expired or is not valid for {host}; create a new one"
+                "the certificate in `ca` has expired or is not valid for {host}; create a new certificate"
             )));
         }
         return Ok(server);

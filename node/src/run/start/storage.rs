@@ -58,7 +58,7 @@ fn open_dir(config: &StartConfig, options: &DirOptions) -> Result<DataDir, Start
     relais_journal::check_format(&journal).map_err(StartFailed::of)?;
     match DataDir::open_with(&config.data_dir, options) {
         Err(error) if error.is_full_disk() && relais_journal::release_ballast(&journal) => {
-            tracing::warn!("the disk is full; deleted the ballast file to make room for opening the data directory");
+            tracing::warn!("the disk is full; deleted the ballast file so that the data directory can be opened");
             DataDir::open_with(&config.data_dir, options)
         }
         opened => opened,

@@ -7,8 +7,8 @@ use crate::expression::template::{self, OPEN, Place, paths_in};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 
-const FREE_TABLE: &str = "can't use an unrestricted value, because the value could refer to any table; add a list \
-    like `allowed_names: [sales.*]` to the step, or use `vars` or a parameter with `choices`";
+const FREE_TABLE: &str = "can't use an unrestricted value, because it could refer to any table; add a list \
+    like `allowed_names: [sales.*]` to the step, or take the value from `vars` or a parameter with `choices`";
 const VALUE_IN_SQL: &str = "a value inserted here would run as SQL; write `:name` in the query and put the expression \
     in `params`";
 /// A value follows these, and no name.

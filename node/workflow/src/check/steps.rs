@@ -194,7 +194,7 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         push(
             errors,
             &format!("{pointer}/retry"),
-            "is not supported in a `wait` step, which polls until it times out; use `every`",
+            "is not supported in a `wait` step, which already polls until it times out; set the interval with `wait.every`",
         );
     }
     if step.own.given("timeout").is_some() && wait.given("timeout").is_some() {
@@ -365,7 +365,7 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
         if let Some((other, _)) = step.needs.iter().find(may_fail) {
             let other = &steps[*other].name;
             let detail = format!(
-                "if `{other}` fails, this step is skipped and the run still succeeds; to run this step anyway, write \
+                "if `{other}` fails, this step is skipped, but the run still succeeds; to execute the step anyway, write \
                  `needs: {{{other}: ran}}`"
             );
             warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));

@@ -118,7 +118,7 @@ fn warn_of_repeat(
     let used_by = fate_of(source, versions, pending.position.job.as_deref().unwrap_or_default(), load)?.tally.used_by;
     task.warning = pending.warning.or(used_by.map(|used_by| {
         let mut warning = format!(
-            "{used_by} already received some of this data, so check for duplicates if that step only appends rows"
+            "{used_by} already received some of this data; if that step only appends rows, check for duplicates"
         );
         if load.named_merge().is_none() {
             warning += &format!(". To avoid this, {}", load.workflow.advise_named_merge(load.at, load.copy));

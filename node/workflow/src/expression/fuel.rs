@@ -22,7 +22,7 @@ impl Fuel {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.unwrap_or(0));
         left.map(drop)
-            .ok_or_else(|| "the expression needs too much time or memory; do this work in a step instead".to_owned())
+            .ok_or_else(|| "the expression needs too much time or memory; move the computation into a step's script".to_owned())
     }
 
     /// Pays for copying a value.

@@ -46,7 +46,8 @@ pub(super) fn of_follower(years: &[Year]) -> Option<String> {
         let names: Vec<String> = years.iter().map(|year| format!("`{}`", year.followed.name)).collect();
         return Some(format!(
             "{} are never scheduled for the same date, so their scheduled runs will never trigger this workflow; \
-             match different dates with {{workflow: NAME, shift: -1d}}, or trigger on one workflow and add a `wait` \
+             to pair runs from different dates, use {{workflow: NAME, shift: -1d}}. Alternatively, \
+              trigger on one workflow and add a `wait` \
              step for the other",
             names.join(" and ")
         ));
@@ -73,7 +74,7 @@ pub(super) fn across_midnight(evening: &Year, morning: &Year) -> Option<String> 
     let (evening, morning) = (&evening.followed.name, &morning.followed.name);
     Some(format!(
         "each run of `{morning}` is paired with the `{evening}` run for the same date, which starts {hours} hours \
-         later; to use the previous evening's run, write {{workflow: {evening}, shift: -1d}}, or set `shift: 0d` to \
-         confirm that you want the same date"
+         later; to use the previous evening's run, write {{workflow: {evening}, shift: -1d}}. To keep the \
+         current pairing, set `shift: 0d`"
     ))
 }

@@ -126,6 +126,6 @@ fn review_follower(catalog: Catalog<'_>, row: &ScheduleRow, log: &FiringLog, now
 
 /// A recovery would say that the follower has started.
 fn dismissal(alert: &AlertState) -> Record {
-    let note = "the workflow was paused, or Relais no longer checks whether its upstream workflows are late".to_owned();
+    let note = "the workflow was paused, or is no longer monitored for late upstream workflows".to_owned();
     Record::AlertsDismissed { ids: vec![alert.id()], by: String::new(), note }
 }

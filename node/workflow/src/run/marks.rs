@@ -26,7 +26,7 @@ pub fn check(step: &Step, progress: Progress, plan: &Plan) -> Result<(), String>
         Progress::Succeeded => return Err(format!("`{name}` is already done")),
         Progress::Open => return Err(format!("`{name}` hasn't finished; wait for it, or cancel it")),
         Progress::Pending | Progress::Skipped(_) => {
-            return Err(format!("`{name}` hasn't started; mark the failed step instead, or retry the run"));
+            return Err(format!("`{name}` hasn't started; mark the failed step as done instead, or retry the run"));
         }
     }
 

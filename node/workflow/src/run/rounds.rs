@@ -290,7 +290,7 @@ fn plan_with<S: Source>(
             |other: usize| step.before[other] && !is_repeated[other] && expected[other] == Progress::Succeeded;
         if repeats_success && step.cleans_up() && wish.from.is_none() && (0..new.steps.len()).any(follows_setup) {
             plan.warnings.push(format!(
-                "if `{}` cleaned up anything that an earlier step set up, retry the run from that earlier step",
+                "`{}` may have cleaned up something that an earlier step created; if so, retry the run from the earlier step",
                 step.name
             ));
         }

@@ -44,7 +44,7 @@ impl ScanSpec {
         };
         let folder = |text: &str| match text.contains('{') {
             true => {
-                Err("the watched directory is fixed, so it can't contain a placeholder; watch its parent directory \
+                Err("the path of a watched directory can't contain a placeholder; watch the parent directory \
                     instead"
                     .to_owned())
             }
@@ -72,7 +72,7 @@ impl ScanSpec {
     pub fn check_connection(connection: &Connection) -> Result<(), Invalid> {
         match connection.service {
             Service::Database(_) => {
-                Err(Invalid::new("/scan/connection", "a database has no files; choose another connection"))
+                Err(Invalid::new("/scan/connection", "a database has no files; choose a connection that stores files"))
             }
             _ => Ok(()),
         }

@@ -136,7 +136,7 @@ impl Server {
     /// Returns the answer, unless the call sends it by itself.
     async fn perform(&self, Frame { number, head, data }: Frame<Call>) -> Result<Option<Value>> {
         let refused =
-            || Kind::Fatal.because("the remote node rejected a request that is outside the scope of the job's payload");
+            || Kind::Fatal.because("the remote node rejected a request that the job's payload doesn't permit");
         if !self.grant.allows(&head) {
             return Err(refused());
         }

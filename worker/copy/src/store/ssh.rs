@@ -115,8 +115,8 @@ fn explain(complaint: &str) -> Error {
         )
     } else if complaint.contains("Permission denied (") {
         Kind::Fatal.because(
-            "the server rejected the login; check `user` and the credentials, and make sure that any private key has no \
-             passphrase",
+            "the server rejected the login; check `user` and the credentials. If you use a private key, it must not \
+             have a passphrase",
         )
     } else {
         let cause = complaint.trim().lines().last().unwrap_or("the server didn't respond");

@@ -134,7 +134,7 @@ def _payload_of(client: Client, message: Message, queue: str) -> Json:
 
 
 def _storable_options(message: Message) -> Json:
-    """Drops options that aren't JSON serializable instead of failing, because earlier versions accepted them."""
+    """Drops options that aren't JSON serializable. An error would break calls that earlier versions accepted."""
     stored: Json = {}
     for name, value in message.properties.items():
         try:

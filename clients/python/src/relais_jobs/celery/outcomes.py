@@ -47,7 +47,7 @@ def refusal(error: BaseException, message: str) -> End:
 
 
 def exited(error: BaseException) -> End:
-    """The next attempt treats this as a process crash. In a forked process, the message is the exit code."""
+    """Reports an exit, which the next attempt treats as a crash. For SystemExit, the message is the exit code."""
     note = _note("".join(tracebacks.format_exception(error)))
     if isinstance(error, SystemExit):
         return failure("SystemExit", str(error), note)

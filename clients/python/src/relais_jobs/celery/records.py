@@ -1,4 +1,4 @@
-"""Stores data that doesn't belong to a running task, or that is too large for its job.
+"""Stores data that isn't tied to a running task or is too large to fit in the task's job.
 
 A *record* is a job that only holds data, so the journal, tokens and retention treat it like any other task in its
 queue. Its data is readable immediately. Any Celery worker completes it as a no-op, which starts its retention period.

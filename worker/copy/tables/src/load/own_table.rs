@@ -19,8 +19,8 @@ pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, 
     match (session.execute(&statement), session.describe_target(&names)) {
         (_, Ok(_)) => Ok(table),
         (Err(Error::Fatal(why)), _) => Err(Error::Fatal(format!(
-            "the bookkeeping table {name} is required for loading data, but it couldn't be created: {why}, or ask a \
-             database administrator to run: {statement}"
+            "the bookkeeping table {name} is required for loading data, but it couldn't be created: {why}. \
+             A database administrator can create it with: {statement}"
         ))),
         (Err(error), _) | (_, Err(error)) => Err(error),
     }

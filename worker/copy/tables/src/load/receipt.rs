@@ -83,8 +83,8 @@ impl Receipt {
         let (rows, _) = counts;
         if rows > 0 && self.is_target_empty(session)? {
             return Err(Error::Fatal(format!(
-                "an earlier attempt loaded {rows} rows, but {} has since been emptied; if the rows were already processed, \
-                 mark the step as done; otherwise run `{delete}` and retry to load them again",
+                "an earlier attempt loaded {rows} rows, but {} has since been emptied. If the rows were already processed, \
+                 mark the step as done. Otherwise, run `{delete}` and retry to load them again",
                 self.target
             )));
         }
