@@ -190,8 +190,8 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     }
     if route.manages_tokens() && token.is_some_and(|token| is_local_access(api, token)) {
         if api.backend.is_worker_only() {
-            let detail = "a worker-only node's data directory doesn't give access to the cluster's tokens; run this command on \
-                a voter, or use an admin token without --data-dir";
+            let detail = "this is a worker-only node, so you can't use its data directory to manage tokens; run this command on \
+             a voter, or use an admin token without --data-dir";
             return Err(Problem::new(ProblemKind::Forbidden, detail));
         }
         tracing::warn!("allowing a token management request from the user who owns the data directory");

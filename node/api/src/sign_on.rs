@@ -34,6 +34,7 @@ fn refused(detail: impl Into<String>) -> Problem {
 
 fn not_set_up() -> Problem {
     let detail =
-        "single sign-on isn't set up on this cluster; use an API token, or set it up with `relais sign-on set -f FILE`";
+        "single sign-on isn't set up on this cluster; use an API token, or configure sign-on with \
+         `relais sign-on set -f FILE`";
     Problem::new(ProblemKind::NotFound, detail)
 }

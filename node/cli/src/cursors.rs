@@ -37,7 +37,7 @@ enum Command {
     /// Show a cursor and the copy that uses it
     #[command(after_help = "Example:\n  relais cursors show orders")]
     Show(Selector),
-    /// Move a cursor back to copy data again, or forward to skip data
+    /// Set a cursor's position: an earlier one copies data again, and a later one skips data
     #[command(
         after_help = "Examples:\n  relais cursors set orders 41000\n  relais cursors set inbox 2026-03-01T00:00:00Z"
     )]
@@ -212,13 +212,13 @@ impl Change {
     fn effect(&self, cursor: &Cursor) -> String {
         let taken = match (self, &cursor.column) {
             (Self::Set(value), Some(column)) => {
-                format!("will skip rows with `{column}` up to {value} and include all later rows")
+                format!("will skip rows where `{column}` is at most {value} and include all later rows")
             }
             (Self::Set(time), None) => format!("will skip files from before {time} and include all other files"),
             (Self::Reset | Self::Delete, Some(_)) => "will include all rows".to_owned(),
             (Self::Reset | Self::Delete, None) => "will include all files".to_owned(),
         };
-        format!("the next copy {taken}, even those already copied to {}", cursor.target)
+        format!("the next copy {taken}, even if they were already copied to {}", cursor.target)
     }
 
     async fn make(self, printer: Printer, client: &Client, target: Target) -> Result<u8, Failure> {

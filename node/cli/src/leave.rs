@@ -75,7 +75,8 @@ async fn local_node(client: &Client) -> Result<String, Failure> {
         return Ok(node.name);
     }
     Err(Failure::Usage(format!(
-        "{} is node {}, which runs on another machine; run this command there, or remove the node with `relais node delete {}`",
+        "the address {} belongs to node {}, which runs on another machine; run this command there, or remove the node \
+         with `relais node delete {}`",
         client.addresses().collect::<Vec<_>>().join(","),
         node.name,
         node.name
@@ -96,7 +97,7 @@ async fn wait_for_end(data_dir: &Path, purged: bool) -> Result<(), Failure> {
         }
         if Instant::now() >= deadline {
             return Err(Failure::Local(format!(
-                "the node left the cluster, but its process is still using {}; check its log",
+                "the node left the cluster, but its process is still using {}; check the node's log",
                 data_dir.display()
             )));
         }

@@ -73,8 +73,8 @@ impl KeptSecrets {
         }
 
         if masked.iter().map(|value| value.0.len()).sum::<usize>() > OPENED_BYTES_MAX {
-            let why = "the secrets used by this step and by the steps that pass artifacts to it exceed 4 MiB in total; \
-                use fewer secrets";
+            let why = "this step's secrets exceed 4 MiB, including those of the steps that pass artifacts to it; \
+             use fewer secrets";
             return Err(InputError::Refused(why.to_owned()));
         }
         Ok(())

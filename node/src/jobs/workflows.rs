@@ -125,7 +125,7 @@ where
             parts.push_front(vec![failure]);
         } else {
             let run = if let Record::Run(record) = refused { Some(record.run.to_string()) } else { None };
-            tracing::error!(run, "a run can't continue: its progress could not be stored, because {why}");
+            tracing::error!(run, "a run is stuck; its progress could not be stored because {why}");
             stored = Stored::NotAll;
         }
     }

@@ -114,8 +114,8 @@ fn note_answer(node: &Node, to: NodeId, answer: Option<OrdersAnswer>) {
     match answer {
         Some(OrdersAnswer::Accepted) => {}
         Some(OrdersAnswer::StaleTerm(dispatcher_term)) => {
-            tracing::warn!(%to, %dispatcher_term, "a worker rejected this node's orders because the worker has \
-                switched to a newer dispatcher");
+            tracing::warn!(%to, %dispatcher_term, "a worker that has switched to a newer dispatcher \
+             rejected this node's orders");
             node.counters.stale_orders.fetch_add(1, Ordering::Relaxed);
         }
         Some(OrdersAnswer::StaleIncarnation(_) | OrdersAnswer::NoLease) | None => {

@@ -114,8 +114,8 @@ fn admitted(sent: Result<(JoinServer, JoinAnswer), JoinError>) -> Result<Admitte
         // A node that is stopping answers with nothing.
         Err(_) if answer.is_empty() => Err(Failure::Undecided(format!("the node at {addr} is stopping; try again"))),
         Err(error) => Err(Failure::Unreadable(format!(
-            "the cluster's response can't be decoded ({error}) because it runs a different version; install that version on \
-             this machine and try again"
+            "the cluster runs a different version, so its response can't be decoded ({error}); install the cluster's version \
+             on this machine and try again"
         ))),
     }
 }

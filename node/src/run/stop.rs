@@ -50,7 +50,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     let began = Instant::now();
     match limit {
         Some(_) => tracing::info!("stopping; send a second signal to kill the running jobs"),
-        None => tracing::info!("stopping once the running jobs have finished; send SIGTERM to stop waiting"),
+        None => tracing::info!("the node will stop when its jobs finish; send SIGTERM to stop it sooner"),
     }
     // For the service manager, a node that starts again in the same process has not stopped.
     if !restart::is_requested() {
@@ -60,7 +60,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
         tracing::warn!(
             why,
-            "could not remove this node as a voter; the other node will take over once the takeover timeout expires"
+            "this node could not give up its vote; the other node will take over once the takeover timeout expires"
         );
     }
     let all_jobs_ended = async {
@@ -94,7 +94,7 @@ async fn copy_last_output(node: &Running, limit: Duration, term: &mut Signal, in
         () = stop_signal(term, int) => {}
     }
     tracing::warn!(
-        "some job output was not copied to other nodes in time and will be lost with this node; increase --stop-timeout"
+        "some job output will be lost because it was not copied to other nodes in time; increase --stop-timeout"
     );
 }
 

@@ -55,7 +55,7 @@ class Application:
         """Called on a background thread in the worker's main process, once the worker is ready."""
 
     def worker_is_stopping(self) -> None:
-        """Called on a background thread in the worker's main process, while running tasks finish."""
+        """Called on a background thread in the worker's main process when the worker starts to shut down."""
 
     def worker_has_stopped(self) -> None:
         """Called before the worker exits."""

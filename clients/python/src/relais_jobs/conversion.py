@@ -98,7 +98,7 @@ def to_json(value: Any, place: str, depth: int = 0) -> Any:
 
 
 def _model_json(model: Any) -> Any:
-    """Omits unset fields, unless restoring would give them a different default, such as a newly generated id."""
+    """Omits unset fields, except those whose default would differ when restored, such as a random id."""
     dump = functools.partial(type(model).model_dump, mode="json", by_alias=True, round_trip=True)
     whole = dump(model)
     given = dump(model, exclude_unset=True)
@@ -352,12 +352,11 @@ def fits(value: Any, hint: Any) -> bool:
 
 
 def _check_dicts(sent: Any, restored: Any, hint: Any, place: str) -> None:
-    """A dict may stand in for a class instance. If the annotation also accepts the dict itself, it must stay a dict.
-    """
+    """Raises TypeError if a dict would be restored as a class instance even though the annotation accepts dicts."""
     if _turns_dict_into_class(sent, restored) and fits(sent, hint):
         raise TypeError(
-            f"{place} contains a dict that would arrive as a class instance; give the types in its union different "
-            "fields"
+            f"{place} contains a dict that would arrive as a class instance; make sure that the union's types "
+            "have different fields"
         )
 
 
@@ -469,7 +468,7 @@ class Annotations:
         return json
 
     def loses_type_of(self, earlier: Annotations) -> bool:
-        """Returns whether the first parameter would unintentionally receive the result of `earlier` as raw JSON."""
+        """Returns whether the first parameter lacks the annotation needed to restore the result of `earlier`."""
         first = next(iter(self._signature.parameters.values()), None)
         if first is None or earlier._result_reader is None:
             return False

@@ -120,7 +120,7 @@ class HttpTransport:
         return list(dict.fromkeys(map(str, [self.current, *self.nodes])))
 
     def adopt_nodes(self, addresses: list[str]) -> None:
-        """A new process can't discover the other nodes on its own if its configured node is down."""
+        """Adds nodes that another process discovered, so that this process can connect if its own node is down."""
         learned = [Address.parse(address) for address in addresses]
         self.nodes = list(dict.fromkeys(self.settings.addresses + learned))
         self.current = learned[0]

@@ -81,8 +81,8 @@ pub(super) fn check_replacement(
     }
 
     let detail = format!(
-        "would delete the entire project `{project}`, which runs in other queues: {}. If that project belongs to another team, \
-         rename yours; otherwise apply once without --prune",
+        "would delete the entire project `{project}`, which currently uses different queues ({}). If that project belongs \
+         to another team, rename yours. Otherwise, apply once without --prune",
         Vec::from_iter(old_queues).join(", ")
     );
     Err(Problem::of_field(ProblemKind::Conflict, "/prune", detail))

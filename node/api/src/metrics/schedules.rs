@@ -41,7 +41,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     });
     rows.sort_by_key(|row| !row.status.needs_attention());
     rows.truncate(ROWS_MAX);
-    page.gauges("relais_schedule_status", "Always 1; the label gives the schedule's status.", |add| {
+    page.gauges("relais_schedule_status", "The schedule's status, as a label. The value is always 1.", |add| {
         rows.iter().for_each(|row| add(&[("schedule", row.name.as_str()), ("status", row.status.as_str())], 1.0));
     });
     let mut by_schedule = |name: &str, help: &str, value: fn(&Row) -> Option<f64>| {
@@ -54,7 +54,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     by_schedule("relais_schedule_consecutive_failures", "The number of consecutive failed runs, by schedule.", |row| {
         Some(row.health.failures.into())
     });
-    by_schedule("relais_schedule_last_success_timestamp_seconds", "When the schedule last ran successfully.", |row| {
+    by_schedule("relais_schedule_last_success_timestamp_seconds", "The time of the schedule's last successful run.", |row| {
         row.health.succeeded_at.map(|at| at.0 as f64 / 1_000.0)
     });
     by_schedule("relais_schedule_last_duration_seconds", "How long the schedule's last finished run took.", |row| {

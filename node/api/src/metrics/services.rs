@@ -25,7 +25,7 @@ fn rows(api: &Api, is_outdated: bool) -> Vec<Row> {
 
 pub(super) fn add(api: &Api, page: &mut Page, is_outdated: bool) {
     let rows = rows(api, is_outdated);
-    page.gauges("relais_service_status", "Always 1; the label gives the service's status.", |add| {
+    page.gauges("relais_service_status", "The service's status, as a label. The value is always 1.", |add| {
         rows.iter().for_each(|row| add(&[("service", &row.name), ("status", row.status)], 1.0));
     });
     page.gauges("relais_service_healthy_instances", "The number of instances that are known to be healthy.", |add| {

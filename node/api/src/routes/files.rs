@@ -27,7 +27,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .not_audited()
             // A file of 16 MiB fits in base64.
             .body_bytes_max(24 << 20)
-            .details("A file is deleted after an hour if it isn't used by any job, schedule, workflow or service.")
+            .details("Files that no job, schedule, workflow or service uses are deleted after an hour.")
             .request_body(schema_of::<StoreFilesBody>())
             .no_content("The files were stored.")
             .problems(&[409]),

@@ -111,12 +111,12 @@ pub(crate) const CURSORS_OF: Parameter =
     parameter("workflow", "Only the cursors of the workflow or schedule with this name.", || named("QueueName"));
 pub(crate) const CURSOR_QUEUE: Parameter = parameter(
     "queue",
-    "The queue that owns the cursor. Required if several of the token's queues have a cursor with this name.",
+    "The queue that owns the cursor. Required if the token can access several cursors with this name.",
     || named("QueueName"),
 );
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
-    "The maximum number of queues to return. Queues are listed first if they contain a job that no node can run. The rest are \
+    "The maximum number of queues to return. Any queue with a job that no node can run is listed first. The rest are \
      sorted by job count, highest first.",
     || number(1, 10_000),
 );
@@ -192,12 +192,12 @@ pub(crate) const SIGNATURE: [Parameter; 3] = [
     ),
 ];
 pub(crate) const ALL: Parameter =
-    parameter("all", "Set this to confirm that you want to change all jobs when no filter is given.", switch);
+    parameter("all", "Confirms that you want to change all jobs. Required if no filter is given.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
     parameter(
         "force",
-        "Remove the node even if it is online and not drained. Any jobs running on it are treated as \
-        lost.",
+        "Remove the node even if it is online and not drained. Its running jobs are then treated as \
+         lost.",
         switch,
     ),
     parameter("purge", "Delete the node's data. The request must be sent to that node.", switch),
@@ -299,7 +299,7 @@ pub(crate) const IDEMPOTENCY_KEY: Parameter = parameter(
 );
 pub(crate) const LEASE_KEY: Parameter = parameter(
     "Idempotency-Key",
-    "Use a new random key for each request. If the response is lost, repeating the request with the same key returns the \
+    "Use a new random key for each new request. If you don't receive a response, retry with the same key to get the \
      same leases.",
     || json!({"type": "string", "minLength": 1, "maxLength": 256}),
 );
@@ -396,7 +396,7 @@ pub(crate) fn headers() -> Map<String, Value> {
         (
             "Relais-Outdated",
             header(
-                "Present if the data is stale because the node can't reach a dispatcher. Jobs shown as running may have finished.",
+                "Present if the node can't reach a dispatcher, so its data is stale. Jobs shown as running may have finished.",
                 json!({"type": "boolean"}),
             ),
         ),

@@ -52,8 +52,8 @@ impl MarkBody {
         if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
             return Err(Problem::invalid_field(
                 "/note",
-                "must explain what was done instead of running the steps, in 1 to 500 \
-                characters",
+                "must be 1 to 500 characters long; explain what was done instead of running \
+                 the steps",
             ));
         }
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {
@@ -67,8 +67,8 @@ impl MarkBody {
             let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
             if step.is_none_or(|step| step.has_items) {
                 let why = format!(
-                    "can't contain `{name}`: you can only provide results for the steps that you are marking as done, and only \
-                     if they don't use `for_each`"
+                    "can't contain `{name}`: a step can only be given a result if you are marking it as done and it \
+                     doesn't use `for_each`"
                 );
                 return Err(Problem::invalid_field("/results", why));
             }

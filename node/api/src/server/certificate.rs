@@ -111,7 +111,7 @@ impl Certificate {
             Err(problem) if current.problem.as_ref() != Some(&problem) => {
                 let meanwhile = match current.config {
                     Some(_) => "HTTPS continues to use the previous certificate",
-                    None => "the node only serves plain HTTP until this is fixed",
+                    None => "until this is fixed, the node serves only plain HTTP",
                 };
                 tracing::warn!("{problem}; {meanwhile}");
                 current.problem = Some(problem);

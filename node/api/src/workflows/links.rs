@@ -70,7 +70,7 @@ pub(super) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Re
         return Ok(());
     }
     let detail = format!(
-        "`{name}` is already referenced by a workflow that the token can't access; choose another name, or use another token"
+        "a workflow that the token can't access already refers to `{name}`; choose another name, or use another token"
     );
     Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail))
 }

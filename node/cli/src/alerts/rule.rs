@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 /// Who hears of trouble.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(crate) struct AlertOptions {
-    /// The channels to notify when a job fails, is late or recovers, or `none` to notify nobody [default: the queue's
+    /// The channels to notify when a job fails, is late or recovers. Use `none` to notify nobody [default: the queue's
     /// or the cluster's channels]
     #[arg(long, value_name = "CHANNEL", value_delimiter = ',', value_parser = definitions::name)]
     alert: Vec<String>,

@@ -29,7 +29,7 @@ pub(crate) struct List {
     /// The maximum number of jobs to list
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500))]
     limit: u16,
-    /// Continue from the cursor that a previous listing printed
+    /// Show the next page, using the cursor printed with the previous page
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]

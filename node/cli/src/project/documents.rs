@@ -272,7 +272,7 @@ fn find_files(
         }
         if path.is_dir() && path.is_symlink() {
             let detail =
-                "is a symlink to a directory, so it was skipped; if it contains no documents, list it under `ignore`";
+                "is a symlink to a directory, so it was skipped; if that is intended, list it under `ignore`";
             warnings.push(format!("relais: warning: {} {detail}", path.display()));
         } else if path.is_dir() {
             find_files(&path, is_ignored, found, warnings)?;

@@ -56,7 +56,7 @@ struct Body<'a> {
 fn step_result(text: &str) -> Result<(String, Box<RawValue>), &'static str> {
     let (step, json) = pair(text).map_err(|_| "expected STEP=JSON")?;
     let result =
-        RawValue::from_string(json).map_err(|_| "the result is not valid JSON; strings must be in double quotes")?;
+        RawValue::from_string(json).map_err(|_| "the result is not valid JSON; put strings in double quotes")?;
     Ok((step, result))
 }
 

@@ -52,7 +52,7 @@ struct List {
 
 #[derive(clap::Args)]
 struct Ids {
-    /// The runs: an id, a short id, or `last`
+    /// One or more runs, each given as an id, a short id or `last`
     #[arg(required = true, value_name = "ID")]
     ids: Vec<JobRef>,
 }
@@ -177,7 +177,7 @@ fn list(printer: Printer, listed: &Listed) -> Result<(), Failure> {
         Format::Quiet => runs.iter().try_for_each(|run| printer.line(&run.id)),
         Format::Table if runs.is_empty() => {
             printer.note(
-                "no workflow runs; use `--schedule NAME` for a schedule's runs, or `relais runs history` for \
+                "no workflow runs found; use `--schedule NAME` for a schedule's runs, or `relais runs history` for \
                 deleted runs",
             );
             Ok(())

@@ -129,14 +129,14 @@ impl Recovery {
             candidates.iter().copied().filter(|node| !lost.contains(node) && !answers.contains(node)).collect();
         if !silent.is_empty() {
             return Err(format!(
-                "{} isn't responding and isn't listed as lost. It may have a more complete journal, so start it, or \
-                 add it to --lost if it is permanently gone too",
+                "{} isn't responding and isn't listed as lost. Start that node, because its journal may be more complete. \
+                 If the node is permanently gone, add it to --lost",
                 names(&mut silent.iter().copied())
             ));
         }
         if answers.intersection(voters).count() * 2 > voters.len() {
-            return Err("a majority of the voters can be reached and will elect a dispatcher; check `relais cluster \
-                status` in a moment"
+            return Err("a majority of the voters can be reached, so they will elect a dispatcher; check `relais cluster \
+             status` in a moment"
                 .to_owned());
         }
         Ok(())

@@ -52,7 +52,7 @@ fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
     let reads = |roots: &[&str]| paths_in(&name.into()).iter().any(|path| roots.contains(&path[0].as_str()));
 
     let why = if reads(&["run", "steps", "index"]) {
-        "could differ from run to run, and each new name would cause everything to be copied again; use only `params`, \
+        "could differ from run to run, and everything is copied again whenever the name changes; use only `params`, \
          `vars` and `item`"
     } else if step.has_list() && !reads(&["item"]) {
         "is the same for all items, so each item would skip data that another item has already read; include `${{ \
@@ -157,8 +157,8 @@ impl Incremental<'_> {
         let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
         let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
         Some(format!(
-            "`{}` replaces the rows in `{refilled}` on every run, so the rows are lost if `{}` fails before merging \
-             them; if that later step needs those rows, set `commit` to the last step that merges the data",
+            "`{}` replaces the rows in `{refilled}` on every run, so they are lost if `{}` fails before merging \
+             them. If that later step needs these rows, set `commit` to the last step that merges the data",
             steps[merge].name, steps[later].name
         ))
     }

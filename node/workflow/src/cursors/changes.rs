@@ -74,7 +74,7 @@ fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
     let before = left_behind().find(|before| before.step.name == load.step.name).or_else(renamed)?;
 
     let anew = "so the next run will copy old data again";
-    let keep_step = format!("don't rename step `{}` until it has run once more", before.step.name);
+    let keep_step = format!("let step `{}` run one more time before you rename it", before.step.name);
     let column = |load: Load<'_>| load.copy.cursor.as_ref().map(|cursor| cursor.column.clone());
     let table =
         |load: Load<'_>| load.copy.source.table.rsplit('.').find(|name| !name.is_empty()).map(str::to_lowercase);
@@ -107,7 +107,7 @@ fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
         None if has_same_ends(twin, load) => Some(format!(
             "this step will copy data that workflow `{workflow}` has already copied. If you are renaming that \
-             workflow, first add `{}` to the old definition and run it once, then add the same line to this step",
+             workflow, add `{}` to its old definition first. Run the old workflow once, then add the same line to this step",
             other.cursor_line(twin.step, twin.copy, "")
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(

@@ -217,8 +217,8 @@ impl OpenRun {
                         continue;
                     }
                     decision.fail(format!(
-                        "run {holder} has locked a table that this run needs, and is itself waiting for this run; cancel \
-                         that run, or give each workflow its own staging table"
+                        "run {holder} is waiting for this run, but has locked a table that this run needs; cancel \
+                         the waiting run, or give each workflow its own staging table"
                     ))
                 }
             };

@@ -65,8 +65,8 @@ pub(crate) fn start(
         // Somebody may have continued that child alone, with a version in other queues.
         if !earlier.spec.queues().all(|queue| parent.spec.queues().any(|own| own == queue)) {
             return Err(
-                "this step already started a sub-workflow run, which now uses a different queue; run this step \
-                on its own with --step"
+                "the sub-workflow run that this step started earlier now uses a different queue; run this step \
+                 on its own with --step"
                     .to_owned(),
             );
         }

@@ -129,7 +129,7 @@ impl Loader {
         let quoted_table = session.quote_table(table);
         if appends_again && session.has_rows(&quoted_table)? {
             tally.warn(
-                "an earlier run staged some of the same rows and the table isn't empty, so it may now contain duplicates",
+                "the table may now contain duplicates, because it wasn't empty and an earlier run staged some of the same rows",
             );
         }
         let is_staging = job.commit == Commit::Run || job.expects_no_rows;

@@ -251,7 +251,7 @@ impl Script {
 
 fn maybe_done(cause: &str) -> Error {
     Error::Fatal(format!(
-        "an earlier attempt was interrupted, and Relais can't tell whether its changes were applied because {cause}; check \
+        "an earlier attempt was interrupted. Because {cause}, Relais can't tell whether its changes were applied; check \
          the data, then retry the job or its run"
     ))
 }

@@ -1,4 +1,4 @@
-"""Derives a task's retry count and recent crashes and interruptions from its job's earlier attempts."""
+"""Reads a job's earlier attempts to count the task's retries and to find any recent crashes or interruptions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ RETRY_TYPE = "Retry"
 
 
 class Mishap:
-    """The ways an attempt can end without Celery's tracer noticing."""
+    """The kinds of attempt failure that Celery's tracer can't detect."""
 
     LOST_WORKER = "lost_worker"
     DEAD_PROCESS = "dead_process"
@@ -37,7 +37,7 @@ class History(NamedTuple):
 
 
 def history_of(job: Json, failures: int) -> History:
-    """A manual retry resets the history. Released attempts are ignored: they never started, or are safe to repeat."""
+    """Returns the history since the last manual retry. Ignores released attempts, which are always safe to repeat."""
     began = max((ending["finished_at"] for ending in job.get("endings") or ()), default="")
     ended = [one for one in job.get("attempts") or () if one["outcome"] and one["finished_at"] > began]
     is_redelivered = bool(ended) and _error_type(ended[-1]) != RETRY_TYPE

@@ -39,7 +39,7 @@ def job_task(name: str) -> str:
 
 
 def zero_is_highest(broker_url: str | None, options: dict[str, Any]) -> bool:
-    """Priority 0 is the highest in Redis and the lowest in RabbitMQ. The application was written for one of the two."""
+    """Returns whether the app treats 0 as the highest priority, as Redis does. In RabbitMQ, 0 is the lowest."""
     if "zero_is_highest" in options:
         return bool(options["zero_is_highest"])
     return str(broker_url).startswith(("redis", "sentinel", "valkey"))

@@ -82,13 +82,12 @@ class Attempt:
 
     @property
     def may_follow_mishap(self) -> bool:
-        """Whether the job may get another attempt after an interruption or crash, if only to notify the app."""
+        """Whether another attempt may follow an interruption or crash, either to rerun the task or to tell the app."""
         return not self.order["at_most_once"] or bool(self.order.get("reports_mishaps"))
 
     @property
     def limit_at(self) -> float:
-        """When the app's own time limit expires. Unlike the job's `timeout`, this counts from when the task starts.
-        """
+        """When the app's time limit expires. Unlike the job's `timeout`, the limit starts when the task does."""
         return self.started_at + float(self.order.get("time_limit") or math.inf)
 
     @property
@@ -97,7 +96,7 @@ class Attempt:
 
     @property
     def deadlines(self) -> Deadlines:
-        """The task must not be running once its lease or timeout expires, because another attempt may then start."""
+        """The task must stop before its lease or timeout expires, because another attempt could start after that."""
         return Deadlines(self.lease_ends_at, min(self.lease_ends_at + PAUSE_LIMIT, self.timeout_at + TIMEOUT_MARGIN))
 
     def write(self, stream: str, text: str) -> None:
@@ -114,7 +113,10 @@ class Attempt:
         return self.end is not None or is_full or now >= self.reported_at + pause
 
     def reports(self, bytes_max: int) -> list[Report]:
-        """Returns a heartbeat, or the final report if it can hold all remaining output. Any checkpoint goes first."""
+        """Returns the next reports to send.
+
+        The final report waits until the remaining output fits into it, and never precedes a pending checkpoint.
+        """
         output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
         if self.end is None or sent < self.written:
             return [Report(self, "heartbeat", self.news | output, sent, False)]

@@ -1,4 +1,4 @@
-"""The process pool for one kind of task. It starts and stops attempts in those processes."""
+"""A pool of processes for one kind of task. The pool starts and stops the attempts that they run."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ class Pool:
         process.send(attempt.id, order)
 
     def _take_followers(self, process: Process, now: float) -> list[Attempt]:
-        """Returns the waiting attempts to send to an idle process along with its next attempt."""
+        """Picks extra waiting attempts to send to an idle process, to run after its next attempt."""
         if not (self.waiting and self.has_lines and self.quiet_successes):
             return []
 
@@ -271,7 +271,7 @@ class Pool:
         self.stop(attempt, "the time limit was reached", SHORT_GRACE, end)
 
     def _check_programs(self, process: Process) -> None:
-        """Stops a function whose subprocesses got the worker's SIGTERM.
+        """Stops a function if the SIGTERM sent to the worker also reached the function's subprocesses.
 
         A `Pool` would wait for their results forever.
         """
@@ -373,7 +373,7 @@ class Pool:
 
         limit = self.config.max_memory
         if limit and process.takes_tasks and (used := process.memory_bytes()) > limit:
-            log.info("replacing a task process because it is still using %d MiB after running %s", used >> 20, attempt)
+            log.info("replacing a task process that still uses %d MiB of memory after running %s", used >> 20, attempt)
             process.takes_tasks = False
         if not process.takes_tasks:
             self._close_if_done(process)

@@ -1,4 +1,4 @@
-"""The worker's handle on a child process. No call blocks on the child, so a task can't delay heartbeats."""
+"""Represents one of the worker's child processes. No method waits for the child, so a task can't delay heartbeats."""
 
 from __future__ import annotations
 

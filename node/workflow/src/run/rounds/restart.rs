@@ -116,7 +116,7 @@ impl<'a, S: Source> Restart<'a, S> {
             }));
             warnings.extend(self.risky_repeat(plan).map(|step| {
                 format!(
-                    "{cause}, so the data is loaded again and `{}` runs a second time; if that step only appends, \
+                    "{cause}, so the data will be loaded again and `{}` will run a second time. If that step only appends, \
                      rows will be duplicated. To keep the step's earlier result, use `--from` to choose where the retry starts",
                     step.name
                 )

@@ -152,7 +152,7 @@ fn server(root: &Field, port: u32, own_field: &str) -> Parsed<DatabaseServer> {
     let tls = root.get("tls").choice_or_first(&modes)?;
     let ca = |text: &str| {
         if tls != Tls::Verify {
-            Err("`ca` applies only when `tls` is set to verify; remove `ca` or `tls`".to_owned())
+            Err("`ca` applies only when `tls` is set to `verify`; remove `ca` or `tls`".to_owned())
         } else if !text.contains("-----BEGIN CERTIFICATE-----") || text.contains("PRIVATE KEY") {
             Err("`ca` must contain certificates and no private key; use the contents of the CA's PEM file".to_owned())
         } else {

@@ -91,8 +91,8 @@ fn push_json(string: &str, row: &mut Row) -> serde_json::Result<()> {
         Ok(_) => {
             row.push(string);
             row.blame(
-                "is ambiguous: it could be a JSON string or the JSON value inside that string (write it without quotes, or \
-                 encode it twice)",
+                "is ambiguous: it could be a string or a quoted JSON value (remove the quotes to load a value, or \
+                 JSON-encode it twice to load a string)",
             );
         }
         Err(_) => row.push(string),

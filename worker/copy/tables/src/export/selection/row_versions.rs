@@ -18,7 +18,7 @@ impl Selection {
     ) -> Result<RowRange> {
         if since.lookback.is_some() {
             return Err(Error::Fatal(
-                "rows that are committed late are never missed when you use a rowversion column; remove `lookback`"
+                "a cursor on a rowversion column never misses rows that are committed late; remove `lookback`"
                     .to_owned(),
             ));
         }
