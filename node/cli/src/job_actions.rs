@@ -112,7 +112,7 @@ pub(crate) struct Delete {
 struct BulkSelection {
     #[command(flatten)]
     filter: Filter,
-    /// A group of failures, which only `retry` takes.
+    /// The failure group to select. Only `retry` accepts this option.
     #[arg(skip)]
     failure: Option<String>,
     /// Select all jobs

@@ -62,7 +62,7 @@ pub(crate) struct Selection {
     /// Prefix each line with the time it was written, in UTC
     #[arg(short, long)]
     timestamps: bool,
-    /// Marks each line, where the output of several jobs is mixed.
+    /// A prefix for each line, used when output from several jobs is interleaved.
     #[arg(skip)]
     label: Option<String>,
 }

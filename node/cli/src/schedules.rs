@@ -44,7 +44,7 @@ enum Command {
         #[arg(value_name = "NAME", value_parser = schedule_name)]
         name: String,
     },
-    /// Describe a cron expression in words and list its next ten occurrences
+    /// Explain a cron expression in plain English and list its next ten run times
     #[command(after_help = "Example:\n  relais schedules preview '0 22 * * 1-5' --time-zone Europe/Berlin")]
     Preview(preview::Preview),
     /// Create or replace a schedule

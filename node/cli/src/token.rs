@@ -102,7 +102,7 @@ struct Create {
     /// Restrict the join token to nodes started with --ephemeral. Without --ttl, the token is valid until it is revoked
     #[arg(long, conflicts_with = "rights")]
     ephemeral: bool,
-    /// Reserve the workers that join with this token, so that they only run jobs that select them by name or label
+    /// Reserve the workers that join with this token. A reserved worker only runs jobs that request it by name or label
     #[arg(long, requires = "workers")]
     reserved: bool,
     /// How long the token is valid [default: 24h for a join token, no expiry for an API token]

@@ -148,8 +148,8 @@ fn damaged_journal_message(damaged: &Path, data_dir: &Path, others: &[String]) -
     let cause = format!("this node's journal was damaged and has been moved to `{folder}` in its data directory");
     if others.is_empty() {
         return format!(
-            "{cause}; no other node is known to have a copy, so {recover}`. This recovers any entries that are still \
-             readable; if there are none, the node starts with an empty journal"
+            "{cause}; no other node is known to have a copy, so {recover}`. That command recovers any entries that are still \
+             readable. If there are none, the node starts with an empty journal"
         );
     }
     format!(

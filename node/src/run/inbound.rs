@@ -278,7 +278,7 @@ impl Services {
         let JournalRequest { from: sender, to, request } = JournalRequest::read(request)?;
         let own = self.node.raft_id();
         if to != own || sender.node() != from {
-            return Err(format!("this is journal {own}, but the request from {sender} is for {to}"));
+            return Err(format!("this is journal {own}, but the request from {sender} is addressed to journal {to}"));
         }
         self.node.election.journal_heard(from);
         let journal = self.node.journal().ok_or_else(|| "the journal has not started".to_owned())?;

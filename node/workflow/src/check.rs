@@ -189,7 +189,7 @@ fn check_starts(
             push(
                 errors,
                 pointer,
-                "would cancel the run for one file as soon as the next file arrives; use `queue`",
+                "would cancel each file's run as soon as the next file arrives; use `queue`",
             );
         }
         schedule.set_watch(watch);

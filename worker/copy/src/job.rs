@@ -334,7 +334,7 @@ impl<'a> Job<'a> {
             return Ok(());
         };
         if self.spec.mode == Mode::Sync && survey.is_below_link(&key) {
-            let warning = "a directory at the destination is a symbolic link in the source, so the files in that \
+            let warning = "the source has a symbolic link where the destination has a directory, so the files in that \
                  directory were neither updated nor deleted";
             self.transfer.report.borrow_mut().warnings.insert(warning);
             return Ok(());

@@ -92,7 +92,7 @@ fn if_allowed<T>(spec: &CopySpec, result: Result<T>) -> Result<Option<T>> {
             Existing::Overwrite => Ok(None),
             _ => Err(error
                 .kind
-                .because(error.message + ", or set `existing` to `overwrite` if the account can only upload")),
+                .because(error.message + ", or set `existing` to `overwrite` if the account is upload-only")),
         },
         result => result.map(Some),
     }
@@ -111,7 +111,7 @@ async fn target_of_file(ends: &Ends, spec: &CopySpec) -> Result<String> {
     }
     check_name(&ends.file_name).map_err(|_| {
         Kind::Fatal
-            .because("the source has no file name and is not an index page; add a file name to the destination path")
+            .because("the source path has no file name and is not an index page; add a file name to the destination path")
     })?;
     Ok(as_folder(path) + &ends.file_name)
 }

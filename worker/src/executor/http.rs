@@ -107,7 +107,8 @@ async fn receive(
     let unusable = |why: &str| {
         let advice = result::advice(method);
         let message = format!(
-            "{what} returned {status}, so the request was accepted and won't be retried, but the response {why}; {advice}"
+            "{what} returned {status}, so the request was accepted and won't be retried. However, the response {why}; \
+             {advice}"
         );
         AttemptStatus::failed(ErrorKind::WorkerFinal, message)
     };

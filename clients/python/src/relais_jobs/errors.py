@@ -44,7 +44,7 @@ class Fail(Exception):
 
 
 class InvalidResult(Fail):
-    """The task finished, but its result can't be stored. It isn't retried, because a retry would fail the same way."""
+    """The task finished, but its result can't be stored. The task isn't retried, as it would fail the same way."""
 
 
 class SoftTimeout(Exception):
@@ -52,11 +52,11 @@ class SoftTimeout(Exception):
 
 
 class Cancelled(BaseException):
-    """Raised inside a plain function that is being stopped, so it can clean up. `except Exception` doesn't catch it."""
+    """Raised inside a plain function to stop it while allowing cleanup. Not caught by `except Exception`."""
 
 
 class Retry(Exception):
-    """Fails the current attempt like any other exception, but `after` sets the delay before the retry."""
+    """Raise this in a task to fail the current attempt. `after` sets the delay before the retry."""
 
     def __init__(self, message: str = "the task requested a retry", *, after: Duration) -> None:
         super().__init__(message)

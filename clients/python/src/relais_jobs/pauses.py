@@ -1,4 +1,4 @@
-"""Measures a chained call's `delay` from when the previous part of the chain finished.
+"""Measures a chained call's `delay` from the moment the previous part of the chain finishes.
 
 The cluster measures delays from submission, so the job also carries its delay in its metadata. A worker that receives
 the job too early puts it back until the delay has elapsed. All times come from the cluster's clock.
@@ -23,7 +23,7 @@ def add_to(spec: Json) -> None:
 
 
 def of_lease(job: Json) -> Json | None:
-    """Returns the input for `time_left`, or None if the lease shows that the job doesn't have to wait."""
+    """Returns the `pause` argument for `time_left`, or None if the leased job can start immediately."""
     pause = (job.get("metadata") or {}).get(METADATA_KEY)
     if not isinstance(pause, (int, float)) or not job.get("depends_on"):
         return None

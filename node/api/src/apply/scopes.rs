@@ -38,7 +38,7 @@ pub(super) fn implied(
 pub(super) fn note_if_open(owner: &Owner, id: &DocumentId, definition: &Document) -> Option<Warning> {
     let team = owner.team().filter(|_| definition.queues.is_empty())?;
     let detail = format!(
-        "every queue can use the {id}, although its project only uses {}; add `queues` to restrict it, or `queues: []` to \
+        "every queue can use the {id}, although its project only uses {}; add `queues` to restrict access, or `queues: []` to \
          allow all queues",
         in_words(team)
     );

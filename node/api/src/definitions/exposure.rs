@@ -15,8 +15,8 @@ pub(super) fn open_store(ledger: &Ledger, caller: &Caller, id: &DocumentId, defi
 
     let teams = ledger.team_queues();
     let detail = format!(
-        "the {id} stores every team's large artifacts, so teams with access to this connection can read each other's artifacts. \
-         Restrict the connection to a queue that no team uses; this won't affect `keep_in`"
+        "the {id} stores every team's large artifacts, so teams with access to it can read each other's artifacts. \
+         Restrict the connection to a queue that no team uses. The `keep_in` setting will continue to work"
     );
     (!teams.is_empty() && definition.is_visible_to(&teams)).then(|| Warning::new("/queues", detail))
 }
@@ -45,7 +45,7 @@ pub(super) fn open_in_team_project(
     let queues = Vec::from_iter(used).join(", ");
     let detail = format!(
         "every team can use the {id}, although its project `{project}` only runs in {queues}. Add `queues: [{queues}]` to that \
-         project's relais.yaml and apply it, or add `queues: [\"*\"]` to the definition if you intend to share it"
+         project's relais.yaml and apply the project. To keep sharing the definition, add `queues: [\"*\"]` to it instead"
     );
     Some(Warning::new("/queues", detail))
 }

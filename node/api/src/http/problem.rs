@@ -411,8 +411,8 @@ impl From<Refusal> for Problem {
                 format!("job {job} already has this unique key. Wait for it to finish, cancel it, or use another key"),
             ),
             Refusal::Replaced(job) => conflict(format!(
-                "this job was superseded by job {job}, which has the same debounce key. Retry the newest job instead, or \
-                 clone this one"
+                "this job was superseded by job {job}, which has the same debounce key. Retry the newest job with that key, or \
+                 clone the superseded job"
             )),
             Refusal::JobBlocked => conflict(
                 "the job can't start yet, because it is waiting for other jobs or an earlier run. `relais explain` lists them"
@@ -473,7 +473,7 @@ impl From<Refusal> for Problem {
             }
             Refusal::AccessEnded => Self::new(
                 ProblemKind::Unauthorized,
-                "the token was revoked or expired, or the cluster's first token was just created. Any changes that the request \
+                "the token was revoked or expired, or the cluster just started requiring tokens. Any changes that the request \
                  already made are kept; use a valid token",
             ),
             Refusal::PremiseChanged => {

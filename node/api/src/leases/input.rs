@@ -30,7 +30,8 @@ pub(super) async fn of(
         Ok(Reply::AttemptInput(Err(message))) => LeaseOutcome::Failed(JobError { kind: ErrorKind::Spawn, message }),
         // A repetition at another node may have brought the job to the worker, so it must not be released.
         _ if is_repeatable => {
-            let detail = "the dispatcher didn't send a job's input; repeat the request with the same Idempotency-Key";
+            let detail = "the dispatcher didn't send the input for one of the jobs; repeat the request \
+                with the same Idempotency-Key";
             return Err(Problem::new(ProblemKind::NotReady, detail));
         }
         _ => LeaseOutcome::Released,

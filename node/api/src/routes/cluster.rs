@@ -131,7 +131,7 @@ fn cluster() -> Vec<Operation> {
             .response(200, json(schema_of::<HandedOver>()), "The new dispatcher.")
             .problems(&[409]),
         operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the CA and the nodes' certificates").served(Permission::Read, QueueAccess::NoJobs, |api, _| certificates::show(api).boxed()).local()
-            .details("Asks every node when its certificates expire.")
+            .details("Queries every node for its certificates' expiry dates.")
             .response(200, json(schema_of::<CertificatesView>()), "The CA, and each node's certificate expiry."),
         operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Rotate the CA").served(Permission::Admin, QueueAccess::Refused, |api, _| certificates::rotate(api).boxed()).local()
             .details(

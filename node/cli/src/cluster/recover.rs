@@ -94,6 +94,6 @@ fn print_result(printer: Printer, response: &Response) -> Result<(), Failure> {
     };
     printer.line(&format!(
         "recovered; {dispatcher} is the dispatcher and is currently the only node running. Add new nodes, or restart the \
-         other nodes, which will rejoin automatically"
+         existing ones, which will rejoin automatically"
     ))
 }

@@ -59,7 +59,7 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
     let finding = |suspension: &types::NodeSuspension| {
         let detail = format!("suspended {}", describe_suspension(suspension));
         let next = format!(
-            "fix the problem on the node; the suspension then ends automatically, or you can end it now with `relais \
+            "fix the problem on the node; the suspension will then end automatically. To end it now, run `relais \
              node undrain {name}`"
         );
         Finding::warning(format!("node {name}"), detail, next)

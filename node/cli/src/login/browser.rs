@@ -73,7 +73,7 @@ async fn wait_for_answer(listener: TcpListener, state: &str) -> io::Result<Query
     let (answers, mut received) = mpsc::unbounded_channel();
     if io::stdin().is_terminal() {
         tell!(
-            "If your browser is on another machine, it will be redirected to a URL that it can't open. Paste that URL here."
+            "If your browser is on another machine, it will end up on a page that doesn't load. Paste that page's URL here."
         );
         let (answers, state) = (answers.clone(), state.to_owned());
         std::thread::spawn(move || read_pasted(&state, &answers));

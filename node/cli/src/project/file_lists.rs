@@ -106,8 +106,8 @@ impl Reader<'_> {
         }
 
         if !excluded.is_empty() && !has_folder {
-            let why = "an exclusion only applies to directories in the same list, but this list contains no directories; \
-                move the exclusion to the list that includes the directory";
+            let why = "this list has an exclusion but no directory to apply it to; put the exclusion in the same list \
+                as the directory";
             return Err((pointer.to_owned(), why.to_owned()));
         }
         Ok(Rc::new(Node::List(entries)))

@@ -77,8 +77,8 @@ fn find_child(files: &[PathBuf], name: &str, environment: Option<&str>) -> Resul
     found.pop().ok_or_else(|| {
         mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
         Failure::Usage(format!(
-            "the trial calls the workflow `{name}`, which isn't defined in any readable file in this project or directory. \
-             Trials never call stored workflows, so add a file that defines this workflow. You can generate one with \
+            "the trial calls the workflow `{name}`, but no readable file in this project or directory defines it. \
+             Trials never call stored workflows. Add a file with the definition, which you can generate with \
              `relais export`"
         ))
     })

@@ -77,7 +77,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
         let Some(ms) = majority.due(node.ledger.read().failovers()) else { continue };
         let has_channel = !node.ledger.read().settings().alert_to.is_empty();
         if has_channel && let Err(error) = client.clone().propose(vec![Record::MajorityWasLost(ms)]).await {
-            tracing::warn!(%error, "the cluster lost its majority, but the alert can't be raised yet");
+            tracing::warn!(%error, "can't yet raise the alert about the cluster's lost majority");
             continue;
         }
         majority.forget();

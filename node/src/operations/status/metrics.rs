@@ -60,7 +60,7 @@ impl Status {
         );
         page.gauge(
             "relais_election_heard_voters",
-            "Other voters that this node heard from within the last lease period.",
+            "Number of other voters that this node has heard from within the last lease period.",
             view.heard_voters as f64,
         );
         page.gauge(
@@ -89,7 +89,7 @@ impl Status {
         );
         page.counter(
             "relais_orders_refused_total",
-            "Orders from this node that a worker rejected because their dispatcher term was outdated.",
+            "Orders sent by this node that were rejected by a worker because they had an outdated dispatcher term.",
             read(&self.node.counters.stale_orders),
         );
         page.counter(
@@ -234,7 +234,7 @@ impl Status {
         );
         page.counter(
             "relais_replicas_compared_total",
-            "Consistency checks that compared a replica's data with this dispatcher's data.",
+            "Times that this dispatcher compared a replica's data with its own.",
             read(&self.node.counters.comparisons),
         );
         page.counter(
@@ -257,7 +257,7 @@ impl Status {
         let now = self.node.clock.unix();
         page.gauge(
             "relais_backup_overdue",
-            "Whether scheduled backups are enabled and the last one failed or is too old.",
+            "Whether the last scheduled backup failed or is too old; 0 if scheduled backups are disabled.",
             is_overdue(&settings, &state, now).into(),
         );
         if let Some(at) = state.written_at {
@@ -275,6 +275,6 @@ impl Status {
         page.gauge("relais_net_peers_connected", "Nodes connected.", counters.connected as f64);
         page.counter("relais_net_received_bytes_total", "Bytes received from nodes.", counters.bytes_in);
         page.counter("relais_net_sent_bytes_total", "Bytes sent to nodes.", counters.bytes_out);
-        page.counter("relais_net_connections_lost_total", "Connections to nodes that were lost.", counters.losses);
+        page.counter("relais_net_connections_lost_total", "Times that a connection to another node was lost.", counters.losses);
     }
 }

@@ -233,7 +233,7 @@ impl ClusterCa {
         if names.is_empty() || !names.iter().all(is_allowed) {
             return Err(IdentityError::unreadable(
                 "the signing request",
-                "it contains no name, or a name that is not allowed",
+                "it either has no names or includes a name that is not allowed",
             ));
         }
         let mut params = params(&format!("relais HTTP API of node {node}"), now, u64::from(days))?;

@@ -8,7 +8,7 @@ use relais_spec::job::code::{TAKE_ANY_CODE, code_positions};
 use relais_spec::json::Json;
 
 const AS_CODE: &str =
-    "a value inserted here would run as code; put the expression in `env` and use the variable in quotes";
+    "a value inserted here would run as code; put the expression in `env`, and quote the variable where you use it";
 
 /// The job of a step, as far as it decides where expressions may stand.
 pub(super) struct JobPlaces {
@@ -50,7 +50,7 @@ impl JobPlaces {
             (StepKind::Command, ["payload", "command", position]) if is_code_at(position) => Err(AS_CODE),
             (StepKind::Command, ["payload", "stdin"]) if self.is_code_at.last() == Some(&true) => Err(AS_CODE),
             (StepKind::Http, ["payload", "body"]) if self.has_json_text => {
-                Err("a value could break out of this JSON text; write the body as a map")
+                Err("a value inserted here could break out of this JSON text; write the body as a map")
             }
             _ => Ok(place),
         }

@@ -60,9 +60,9 @@ pub(super) fn warning(step: &Step) -> Option<Warning> {
     let code = code_of(&script.text);
     let is_plain_sh = ["sh", "dash", "ash"].contains(&script.program());
     let advice = match (script.has_first_line(), is_plain_sh) {
-        (false, _) => "add `shell: bash`, or `shell: sh` to silence this warning",
-        (true, true) => "replace the `#!` line with `shell: bash`, or with `shell: sh` to silence this warning",
-        (true, false) => "add `set -o pipefail` to the script, or `set +o pipefail` to silence this warning",
+        (false, _) => "add `shell: bash`, or silence this warning with `shell: sh`",
+        (true, true) => "replace the `#!` line with `shell: bash`, or silence this warning with `shell: sh`",
+        (true, false) => "add `set -o pipefail` to the script, or silence this warning with `set +o pipefail`",
     };
     let mentions_pipefail = code.contains("pipefail")
         || script.has_first_line() && script.text.trim_start().lines().take(1).any(|line| line.contains("pipefail"));

@@ -24,7 +24,7 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
              those rows; put the copy and the merge in one workflow, and add `commit: {{after: STEP}}` to the cursor"
         ),
         None => format!(
-            "the next run of `{workflow}` can replace the rows in `{table}` before this workflow has used them; put \
+            "the next run of `{workflow}` could replace the rows in `{table}` before this workflow uses them; put \
              the copy and the merge in one workflow, or call `{workflow}` from a step here"
         ),
     })

@@ -135,8 +135,8 @@ fn refuse_mask(text: &str, step: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the expression reads {text:.80}, which contains a masked secret from `{step}`; change the secret to a value \
-         that doesn't appear in the result. If the asterisks are real data, read the text with `| replace('***', '***')`"
+        "the expression reads {text:.80}, which contains a masked secret from `{step}`; change the secret so that its value \
+         doesn't appear in that step's result. If the asterisks are real data, read the text with `| replace('***', '***')`"
     ))
 }
 

@@ -273,8 +273,8 @@ impl CopySpec {
     fn check_cursor(&self) -> Parsed<()> {
         let replaces = self.load().is_some_and(|load| load.replace);
         if replaces && self.since_column().is_some() && self.commit() == Commit::Step {
-            let why = "combined with `since`, this would leave only the new rows in the table; use `upsert`, or for a \
-                staging table add `cursor: {name: NAME, commit: {after: STEP}}`";
+            let why = "combined with `since`, this would leave only the new rows in the table; use `upsert` instead. If this \
+                is a staging table, add `cursor: {name: NAME, commit: {after: STEP}}`";
             return Err(Invalid::new("/to/replace", why));
         }
 
@@ -289,7 +289,7 @@ impl CopySpec {
             }
             Some(_) if self.shards > 1 => "a sharded copy can't advance a cursor; remove `shards`",
             Some(_) if self.mode == Mode::Move && self.commit() == Commit::Run => {
-                "move mode deletes the source files, so a failed run would be unable to copy them again; use copy mode"
+                "move mode deletes the source files, so they couldn't be copied again if the run failed; use copy mode"
             }
             _ => return Ok(()),
         };

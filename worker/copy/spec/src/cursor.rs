@@ -58,7 +58,8 @@ fn name(text: &str) -> Result<String, String> {
     check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
         return Err(
-            "this is the generated label of an unnamed cursor; choose a different name (the cursor will keep its position)".into()
+            "this is a label that Relais generates for unnamed cursors; choose a different name (the cursor \
+             will keep its position)".into()
         );
     }
     Ok(text.to_owned())

@@ -16,8 +16,8 @@ use selection::{Overlap, Selection, Since, Slice};
 use std::fs::File;
 use std::sync::OnceLock;
 
-const LOSES_OFFSET: &str = "would lose its time zone offset in Parquet (set `allow_inexact` to write the time in UTC, or cast it to varchar \
-     to keep the offset)";
+const LOSES_OFFSET: &str = "would lose its time zone offset in Parquet (set `allow_inexact` to write the time in UTC, \
+     or cast the column to varchar to keep the offset)";
 /// A part reports its rows in steps, so that the threads don't compete for the counter.
 const TALLY_STEP: u64 = 1_024;
 

@@ -135,7 +135,7 @@ pub(super) fn read_after_failure(
     for (path, entry) in entries {
         bytes += entry.len();
         if bytes > FILES_BYTES_MAX || kept.len() == FILES_MAX {
-            refusals.push(refusal(path, "a failed step keeps only its smallest files, up to 16 MiB and 1000 files"));
+            refusals.push(refusal(path, "a failed step keeps at most 1000 files and 16 MiB in total, smallest first"));
             break;
         }
         match read_one(files, folder, path, entry, false, mask) {

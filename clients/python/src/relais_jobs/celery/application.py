@@ -46,7 +46,7 @@ SETTINGS = (
 CLUSTER_QUEUE = "default"
 # Only an application without a broker URL sends jobs that a worker of another namespace can receive.
 FOREIGN_JOB = (
-    "releasing job %s because it belongs to the default namespace, not `%s`; give the application that sent it a "
+    "releasing job %s because it belongs to the default namespace, not `%s`; in the sending application, use a "
     "broker_url such as relais://NODE/NAMESPACE"
 )
 FOREIGN_DELAY = "200ms"
@@ -56,7 +56,7 @@ log = logging.getLogger("relais_jobs")
 
 @dataclasses.dataclass(eq=False)
 class Sender:
-    """Stands in for Celery's worker as the sender of signals."""
+    """A stand-in for Celery's worker object, passed to signal handlers as `sender`."""
 
     app: Any
     hostname: str
@@ -87,7 +87,7 @@ class CeleryApplication(Application):
         self.task_names: dict[str, str] = {}
 
     def configure(self, config: Config) -> Config:
-        """Sends the worker startup signals in the same order as Celery. Their receivers can still change settings."""
+        """Sends Celery's worker startup signals in their usual order. Signal handlers can still change settings."""
         conf = self.celery.conf
         conf.task_time_limit = config.time_limit or conf.task_time_limit
         conf.task_soft_time_limit = config.soft_time_limit or conf.task_soft_time_limit

@@ -134,7 +134,7 @@ def warnings(app: Any) -> Iterator[str]:
     keeps_results = not (app.backend.supports_autoexpire or isinstance(app.backend, DisabledBackend))
     if keeps_results and app.conf.result_expires and CLEANUP_TASK not in tasks_of(app):
         yield (
-            f"beat's built-in {CLEANUP_TASK} entry is not applied, so results will outlive result_expires; add that "
+            f"beat's built-in {CLEANUP_TASK} entry is not applied, so expired results won't be deleted; add that "
             "task to beat_schedule, or keep using `celery beat`"
         )
 
@@ -142,7 +142,7 @@ def warnings(app: Any) -> Iterator[str]:
     if app.conf.beat_scheduler != "celery.beat:PersistentScheduler":
         yield (
             f"entries that exist only in {app.conf.beat_scheduler} are not applied; if you keep running `celery beat` "
-            "for those entries, the entries that were applied will run twice"
+            "for them, the entries in beat_schedule will run twice"
         )
 
     get_client = getattr(sys.modules.get("sentry_sdk"), "get_client", None)
@@ -167,7 +167,7 @@ def _entries_in_database(app: Any) -> Iterator[str]:
 
     for name, task, is_enabled in entries:
         if name in app.conf.beat_schedule:
-            state = "any changes to it in the admin are" if is_enabled else "it is disabled there, but that setting is"
+            state = "edits in the Django admin are" if is_enabled else "it is disabled there, but that setting is"
             yield f"entry {name!r} is also in django-celery-beat's database; {state} ignored"
         elif is_enabled and task != CLEANUP_TASK:
             yield (

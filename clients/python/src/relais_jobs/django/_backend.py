@@ -68,7 +68,7 @@ class RelaisBackend(BaseBackend):  # type: ignore[misc]
         _add_middleware(app)
 
     def validate_task(self, task: Any) -> None:
-        """Django calls this whenever a task is defined, which is how the worker discovers its tasks."""
+        """Django calls this method whenever a task is defined. The worker relies on those calls to discover tasks."""
         super().validate_task(task)
         self.register(_definition(task), task.module_path)
 
@@ -141,7 +141,10 @@ def relais_backends() -> list[RelaisBackend]:
 
 
 def register_for_other_backends() -> None:
-    """Any process can call `using(backend=…)` on any task, including one that no Relais backend has seen yet."""
+    """Registers every task with the other Relais backends.
+
+    Any process can call `using(backend=…)` on any task, even a task that no Relais backend has seen yet.
+    """
     if len(backends.settings) == 1:
         return
 
@@ -204,7 +207,7 @@ def _name_for(task: Any, alias: str) -> str:
 
 
 def _moved(task: Any, alias: str) -> Any:
-    """Unlike `using`, this skips validation, because the other backend may not have the task's usual queue."""
+    """Copies a task to another backend. Unlike `using`, skips validation, as that backend may lack the task's queue."""
     moved = object.__new__(type(task))
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(task)}
     update(moved, **(fields | {"backend": alias}))

@@ -75,7 +75,7 @@ class Worker:
                 pool = Pool(config, kind, config.concurrency or usual, self.selector, self.guard, self.template)
                 self.feeds.append(Feed(config, self.app, names, pool, transport, self.post))
                 log.info(
-                    "%s will run up to %d of these tasks at a time: %s",
+                    "%s will run up to %d jobs at a time for these tasks: %s",
                     config.name,
                     pool.size,
                     ", ".join(sorted(names)),

@@ -1,4 +1,4 @@
-"""Hands several short tasks to a child at once, so that it doesn't have to wait for the worker between them.
+"""Hands several short tasks to a child at once, so that the child doesn't wait for the worker between tasks.
 
 A pipe holds one ticket for each task in the batch (the "line"). The child reads a ticket before it starts the next
 task, and the worker reads the remaining tickets to take tasks back. Only one side can get each ticket, so the worker
@@ -52,7 +52,7 @@ class Line:
         os.write(self._writer, bytes(len(attempts)))
 
     def take_back(self) -> list[Attempt]:
-        """Returns the attempts that the child will never start, in reverse order. The child has started the rest."""
+        """Takes back the attempts that the child hasn't started, and returns them in reverse order."""
         self.take_back_at = math.inf
         if not self.attempts:
             return []
@@ -64,7 +64,7 @@ class Line:
 
 
 class ChildLine:
-    """The child's end of the ticket pipe. It is created before the app can redirect output."""
+    """The child's end of the ticket pipe. Create this object before the app has a chance to redirect output."""
 
     def __init__(self, tickets: int) -> None:
         os.set_inheritable(tickets, False)

@@ -88,7 +88,7 @@ def send(pid: int, number: int) -> None:
 
 
 def pause(leaders: Collection[int]) -> None:
-    """Pauses process groups, and the descendants of their leaders in any other group."""
+    """Pauses each leader's process group, along with any descendants that have moved to another group."""
     for leader in leaders:
         send(-leader, signal.SIGSTOP)
 
@@ -115,7 +115,7 @@ def resume_below(root: int, skipped: Collection[int]) -> None:
 
 
 def kill_below(roots: Collection[int]) -> None:
-    """Rescans after each round, because a process may fork during the scan."""
+    """Kills all descendants of `roots`. Repeats the search, because a process may fork before it is killed."""
     deadline = None
     while programs := below(roots):
         for program in programs:
@@ -129,7 +129,7 @@ def kill_below(roots: Collection[int]) -> None:
 
 
 def kill(leaders: Collection[int]) -> None:
-    """Kills process groups, and the descendants of their leaders in any other group."""
+    """Kills each leader's process group, along with any descendants that have moved to another group."""
     # On a busy machine the search takes a while, and the tasks must not run on meanwhile.
     for leader in leaders:
         send(-leader, signal.SIGSTOP)

@@ -1,4 +1,4 @@
-"""Tracks what each coroutine starts, so that its work can be stopped without affecting others in the same process.
+"""Tracks what each coroutine starts, so that its work can be stopped without affecting other coroutines.
 
 Python has no hooks for this, so `watch_starts` wraps the methods that start threads and subprocesses.
 """
@@ -67,7 +67,7 @@ class Work:
             owner.reset(token)
 
     def interrupt_calls(self, spared: Collection[Caller] = ()) -> None:
-        """Stops the attempt's executor calls, except those made by the `spared` tasks."""
+        """Stops the calls that the attempt submitted to an executor, unless the caller is in `spared`."""
         for call, caller in list(self.calls.items()):
             if caller not in spared:
                 call.cancel()
@@ -79,7 +79,10 @@ class Work:
                     _raise_in_thread(thread)
 
     def may_serve_others(self) -> bool:
-        """An asyncio task might be reading from a shared connection, and a subprocess might be a shared browser."""
+        """Returns whether other attempts might rely on something that this attempt started.
+
+        For example, an asyncio task might read from a shared connection, or a subprocess might be a shared browser.
+        """
         return bool(self.tasks or self._running_programs())
 
     def interrupt(self) -> None:

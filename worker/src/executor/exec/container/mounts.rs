@@ -27,7 +27,7 @@ pub(in crate::executor::exec) enum MountError {
     NoWorkingFolder(PathBuf),
     #[error(
         "paths inside `{0}` can't be mounted, because that directory is either inaccessible to the job's user or \
-         writable by non-root users; mount the directory itself instead"
+         writable by non-root users; mount the whole directory instead"
     )]
     OutOfReach(PathBuf),
 }

@@ -110,7 +110,7 @@ pub(super) fn cascades(client: &mut Client, table: &str) -> Result<Vec<String>> 
         AND HAS_PERMS_BY_NAME(QUOTENAME(DB_NAME()), 'DATABASE', 'VIEW DEFINITION') = 0)";
     if keys.is_empty() && !client.rows(may_hide_keys, &[&table])?.is_empty() {
         return Err(Error::Fatal(
-            "`replace` can't tell whether a foreign key would delete rows in another table; specify a table rather than a \
+            "`replace` can't tell whether its deletes would cascade to another table; specify a table rather than a \
              view or synonym, and grant the user VIEW DEFINITION on the database"
                 .to_owned(),
         ));

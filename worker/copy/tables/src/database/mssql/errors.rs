@@ -63,7 +63,8 @@ fn advice_for_export(number: u32) -> &'static str {
 pub(super) fn of_request(error: DriverError, first_line: Option<usize>) -> Error {
     let unreadable = |cause: &str| {
         Error::Fatal(format!(
-            "a value can't be read ({cause}); cast its column in a query: varchar to nvarchar, any other type to varbinary"
+            "a value can't be read ({cause}); use a query that casts the column to nvarchar if it is varchar, or to \
+             varbinary otherwise"
         ))
     };
     match error {

@@ -209,7 +209,7 @@ fn encrypt(mut socket: TcpStream, server: &DatabaseServer) -> Result<StreamOwned
         let packet = next_packet(&mut socket).map_err(|error| {
             Error::Failed(format!(
                 "the server aborted the TLS handshake ({error}); the server must support TLS 1.2 with ECDHE and \
-                 AES-GCM, which Windows Server 2012 R2 offers only with an ECDSA certificate. The self-signed \
+                 AES-GCM. On Windows Server 2012 R2, that requires an ECDSA certificate. The self-signed \
                  certificate of SQL Server 2016 or older requires `tls=unverified`"
             ))
         })?;
