@@ -150,7 +150,7 @@ pub(crate) fn stream(api: &Arc<Api>, request: &Request) -> HandlerResult {
             } else {
                 (
                     newest,
-                    Some("this node has already discarded some of the events that followed the requested event id"),
+                    Some("this node has already discarded some events that came after the requested id"),
                 )
             }
         }

@@ -59,7 +59,7 @@ Example:
         /// Wait until no jobs are running on the node
         #[arg(long)]
         wait: bool,
-        /// How long to let running jobs finish. After that, any remaining jobs are stopped, marked as lost and
+        /// How long to wait for running jobs to finish. After that, any remaining jobs are stopped, marked as lost and
         /// restarted on other nodes
         #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
         deadline: Option<std::time::Duration>,
@@ -329,7 +329,7 @@ fn actor_health(actor: &Value) -> String {
 
 fn slots_origin(node: &Value) -> String {
     match node["slots_from"].as_str() {
-        Some("set") => format!("from `relais node set`; started with {}", node["started_with"]["slots"]),
+        Some("set") => format!("from `relais node set`; the node started with {}", node["started_with"]["slots"]),
         Some("derived") => "based on cores and memory".to_owned(),
         _ => "from `relais start`".to_owned(),
     }

@@ -46,7 +46,7 @@ pub(crate) struct Restore {
     /// The data directory to restore into; it must be empty or not exist yet
     #[arg(long, value_name = "DIR", env = "RELAIS_DATA_DIR", default_value = "./relais-data")]
     data_dir: PathBuf,
-    /// The name of the node; it replaces any old node with the same name [default: the host name]
+    /// The name of the restored node. This node replaces any old node with the same name [default: the host name]
     #[arg(long, env = "RELAIS_NAME")]
     name: Option<NodeName>,
     /// Don't start jobs, trigger schedules or send messages until you run `relais cluster set paused=false`
@@ -166,8 +166,8 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     for workflow in &work.watching_workflows {
         warnings.push(format!(
             "the workflow `{workflow}` will start a run for every file that arrived after the backup, so the same rows \
-             could be loaded twice. Before you start the node, check the watched folder for files that were already \
-             processed, and move them elsewhere"
+             could be loaded twice. Before you start the node, move any files that were already \
+             processed out of the watched folder"
         ));
     }
     warnings

@@ -56,7 +56,7 @@ enum Command {
         /// The name of the workflow
         #[arg(value_parser = workflow_name)]
         name: String,
-        /// The version to print, which can be any version used by a stored run [default: the latest]
+        /// The version to print. Older versions are available as long as a stored run uses them [default: the latest]
         #[arg(value_name = "VERSION")]
         wanted: Option<String>,
     },

@@ -144,7 +144,7 @@ pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, Spec
         push(
             &mut errors,
             "/start_deadline",
-            "must be longer than the total delay before each run; otherwise runs would expire before they can start",
+            "must be longer than the total delay before each run; otherwise every run would expire before starting",
         );
     }
     match (name, times, job) {
@@ -264,7 +264,7 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
         push(
             errors,
             "/job/debounce",
-            "requires `max_wait` in a schedule; otherwise new jobs could keep replacing earlier ones, and none would run",
+            "requires `max_wait` when used in a schedule; otherwise each new job could replace the previous one before it runs",
         );
     }
     Some(valid)

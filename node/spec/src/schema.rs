@@ -113,7 +113,7 @@ schemas! {
         "description": "A name from the IANA time zone database."});
     SkipDate = json!({"type": "string", "format": "relais-skip-date", "pattern": "^([0-9]{4}-)?[0-9]{2}-[0-9]{2}$",
         "example": "12-25", "description": "A date like `2026-12-31`, or an annual date like `12-31`."});
-    FinalError = text("An error that prevents a retry: an error type, `exit:CODE` or `worker:TYPE`.",
+    FinalError = text("An error that should not be retried. Specify an error type, `exit:CODE` or `worker:TYPE`.",
         "^(exit|signal|timeout|spawn|http|worker|exit:\\+?0*(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])|worker:[A-Za-z0-9._-]{1,64})$",
         "exit:2");
     Anything = json!({"type": "object", "description": "Any object, at most 64 KiB."});

@@ -112,7 +112,7 @@ fn verify(folder: &Path, file: &JobFile) -> io::Result<()> {
     let fetched = File::open(folder.join(&file.path))?;
     if hash_of(&fetched)? != file.sha256 {
         return Err(io::Error::other(
-            "it was modified in the artifact store; retry the run from the step that produced it",
+            "the file was modified in the artifact store; retry the run from the step that produced the file",
         ));
     }
     fetched.set_permissions(Permissions::from_mode(file.permissions()))

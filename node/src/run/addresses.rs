@@ -108,7 +108,8 @@ pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> SocketAd
             connect if something forwards the packets");
         return *advertised;
     }
-    tracing::warn!(%given, "the --advertise address can't be resolved right now; also advertising this machine's own address");
+    tracing::warn!(%given, "the --advertise address can't be resolved right now, so this machine's own address \
+        is being advertised as well");
     derived(config, peers)
 }
 

@@ -94,7 +94,7 @@ class Relais:
         return hook
 
     def on_process_stop(self, hook: Callable[[], R]) -> Callable[[], R]:
-        """Registers a hook, plain or `async def`, that runs when a task process exits. Hooks run in reverse order."""
+        """Registers a sync or async hook to run when a task process exits. The last hook registered runs first."""
         self._stop_hooks.insert(0, hook)
         return hook
 
@@ -184,7 +184,7 @@ class Relais:
         )
 
     def command(self, command: Sequence[str], env: Json | None = None, **options: Unpack[Options]) -> Job[Any]:
-        """Submits a command, given as a list of a program and its arguments, to run on a node."""
+        """Submits a command to run on a node. `command` is a list: the program, followed by its arguments."""
         if isinstance(command, str):
             raise TypeError("the command must be a list, such as ['sh', '-c', 'echo hello']")
         return self.submit({"kind": "exec", "payload": {"command": list(command), "env": env or {}}}, **options)
@@ -296,7 +296,7 @@ class Task(Generic[P, R]):
     def _spec(self, payload: Json) -> Json:
         if not self.does_the_same(self.app.tasks.get(self.name, self)):
             raise ValueError(
-                f"another function was later registered as {self.name} and would run instead; give each task a unique "
+                f"a newer task is also named {self.name} and would run instead of this one; give each task a unique "
                 "`name`"
             )
 
@@ -335,7 +335,7 @@ class Call(Generic[R]):
         self.task.spec(self.args, self.kwargs)
 
     def without_input(self) -> Call[R]:
-        """Returns a call that waits for the previous part of its chain, but doesn't receive that part's result."""
+        """Returns a call that still waits for its predecessor in a chain, but isn't passed the predecessor's result."""
         return replace(self, takes_input=False)
 
 
@@ -364,7 +364,7 @@ def _logging_errors() -> Iterator[None]:
 
 
 def _check_replacement(old: Task[..., Any], new: Task[..., Any]) -> None:
-    """Rejects duplicate names. Redefining a top-level function is fine: the worker also uses the last definition."""
+    """Rejects duplicate names. A top-level function may be redefined, since workers also use its last definition."""
     path = name_of(new.function)
     if name_of(old.function) != path:
         raise ValueError(f"two tasks are named {new.name}; rename one of them")

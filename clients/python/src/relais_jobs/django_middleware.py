@@ -28,7 +28,7 @@ from .middleware import Middleware
 
 
 class Django(Middleware):
-    """Makes workers set up Django and discover its tasks, and ensures that each task gets working connections."""
+    """Sets up Django in workers and discovers its tasks. Also gives each task healthy database connections."""
 
     def __init__(self) -> None:
         self._is_in_worker = False
@@ -59,7 +59,7 @@ class Django(Middleware):
             self._of_all_threads.add(connection)
 
     def _ask_for_health_checks(self) -> None:
-        """Connections are tied to a thread, so ask each thread to check its own before the next query."""
+        """Flags each connection for a health check before its next query. Only the owning thread can run the check."""
         with self._lock:
             for connection in self._of_all_threads:
                 if not connection.in_atomic_block:
@@ -78,7 +78,7 @@ class Django(Middleware):
 
     @contextmanager
     def _around_coroutine(self) -> Iterator[None]:
-        """All coroutines share one query thread. Closing a healthy connection would break their open cursors."""
+        """Closes only broken connections while other coroutines are running, because they share the connections."""
         self._coroutines += 1
         try:
             yield
@@ -96,7 +96,7 @@ class App(Protocol):
 
 
 def adopt(app: App) -> None:
-    """Adds the middleware to an app that uses Django but didn't add it explicitly."""
+    """Adds the Django middleware if the app uses Django and doesn't have the middleware yet."""
     if has_settings() and not has_middleware(app):
         app.middleware.insert(0, Django())
 
@@ -110,7 +110,7 @@ def has_settings() -> bool:
 
 
 def _check_transactions() -> None:
-    """A task whose writes are about to be rolled back has not succeeded."""
+    """Fails the task if it left a transaction open, because its writes are about to be rolled back."""
     for connection in db.connections.all(initialized_only=True):
         if connection.in_atomic_block:
             raise Fail(

@@ -139,7 +139,7 @@ class Node:
         _await_start(f"the worker for {app}", process, is_known)
 
     def _has_own_settings(self) -> bool:
-        """Returns whether the test selected different Django settings for its worker than the suite uses."""
+        """Returns whether the test overrode the suite's Django settings module for its worker."""
         loaded = getattr(fixture_databases.loaded_settings(), "SETTINGS_MODULE", None)
         chosen = os.environ.get(SETTINGS_VARIABLE)
         return bool(chosen and self._settings_of_suite) and chosen not in (self._settings_of_suite, loaded)

@@ -46,7 +46,10 @@ class Ended(Generic[T]):
 
 
 class Wait(Generic[T]):
-    """A wait for one job. `look` may long-poll for the given time, and raises TimeoutError after the deadline."""
+    """Tracks a caller waiting for one job.
+
+    `look` receives a maximum long-poll duration and a deadline. It raises TimeoutError once the deadline has passed.
+    """
 
     def __init__(self, id: str, look: Callable[[float, float], Ended[T] | None], timeout: float | None) -> None:
         self._id = id
@@ -74,10 +77,10 @@ class Wait(Generic[T]):
         return self._look(0, self._deadline)
 
     def give_up(self, look: Future[Any]) -> None:
-        """Raises TimeoutError, unless the poll has already started and is about to return the job's state."""
+        """Cancels the poll and raises TimeoutError. Does nothing if the poll has already started."""
         if look.cancel():
             raise TimeoutError(
-                f"timed out before {self._id} could be checked, because this client is waiting for many jobs"
+                f"timed out before {self._id} could be checked; this client is busy polling many other jobs"
             )
 
 
@@ -160,7 +163,7 @@ class _Look:
 
 
 class _Outage(NamedTuple):
-    """A request that started at `since` couldn't reach any node."""
+    """Records a failure to reach any node. `since` is the time when the failed request started."""
 
     since: float
     message: str

@@ -27,7 +27,7 @@ impl From<BackupFailed> for Problem {
             BackupFailed::Propose(failed) => failed.into(),
             BackupFailed::Busy => Self::new(
                 ProblemKind::Conflict,
-                "this node is already writing a backup; try again when it has finished, or send the request to another voter",
+                "this node is already writing a backup; wait for that backup to finish, or send the request to another voter",
             ),
             BackupFailed::NoAuthority | BackupFailed::Local(_) => {
                 Self::new(ProblemKind::Internal, format!("can't write the backup: {failed}"))

@@ -263,7 +263,7 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
     let policy = api.policy.read(&ledger);
     let mut present = logins.iter().filter_map(|login| policy.apply(&ledger, login));
     if present.any(|login| !manages(caller, &login.grants())) {
-        let detail = format!("{name} has access outside this team; ask their team admin or a cluster admin");
+        let detail = format!("{name} has access outside this team; ask that person's team admin or a cluster admin");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
     Ok(logins.into_iter().map(revocation).collect())

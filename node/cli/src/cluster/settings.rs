@@ -100,15 +100,16 @@ fn description(key: &str) -> &'static str {
         "pair_lease" => "the same as `lease`, for a two-node cluster",
         "reassign_after" => "how long a node can be unreachable before its jobs are reassigned",
         "max_lease" => {
-            "how long a job can stay paused on an unreachable node, and the maximum delay before a long-running job is \
+            "how long a job can stay paused on an unreachable node; also the maximum delay before a long-running job is \
              reassigned"
         }
-        "retry_elsewhere" => "how long a retry waits for a different node before it reuses one where the job failed",
+        "retry_elsewhere" => "how long a retry waits for a different node before falling back to one where the job failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "ephemeral_timeout" => "how long an ephemeral node can be unreachable before it is removed",
         "priority_aging" => {
-            "prevents starvation: newer jobs can overtake a waiting job for at most (100 - its priority) times this duration"
+            "prevents starvation: a waiting job can only be overtaken by jobs submitted within a window after it; the \
+             window is this duration multiplied by (100 - the job's priority)"
         }
         "retention" => "how long finished jobs and their output are kept",
         "retention_count" => "the maximum number of finished jobs to keep",
@@ -123,13 +124,13 @@ fn description(key: &str) -> &'static str {
         "backup_every" => "the interval between scheduled backups",
         "backup_keep" => "the number of scheduled backups to keep",
         "backup_passphrase_file" => {
-            "the path to the passphrase file for scheduled backups, which must exist on every voter"
+            "the path to the passphrase file for scheduled backups; the file must exist on every voter"
         }
         "output_copies" => "number of nodes that keep a finished job's output: 1 to 5",
         "alert_to" => "the channels that receive cluster alerts; also the default channels for all other alerts",
-        "alert_late" => "the default deadline after which a job or run that hasn't succeeded counts as late, or none",
+        "alert_late" => "the default deadline for jobs and runs, or none; any that haven't succeeded by then are late",
         "heartbeat_url" => "a URL to call every minute, for external monitoring, or none",
-        "isolation" => "whether a queue must use isolated nodes once a token is limited to that queue: optional, required",
+        "isolation" => "whether jobs must run on isolated nodes if their queue has a queue-limited token: optional, required",
         "service_slots" => "the default number of slots that each queue's services may use, or none",
         "keep_in" => "where workflows store artifacts larger than 16 MiB: CONNECTION, CONNECTION:PATH, or none",
         "page_url" => "the web UI's address, used for links in alerts, or none",

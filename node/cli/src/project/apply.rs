@@ -62,11 +62,11 @@ struct Files {
     /// Also delete objects that are no longer defined in this project's files
     #[arg(long)]
     prune: bool,
-    /// Fail without changing anything if there are warnings, or if an object that is no longer in the project's files
-    /// would keep running
+    /// Fail without changing anything if there are warnings, or if an object would keep running after being removed
+    /// from the project's files
     #[arg(long)]
     strict: bool,
-    /// Whether a dry run names files that the cluster lacks.
+    /// Whether a dry run refers to files that haven't been uploaded to the cluster.
     #[arg(skip)]
     has_unsent_files: bool,
     #[command(flatten)]

@@ -131,7 +131,7 @@ fn target() -> Type {
         Field::new(
             "allow_inexact",
             flag(),
-            "Allows lossy conversions: writing a column to a file as text, or rounding a value.",
+            "Allows lossy conversions, such as rounding a value or exporting an unsupported column type as text.",
         ),
     ];
     record([of_source_and_target(), own].concat())

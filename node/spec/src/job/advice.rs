@@ -74,7 +74,7 @@ fn never_retried(retry: &RawRetry<'_>) -> Option<Warning> {
         || retry.maximum_interval.is_some()
         || retry.jitter.is_some()
         || retry.non_retryable.is_some();
-    let detail = "is missing, so the job is never retried after a failure; set it to 2 or more";
+    let detail = "is missing, so the job won't be retried if it fails; set this field to 2 or more";
     (plans_retries && retry.max_attempts.is_none()).then(|| Warning::new("/retry/max_attempts", detail))
 }
 

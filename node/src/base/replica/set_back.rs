@@ -47,8 +47,9 @@ impl Replica {
         } else if !wait.is_logged {
             wait.is_logged = true;
             tracing::warn!(
-                "the data directory was rolled back to a snapshot, or a copy of it is in use elsewhere; this node \
-                 won't accept jobs until the other process with the same identity stops or has been unreachable for {}",
+                "the data directory was rolled back to a snapshot, or a copy of it is in use elsewhere; another \
+                 process has used this node's identity, so this node won't accept jobs until that process stops or has \
+                 been unreachable for {}",
                 duration_text(max_lease_ms)
             );
         }

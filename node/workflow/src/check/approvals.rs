@@ -30,7 +30,7 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
             let name = &approval.name;
             let when = match (rejected[at], cancelled[at]) {
                 (Progress::Succeeded, Progress::Succeeded) => {
-                    "is rejected, or the run is cancelled before anyone responds"
+                    "is rejected, or if the run is cancelled before anyone responds"
                 }
                 (Progress::Succeeded, _) => "is rejected",
                 (_, Progress::Succeeded) => "is still pending when the run is cancelled",

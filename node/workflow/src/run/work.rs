@@ -206,7 +206,7 @@ impl<S: Source> Decision<'_, S> {
             self.effort.set(self.effort.get() + value.text().len());
             bytes += value.text().len();
             if bytes > FUEL_BYTES {
-                return Err("the results that this step reads exceed 96 MiB in total; have the earlier steps store \
+                return Err("this step reads more than 96 MiB of results from earlier steps; change those steps to store \
                     their data elsewhere"
                     .to_owned());
             }

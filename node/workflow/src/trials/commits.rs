@@ -99,9 +99,9 @@ pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialP
                         new.advise_named_merge(load.at, load.copy)
                     );
                 }
-                return Err(format!("{cause}, so the next run would add them again; {advice}"));
+                return Err(format!("{cause}, so the next run would add the same rows again; {advice}"));
             }
-            plan.warnings.push(format!("{cause}; if real runs use that table, they will add the rows again"));
+            plan.warnings.push(format!("{cause}; any real run that uses that table will add the same rows again"));
         } else if let Some(merge) = merges.first().filter(|_| real_loads().next().is_some()) {
             plan.warnings.push(format!(
                 "a trial doesn't move the cursor, so `{}` will receive the same rows again in the next run; make sure \

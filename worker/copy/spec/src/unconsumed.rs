@@ -26,15 +26,15 @@ pub struct Leftover {
 
 impl Leftover {
     /// The warning of a load that reads the rows again.
-    pub const RELOADED: &str = "an earlier run's rows were removed from the table before that run's remaining steps \
-        succeeded, so the rows were loaded again";
+    pub const RELOADED: &str = "an earlier run loaded rows, but they were removed from the table before its remaining \
+        steps succeeded. The rows have now been loaded again";
 
     /// Returns the warning of a load that finds rows in the table. They may belong to another load, so it can't be sure.
     #[must_use]
     pub fn warning_if_kept(&self) -> Option<&'static str> {
         (!self.run_succeeded).then_some(
-            "an earlier run loaded rows but didn't finish its remaining steps. The table isn't empty, so those rows \
-             were not loaded again; check that they were merged exactly once",
+            "an earlier run loaded rows but didn't finish its remaining steps. Those rows were not loaded again, \
+             because the table isn't empty and may still contain them; check that they were merged exactly once",
         )
     }
 }
@@ -46,7 +46,7 @@ pub fn ambiguous_loss(cursor: &str, used_by: &str, start: Option<&str>, end: &st
     let rewind = start.map_or_else(|| format!("reset {cursor}"), |start| format!("set {cursor} '{start:.200}'"));
     format!(
         "the table was emptied before all steps had processed the previous rows, but {used_by} may already have merged \
-         them. To load them again, run `relais cursors {rewind}`. To continue without them, run `relais cursors set \
+         them. To reload the rows, run `relais cursors {rewind}`. To continue without them, run `relais cursors set \
          {cursor} '{end:.200}'`. To prevent this in future, specify the merge step with `commit: {{after: STEP}}` in \
          `cursor`"
     )

@@ -13,7 +13,7 @@ from .client import Client, namespace_of
 
 
 def apply(app: Any, client: Client, name: str, project: str | None, *, dry_run: bool) -> list[str]:
-    """`name` is the application's name, which determines the project unless `project` is given."""
+    """Stores the application's schedules. If `project` is None, it is derived from the application's `name`."""
     everything = scheduled.stored(client)
     is_named = project is not None
     project = project or _default_project(client, routing.plain_name(name), everything)
@@ -36,7 +36,7 @@ def _in_project(project: str, everything: list[Json]) -> list[Json]:
 
 
 def _default_project(client: Client, name: str, everything: list[Json]) -> str:
-    """Staging and production share an application name, so each namespace gets its own project."""
+    """Returns a separate project for each namespace, because staging and production use the same application name."""
     qualified = routing.plain_name(f"{name}-{client.namespace}")
     if _in_project(qualified, everything):
         return qualified
@@ -47,7 +47,7 @@ def _default_project(client: Client, name: str, everything: list[Json]) -> str:
     if None in owners:
         # Taking them could stop production's schedules, and leaving them could run every entry twice.
         raise RelaisError(
-            f"project {name} contains schedules from an earlier version that have no namespace; run this command once "
+            f"project {name} contains schedules that an earlier version saved with no namespace; run this command once "
             f"with `--project {name}` to move them to namespace `{client.namespace}`, or with `--project {qualified}` "
             "to leave them alone"
         )
@@ -58,15 +58,15 @@ def _check_namespace(client: Client, project: str, stored: list[Json]) -> None:
     if other := next((schedule for schedule in stored if not client.owns(schedule["job"])), None):
         raise RelaisError(
             f"project {project} contains schedules from namespace `{namespace_of(other['job'])}`, such as "
-            f"{other['name']}; choose another name with --project, or delete them with `relais schedules delete`"
+            f"{other['name']}; delete them with `relais schedules delete`, or choose another name with --project"
         )
 
 
 def _check_tasks(app: Any, project: str, stored: list[Json]) -> None:
-    """Many applications are named `tasks` or `config`, and they must not delete each other's schedules."""
+    """Stops applications that share a name, such as `tasks` or `config`, from deleting each other's schedules."""
     tasks = set(map(scheduled.task_of, stored))
     if tasks and tasks.isdisjoint([*app.tasks, *beat.tasks_of(app)]):
         raise RelaisError(
             f"project {project} only contains schedules for tasks that aren't in this application, such as "
-            f"{min(tasks)}; choose another name with --project, or pass --project {project} to replace them"
+            f"{min(tasks)}; pass --project {project} to replace those schedules, or choose another project name"
         )

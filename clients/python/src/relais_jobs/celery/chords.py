@@ -1,4 +1,4 @@
-"""Holds back Celery's `celery.chord_unlock` task until the header has finished, so that it succeeds on its first try.
+"""Delays Celery's `celery.chord_unlock` task until the chord's header has finished, so the task needs no retries.
 
 This reads the header tasks' states instead of counting completions, so it also notices tasks that finished without a
 worker, such as cancelled ones.
@@ -45,7 +45,7 @@ class Chord:
         return max(PAUSE_MIN, min(self.age.total_seconds() * PAUSE_SHARE, PAUSE_MAX))
 
     def is_ready(self) -> bool:
-        """Returns whether the header has finished. If it can never finish, notifies Celery and raises ChordError."""
+        """Returns whether all header tasks have finished. Notifies Celery and raises ChordError if they never will."""
         of_group = label_filter(GROUP_LABEL, self.group_id)
         if self.client.transport.send("GET", f"jobs:count?{of_group}&state=running,{WAITING}")["total"]:
             return False
@@ -64,7 +64,7 @@ class Chord:
         return True
 
     def _read_successes(self, of_group: str) -> None:
-        """Fetches the successful jobs in pages, which saves one request per job."""
+        """Fetches the successful jobs a page at a time, instead of making one request per job."""
         jobs = list(list_jobs(self.client, f"{of_group}&state=succeeded&{FIELDS}"))
         for job in sorted(jobs, key=lambda job: job["finished_at"]):
             if state_of_job(job).stored["status"] == states.SUCCESS:

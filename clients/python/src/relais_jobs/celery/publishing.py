@@ -100,7 +100,7 @@ def _key_of(client: Client, task_id: str, retries: int, replacements: int) -> st
 
 
 def _stands_for(client: Client, refused: RequestRefused, sender: str) -> str | None:
-    """Returns the job that holds the key, if that job is a revocation or an earlier send of the same message."""
+    """Returns the id of the job that holds the key, but only if it is a revocation or a duplicate of this message."""
     found = _JOB_ID.search(refused.problem.get("detail", ""))
     try:
         first = client.job(found[0]).info() if found else None
@@ -158,7 +158,7 @@ def _note_revocation(client: Client, task_id: str, queue: str, key: str) -> None
 
 
 def _tell_other_backend(task_id: str, *, has_ended: bool) -> None:
-    """Marks the task as revoked in a backend such as Redis, because no worker will receive the cancelled job."""
+    """Marks the task as revoked in a backend such as Redis. No worker will do so, since the job was cancelled."""
     backend = current_app.backend
     if not has_ended and not getattr(backend, "reads_jobs", False):
         backend.mark_as_revoked(task_id, "revoked")

@@ -1,4 +1,4 @@
-"""Pauses task processes before their leases expire, and kills them if their worker dies.
+"""Pauses a task process before its lease expires, and kills the process if its worker dies.
 
 The guard is a separate process, so it also works while the worker is frozen. Each line of its input lists all task processes
 as PID:PAUSE_AT:KILL_AT, with times from the monotonic clock. A paused process resumes when a later line moves its PAUSE_AT.
@@ -50,7 +50,7 @@ class Guard:
         return subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
 
     def limit(self, pid: int, deadlines: Deadlines) -> None:
-        """Brings a process's deadlines forward. Only `update` can postpone them."""
+        """Moves a process's deadlines earlier, never later. Use `update` to postpone them."""
         earliest = deadlines.earliest(self.deadlines.get(pid, deadlines))
         if earliest != self.deadlines.get(pid):
             self.update(self.deadlines | {pid: earliest})

@@ -17,14 +17,14 @@ PAUSE = 0.05
 
 
 class SoftTimeout(errors.SoftTimeout, asyncio.CancelledError):
-    """asyncio's locks and task groups only clean up after a `CancelledError`."""
+    """Also inherits from `CancelledError`, which asyncio's locks and task groups need in order to clean up."""
 
     # The job's error has the same type as that of a plain function.
     __module__ = errors.__name__
 
 
 class SoftLimit:
-    """Cancels the task at the time limit, and replaces the exception before it reaches the coroutine."""
+    """Cancels the task at the time limit. The coroutine receives `SoftTimeout` instead of a plain `CancelledError`."""
 
     def __init__(self, task: asyncio.Task[None], job: CurrentJob, seconds: float) -> None:
         self.task = task

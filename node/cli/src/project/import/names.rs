@@ -75,7 +75,7 @@ impl<'a> Names<'a> {
         let mut warnings = Vec::new();
         for (name, line) in self.similar.iter().filter(|(name, _)| !self.taken.contains_key(**name)) {
             let advice = format!(
-                "if this line replaces that schedule, delete the old schedule with `relais schedules \
+                "if this line is meant to replace the existing schedule, run `relais schedules \
                 delete {name}`"
             );
             warnings.push((*line, format!("the cluster already has a similar schedule, and both would run; {advice}")));

@@ -56,7 +56,7 @@ impl Receipt {
             let unreadable = |error: serde_json::Error| {
                 Error::Fatal(format!(
                     "an earlier attempt already committed its changes, but its result can't be read: {error}; to \
-                     commit again, run `{delete}`"
+                     apply the changes again, run `{delete}` and retry the job"
                 ))
             };
             let stored: Value = serde_json::from_str(&text).map_err(unreadable)?;

@@ -81,7 +81,8 @@ impl Mssql {
         }
         Err(Error::Fatal(format!(
             "the SQL ran a ROLLBACK, or its BEGIN TRANSACTION and COMMIT statements don't pair up, so the job didn't \
-             commit; end any CATCH block with THROW to see the error, or set `transaction: false`. {MAY_HAVE_COMMITTED}"
+             commit; add THROW at the end of each CATCH block to see the original error, or set \
+             `transaction: false`. {MAY_HAVE_COMMITTED}"
         )))
     }
 }
