@@ -50,7 +50,7 @@ const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
 const HIDDEN_OBJECTS: &str =
     "some of the project's objects won't be pruned, because they are in queues that the token can't access";
 const ENVIRONMENT_NOT_NOTED: &str = "was not saved, because some of the project's objects are in queues that the token can't \
-    access; apply the project once with a token that can access all of its queues";
+    access; to save the environment, apply the project with a token that can access all of the project's queues";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]

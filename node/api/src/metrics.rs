@@ -187,21 +187,21 @@ fn add_queue_metrics(page: &mut Page, queues: Vec<QueueView>, now: UnixMs) {
 
 /// Adds the metrics that each node with a ledger counts for the whole cluster; see `relais_core::ledger::LedgerMetrics`.
 fn add_totals(page: &mut Page, metrics: &LedgerMetrics) {
-    let help = "Finished jobs in the whole cluster, by outcome. Every node with a journal reports the cluster-wide total, so \
-        take the maximum across nodes.";
+    let help = "Finished jobs in the whole cluster, by outcome. Every node with a journal reports the cluster-wide total, \
+        so take the maximum across nodes instead of the sum.";
     page.counters("relais_jobs_finished_total", help, |row| {
         for (end, count) in FINAL_STATES.iter().zip(metrics.jobs) {
             row(&[("outcome", end.as_str())], count as f64);
         }
     });
-    let help = "Finished attempts in the whole cluster, by outcome. Only an attempt's first reported outcome is counted. Take \
-        the maximum across nodes.";
+    let help = "Finished attempts in the whole cluster, by outcome. If an attempt reports several outcomes, only the \
+        first is counted. Take the maximum across nodes.";
     page.counters("relais_attempts_finished_total", help, |row| {
         for (outcome, count) in ATTEMPT_OUTCOMES.iter().zip(metrics.attempts) {
             row(&[("outcome", outcome.as_str())], count as f64);
         }
     });
-    let help = "How long jobs wait between becoming ready and starting an attempt. Take the maximum across nodes.";
+    let help = "How long ready jobs wait before an attempt starts. Take the maximum across nodes.";
     page.spread("relais_job_wait_seconds", help, &metrics.waited);
     let help = "Duration of attempts. Take the maximum across nodes.";
     page.spread("relais_job_run_seconds", help, &metrics.ran);
@@ -210,7 +210,7 @@ fn add_totals(page: &mut Page, metrics: &LedgerMetrics) {
         row(&[("holder", "node")], metrics.expired_node_leases as f64);
         row(&[("holder", "external")], metrics.expired_worker_leases as f64);
     });
-    let help = "Attempt outcomes that were ignored because the attempt had been replaced or had already finished. Take the \
+    let help = "Outcomes that were ignored because they came from a replaced or finished attempt. Take the \
         maximum across nodes.";
     page.counter("relais_stale_ends_total", help, metrics.rejected_results);
 }

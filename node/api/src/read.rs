@@ -108,8 +108,8 @@ impl Freshness {
         }
         Problem::new(
             ProblemKind::NoDispatcher,
-            "the object wasn't found on this node, but the node's data may be out of date because there is no dispatcher. Try \
-             again in a moment",
+            "the object wasn't found, but it may still exist: there is no dispatcher, so this node's data may be out of \
+             date. Try again in a moment",
         )
     }
 }

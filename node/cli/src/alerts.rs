@@ -42,7 +42,7 @@ pub(crate) struct Alerts {
 enum Command {
     /// List the open alerts and any undelivered messages
     ///
-    /// `-o quiet` prints their summaries.
+    /// Use `-o quiet` to print only the summaries.
     #[command(after_help = "Example:\n  relais alerts list --queue etl")]
     #[command(group(ArgGroup::new("which").args(TARGETS)))]
     List {
@@ -111,7 +111,7 @@ struct Target {
     /// Select the alerts for everything in this queue, including its workflows, schedules and services
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     queue: Option<String>,
-    /// Select the alerts for this node and for any work that failed on the node
+    /// Select this node's alerts, including alerts about work that failed there
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     node: Option<String>,
 }
@@ -126,7 +126,7 @@ impl Target {
 
 fn alert_id(text: &str) -> Result<String, String> {
     if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err("an alert id is 16 hex digits; run `relais alerts` to list them".to_owned());
+        return Err("an alert id is 16 hex digits; run `relais alerts` to list the open alerts".to_owned());
     }
     Ok(text.to_ascii_lowercase())
 }

@@ -47,7 +47,7 @@ pub(crate) struct Audit {
     /// Only entries at or after this time: either relative (`1h` means an hour ago) or local (`2026-11-23 02:00`)
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     since: Option<String>,
-    /// Only entries before this time
+    /// Only entries recorded before this time
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     until: Option<String>,
     /// The maximum number of entries [default: 50 in a table, otherwise all]
@@ -161,7 +161,7 @@ fn fields(entry: &types::AuditEntry) -> [String; 9] {
 
 fn print(printer: Printer, entries: &[Box<RawValue>], now: Option<UnixMs>, has_more: bool) -> Result<(), Failure> {
     if entries.is_empty() {
-        printer.note("no entries; nothing has been changed yet, or no changes match the filter");
+        printer.note("no entries; either nothing has been recorded yet, or nothing matches the filter");
         return Ok(());
     }
     let mut table = Table::new(printer, &["TIME", "TOKEN", "ADDRESS", "ACTION", "TARGET", "RESULT", "COUNT"]);

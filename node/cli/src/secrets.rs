@@ -69,7 +69,7 @@ struct Set {
     /// The name of the secret: letters, digits, and . _ -
     #[arg(value_parser = definitions::name)]
     name: String,
-    /// A value that was typed here by mistake
+    /// Catches a secret value passed as an argument by mistake
     #[arg(hide = true)]
     value: Option<String>,
     /// Read the value from this file
@@ -149,7 +149,7 @@ fn read_value(from: impl Read) -> io::Result<String> {
     let (mut bytes, limit) = (Vec::new(), 4 * VALUE_BYTES_MAX + 8);
     if from.take(limit as u64).read_to_end(&mut bytes)? == limit {
         return Err(io::Error::other(
-            "it is larger than 64 KiB; store the data elsewhere, and put only its access key in the secret",
+            "it is larger than 64 KiB; store the data elsewhere, and keep only the key needed to access it in the secret",
         ));
     }
     // The error of the decoder may quote the text.

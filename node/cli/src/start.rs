@@ -99,8 +99,8 @@ pub(crate) struct Start {
     /// elsewhere
     #[arg(long, value_name = "COMMAND")]
     health_command: Option<String>,
-    /// Add a label that jobs can require; give nodes that could fail together, such as those in one rack, the same
-    /// `failure_domain` label
+    /// Add a label that jobs can require. Use the same `failure_domain` label for nodes that could fail together, such
+    /// as those in one rack
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Only vote and store the journal, without running jobs or becoming the dispatcher. Use this to add a small third
@@ -115,8 +115,8 @@ pub(crate) struct Start {
     /// If the node is lost, the cluster removes it without raising an alert
     #[arg(long)]
     ephemeral: bool,
-    /// Join a cluster through the node with this --listen or --advertise address. After joining, the node reconnects to this
-    /// address whenever it can't find a dispatcher. If a worker-only node can't use UDP, specify the `https://` URL of
+    /// Join a cluster by connecting to an existing node's --listen or --advertise address. The new node reconnects to
+    /// that address whenever it can't find a dispatcher. If a worker-only node can't use UDP, specify the `https://` URL of
     /// a node or load balancer instead. HTTPS connections respect HTTPS_PROXY
     #[arg(long, value_name = "HOST:PORT|URL")]
     join: Option<String>,
@@ -130,13 +130,14 @@ pub(crate) struct Start {
     /// 5s]
     #[arg(long, value_name = "DURATION")]
     stop_timeout: Option<String>,
-    /// How much job output to keep before the oldest output is deleted [default: a quarter of the disk]
+    /// The disk space allowed for job output. Above this limit, the oldest output is deleted [default: a quarter of the disk]
     #[arg(long, value_name = "SIZE")]
     max_output: Option<String>,
     /// Also write job output to this file as JSON lines, with secrets masked; use `-` for standard output
     #[arg(long, value_name = "FILE")]
     output_log: Option<String>,
-    /// Serve HTTP to other machines without requiring API tokens; anyone who can connect can then run commands here
+    /// Serve HTTP to other machines without requiring API tokens; this lets anyone with network access run commands on
+    /// this machine
     #[arg(long)]
     insecure_http: bool,
     /// The log format: text or json [default: text]

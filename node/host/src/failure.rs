@@ -23,7 +23,7 @@ pub enum ProposeFailed {
 
 /// A linearizable read failed, because no dispatcher could be asked for the commit index.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("there is no dispatcher to confirm that the data is current: {0}")]
+#[error("can't confirm that the data is current, because there is no dispatcher: {0}")]
 pub struct DispatcherUnavailable(pub String);
 
 /// Why a node can't write a backup.

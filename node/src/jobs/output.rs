@@ -133,8 +133,8 @@ impl JobOutput {
     /// Keeps the output within its quota, as long as the node runs.
     pub(crate) async fn enforce_quota(self: Arc<Self>) {
         if let Err(error) = self.store.count_stored().await {
-            tracing::warn!(%error, "cannot determine the size of the existing job output; output from before this node \
-                started won't be deleted to free up space");
+            tracing::warn!(%error, "cannot determine the size of the existing job output; output written before this node \
+                started won't be deleted when space runs low");
         }
 
         // Both need to know all stored output.

@@ -20,7 +20,7 @@ def type_of(error: BaseException) -> str:
 
 
 def follows(order: Json, error_type: str | None) -> bool:
-    """Returns whether the cluster will retry after an error that the task considers retryable. None means a timeout."""
+    """Returns whether the cluster will retry a job after a retryable error. For a timeout, `error_type` is None."""
     names = [TIMEOUT] if error_type is None else ["worker", f"worker:{error_type}"]
     is_excluded = any(name in order.get("non_retryable", ()) for name in names)
     return not is_excluded and bool(order["retries"] < order["max_retries"])

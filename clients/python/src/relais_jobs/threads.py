@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 async def in_thread(call: Callable[[], T]) -> T:
-    """Uses a dedicated thread. In the event loop's pool, calls that wait for jobs would block all other calls."""
+    """Runs `call` in a dedicated thread, because waiting for jobs could exhaust the event loop's thread pool."""
     future: Future[T] = Future()
     start_thread(future, call)
     return await asyncio.wrap_future(future)

@@ -121,7 +121,8 @@ async fn shut_out(api: &Api, caller: &Caller, id: &DocumentId) -> Result<Vec<War
     }
 
     let detail = format!(
-        "after this change, {} can no longer use this secret; add the queues that need it, or switch to a different secret",
+        "after this change, {} can no longer use this secret; give the affected queues access, or switch to a \
+         different secret",
         uses::in_words(&users)
     );
     Ok(vec![Warning::new("/queues", detail)])

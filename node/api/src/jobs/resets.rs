@@ -13,7 +13,7 @@ pub(crate) fn warning(kind: &str, before: &Json, after: &Json, body: &str) -> Op
     find_resets("", before, after, Some(body), &mut resets);
 
     let detail = format!(
-        "this replaced the whole {kind} and reset {}; to change individual fields, use `relais {kind}s update` or PATCH",
+        "the whole {kind} was replaced, which reset {}; to change individual fields, use `relais {kind}s update` or PATCH",
         resets.join(", ")
     );
     (!resets.is_empty()).then(|| Warning::new("", detail))

@@ -54,7 +54,7 @@ fn submits() -> Vec<Operation> {
             .response(
                 200,
                 known_or_checked(),
-                "A job or group with the same key already exists, or the dry run passed.",
+                "Nothing was created: either a job or group with the same key already exists, or this was a successful dry run.",
             )
             .response_headers(&["Location"])
             .response(202, job(), "The job didn't finish within `wait`.")
@@ -69,16 +69,17 @@ fn submits() -> Vec<Operation> {
             .body_bytes_max(2 << 20)
             .details(
                 "The clone inherits all of the job's fields except its start time, `expires_at`, `idempotency_key` and \
-                 `depends_on`. Changes to `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs are merged \
-                 with the existing values. Send `(left out)` to keep a hidden value. If you also change what the job does or \
-                 where it runs, keeping a hidden value requires the `admin` role.",
+                 `depends_on`. Changes to `retry`, `requires` and the webhook are merged with the existing values. So are \
+                 changes to the payload of an `exec` or `http` job. To keep a hidden value, send the placeholder \
+                 `(left out)`. This requires the `admin` role if you also change what the job does or where it runs.",
             )
             .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
             .optional_request_body(schema_of::<schema::JobChanges>())
             .response(201, submitted(), "The clone was committed.")
             .response_headers(&["Location"])
-            .response(200, known_or_checked(), "A job with the same key already exists, or the dry run passed.")
+            .response(200, known_or_checked(), "Nothing was created: either a job with the same key already exists, or \
+            this was a successful dry run.")
             .response_headers(&["Location"])
             .response(202, job(), "The clone didn't finish within `wait`.")
             .response_headers(&["Location"])
@@ -90,8 +91,8 @@ fn submits() -> Vec<Operation> {
             .not_audited()
             .body_bytes_max(16 << 20)
             .details(
-                "The body is a JSON array, or one job per line, and is limited to 10,000 jobs and 16 MiB. An invalid item \
-                 affects only itself and the jobs that depend on it, unless the batch is atomic.",
+                "Send a JSON array, or one job per line. The limits are 10,000 jobs and 16 MiB. Unless the batch is \
+                 atomic, only invalid jobs and the jobs that depend on them are rejected.",
             )
             .query(&[ATOMIC, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, TRACEPARENT, TRACESTATE])
@@ -125,7 +126,7 @@ fn lists() -> Vec<Operation> {
         operation("GET", "/v1/logs:search", "searchLogs", "Search job output, newest job first")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| logs::search::search(api, request).boxed())
             .details(
-                "A page can be short or empty and still have a `next_cursor`. To be sure that no line matches, check that \
+                "Even a short or empty page can have a `next_cursor`. Before concluding that nothing was found, check that \
                  `matches` and `not_searched` are empty on every page.",
             )
             .query(&LOG_SEARCH)
@@ -212,8 +213,8 @@ fn reads() -> Vec<Operation> {
             .problems(&[409]),
         operation("GET", "/v1/jobs/{id}/logs", "showLogs", "Show a job's output").served(Permission::Read, QueueAccess::Job, |api, request| logs::logs(api, request, &request.object).boxed()).waits(Waits::Always)
             .details(
-                "If the output is too long, the middle is dropped. The `Relais-Output-Dropped` header gives the size of the \
-                 gap, and a `gap` event marks its position.",
+                "If the output is too long, the middle is dropped. The `Relais-Output-Dropped` header shows how much is \
+                 missing, and a `gap` event shows where.",
             )
             .query(&[STREAM, ATTEMPT, OFFSET, TAIL, FOLLOW_LOGS, FORMAT, TIMESTAMPS, CONSISTENCY])
             .header(&[LAST_EVENT_ID])

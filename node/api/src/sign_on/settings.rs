@@ -65,7 +65,7 @@ pub(crate) struct ClientSettings {
 
 /// The Relais secret that contains the client secret.
 #[derive(Clone, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object with the name of a secret in `secret`")]
+#[serde(deny_unknown_fields, expecting = "an object whose `secret` field is the name of a secret")]
 #[schema(as = SignOnSecret)]
 pub(crate) struct SecretName {
     pub(super) secret: String,
@@ -122,7 +122,7 @@ impl Settings {
         if !TTL_MS.contains(&ttl_ms) {
             return Err(Problem::invalid_field(
                 "/ttl",
-                "must be between 1s and 7d; for programs, use an API token instead",
+                "must be between 1s and 7d; if a program needs access for longer, use an API token instead",
             ));
         }
 

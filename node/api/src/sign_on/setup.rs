@@ -105,8 +105,8 @@ fn warnings(ledger: &Ledger, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::new();
     let api_tokens = || ledger.tokens().filter(|token| token.role != TokenRole::Join && !is_login(token));
     if api_tokens().all(|token| !token.is_cluster_admin()) {
-        let warning = "every request requires a login or an API token, and there is no admin token to fall back on if the \
-            provider is down; run `relais token create --role admin` on a node's machine";
+        let warning = "there is no admin token to fall back on if the provider is down, and every request requires a \
+            login or an API token; run `relais token create --role admin` on a machine that runs a node";
         warnings.push(warning.to_owned());
     }
     for Token { name, .. } in api_tokens().filter(|token| token.name.contains('@')) {

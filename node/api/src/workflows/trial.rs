@@ -113,8 +113,8 @@ impl TryBody {
             return Err(Problem::invalid_field("/children", "contains more than 500 workflows; include fewer in each trial"));
         }
         if self.continues.is_some() && self.time.is_some() {
-            return Err(Problem::invalid_field("/time", "can't be combined with `continues`, because the trial reuses that run's \
-                scheduled time; omit it"));
+            return Err(Problem::invalid_field("/time", "can't be combined with `continues`, because the trial reuses the \
+                earlier run's scheduled time; omit `time`"));
         }
         if let Some(name) = self.environment() {
             check_name(name).map_err(|why| Problem::invalid_field("/environment", why.to_string()))?;
@@ -146,7 +146,7 @@ impl TryBody {
             {
                 return Err(Problem::invalid_field(
                     "/children",
-                    format!("doesn't include the workflow `{name}`, which the step `{}` calls", step.name),
+                    format!("must include the workflow `{name}`, because the step `{}` calls it", step.name),
                 ));
             }
         }

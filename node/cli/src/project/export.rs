@@ -72,7 +72,7 @@ async fn write_set(
     lists: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let own = folder_of_set(hash);
-    let gone = || Failure::Local(format!("the node didn't send all of {own}; export again into a new directory"));
+    let gone = || Failure::Local(format!("the node didn't send all of the files for {own}; export again into a new directory"));
     let files = transfer::members(&content_of(hash, lists).ok_or_else(gone)?)?;
     let contents = transfer::download(client, &files).await?;
     for file in files {
@@ -115,8 +115,8 @@ impl Export {
             let Some((kind, name)) = entries.first().map(|(kind, name)| (kind, name.as_text())) else { continue };
             if json.get().contains(HIDDEN) {
                 tell!(
-                    "relais: warning: the {kind} {name} has hidden values; the `{HIDDEN}` placeholder only works when applied \
-                     to this cluster"
+                    "relais: warning: the {kind} {name} has hidden values; they are exported as `{HIDDEN}`, a placeholder \
+                     that only works on this cluster"
                 );
             }
             let mut files = Files::default();

@@ -38,15 +38,15 @@ struct Settings {
     /// without a warning
     #[arg(long, value_name = "WHERE", value_parser = ["before", "after", "never"])]
     move_skipped: Option<String>,
-    /// What to do about runs that were missed because no node could submit the job: skip them, catch up with a single run
-    /// (once), or run all of them [default: skip]
+    /// How to handle missed runs: `skip` them, catch up `once`, or run them `all`. A run is missed if no node could
+    /// submit its job [default: skip]
     #[arg(long, value_parser = ["skip", "once", "all"])]
     missed: Option<String>,
     /// What to do if the previous run hasn't finished: allow both, forbid the new run, replace the old run, or queue the new
     /// run behind it [default: allow]
     #[arg(long, value_parser = ["allow", "forbid", "replace", "queue"])]
     overlap: Option<String>,
-    /// Let a run expire if it hasn't started this long after its scheduled time
+    /// The maximum delay after the scheduled time. A run expires if it hasn't started by then
     #[arg(long, value_name = "DURATION")]
     start_deadline: Option<String>,
     /// Delay each run by a random amount, up to this maximum

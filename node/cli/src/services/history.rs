@@ -21,7 +21,7 @@ pub(super) async fn print(printer: Printer, client: &Client, name: &Name) -> Res
         Format::Jsonl => return printer.json_rows(&response, "deploys"),
         Format::Quiet => return deploys.iter().try_for_each(|deploy| printer.line(&deploy.number.to_string())),
         Format::Table if deploys.is_empty() => {
-            printer.note("no deploys yet; the history starts with the first change made after upgrading to 0.7.0");
+            printer.note("no deploys yet; changes made before version 0.7.0 weren't recorded");
             return Ok(());
         }
         Format::Table => {}

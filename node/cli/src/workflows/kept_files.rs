@@ -103,8 +103,8 @@ async fn print(printer: Printer, client: &Client, files: &[KeptFile]) -> Result<
     let file = &files[0];
     if let Some(other) = files.iter().find(|other| other.sha256 != file.sha256 || other.path != file.path) {
         return Err(Failure::Local(format!(
-            "both `{}` from {} and `{}` from {} match; specify a single file and select its step with RUN/STEP, or download \
-             them all with --to",
+            "more than one file matches, including `{}` from {} and `{}` from {}; specify a single file and select its \
+             step with RUN/STEP, or download them all with --to",
             file.path,
             origin(file),
             other.path,

@@ -42,7 +42,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
             &all.job_users,
             or_derived(
                 given(&all.job_users),
-                "the node's own user; if the node runs as root, any user that a job requests",
+                "the node's own user, or any user if the node runs as root",
             ),
         ),
         ("resources", &all.resources, or_derived(given(&all.resources), "none")),

@@ -21,8 +21,8 @@ const JOB_BYTES_MIN: usize = 1 << 10;
 
 const FREE_HOST: &str = "the host can only come from `vars` or a parameter with `choices`; other expressions must come \
     after the `/` or `?` that follows the host";
-const FREE_VALUE: &str = "can't use an unrestricted value, because this field controls what runs, where it runs, or \
-    what permissions it has; use `vars` or a parameter with `choices`";
+const FREE_VALUE: &str = "can't use an unrestricted value, because this field controls what the job runs, where it runs, \
+    or its permissions; use `vars` or a parameter with `choices`";
 
 /// Returns the parameters of an expression, if it reads nothing but variables and parameters with listed values.
 fn listed_params(expression: &Expr, step: &Step) -> Option<Vec<String>> {
@@ -108,8 +108,8 @@ impl<'a> Variants<'a> {
         let Some(pointer) = self.first_pointer() else { return Ok(()) };
         *checked_bytes += self.count().min(COMBINATIONS_MAX) * self.job.text().len().max(JOB_BYTES_MIN);
         if self.count() > COMBINATIONS_MAX || *checked_bytes > CHECKED_BYTES_MAX {
-            let why = "the `choices` have too many combinations to validate; put the values in a map in `vars`, and \
-                use a single parameter as the key";
+            let why = "the `choices` have too many combinations to validate; define the combinations that you need as a \
+                map in `vars`, and select one with a single parameter";
             return Err(SpecError::field(Cause::Invalid, pointer, why));
         }
         (0..self.count()).try_for_each(|number| self.job(number).map(drop))

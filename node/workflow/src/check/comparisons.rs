@@ -90,7 +90,8 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
             (!writes_result).then(|| {
                 let states = STATES.join(", ");
                 format!(
-                    "`result` only contains what a step writes to $RELAIS_RESULT_FILE; `steps.{}.state` is one of {states}",
+                    "`result` only contains what a step writes to $RELAIS_RESULT_FILE; use `steps.{}.state`, which is one \
+                     of {states}",
                     of.step
                 )
             })

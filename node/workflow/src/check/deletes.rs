@@ -30,8 +30,8 @@ fn warning(workflow: &Workflow, step: &Step) -> Option<Warning> {
     let source_of = |other: &Step| if other.kind == StepKind::List { other.work() } else { other.work().get("from") };
     let reader = &earlier().find(|other| overlaps(source_of(other)))?.name;
     let detail = format!(
-        "also deletes files that arrive after `{reader}` runs; `list` the files first, then read and delete each file \
-         with `for_each`"
+        "also deletes files that arrive after `{reader}` runs, even though they haven't been read; `list` the files \
+         first, then read and delete each file with `for_each`"
     );
     Some(Warning::new(&format!("/steps/{}/delete/path", step.name), detail))
 }

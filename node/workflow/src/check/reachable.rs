@@ -110,7 +110,7 @@ impl Search<'_> {
         }
 
         if self.condition(at).is_some_and(|own| !self.can_all_be(true, &[own])) {
-            let why = "its `if` is always false when its `needs` are met, regardless of the parameter values; fix the \
+            let why = "its `if` can't be true when its `needs` are met, whatever the parameter values; fix the \
                 `if` or the `needs`";
             return Some(("if", why.to_owned()));
         }
@@ -124,7 +124,8 @@ impl Search<'_> {
         let names = names.join("`, `");
         Some((
             "needs",
-            format!("the conditions of `{names}` can't all be true at once; to join branches, use `not_failed`"),
+            format!("the conditions of `{names}` can't all be true at once; to continue after whichever branch runs, use \
+                `not_failed`"),
         ))
     }
 

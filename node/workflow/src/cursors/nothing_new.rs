@@ -49,7 +49,7 @@ pub fn expects_no_rows(source: &impl Source, versions: &Versions, load: &Job) ->
 pub fn check_repeat(workflow: &Workflow) -> Result<Option<String>, String> {
     let Some(copy) = workflow.steps.iter().find(|step| is_incremental(step)) else { return Ok(None) };
     let advice = format!(
-        "`{}` resumes from its cursor, so rerunning past dates won't copy the data for those dates again; to reload \
+        "`{}` resumes from its cursor, so rerunning past dates won't copy their data again; to reload \
          that data, move the cursor back with `relais cursors set NAME VALUE` and run the workflow once",
         copy.name
     );

@@ -109,8 +109,8 @@ pub fn open(
     let moves_in_target = spec.load().is_some() && spec.commit() == Commit::Step && !spec.dry_run && !is_bypassed;
     if moves_in_target && user.leaves_cursors() && user.stored_cursor(&ledger)?.is_some() {
         return Err(format!(
-            "this trial would load rows into the real table and move the cursor `{}`, so real runs would skip those \
-             rows; use another destination for the trial, or add --move-cursors",
+            "this trial would load rows into the real table and move the cursor `{}`, so real runs would skip those rows; \
+             use another destination for the trial, or add --move-cursors to allow this",
             opened.cursor.name
         ));
     }
@@ -141,7 +141,8 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
         // The database has the position, together with the rows.
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
-        return Err("the workflow and its cursor were deleted; apply the workflow again to copy everything".to_owned());
+        return Err("the workflow and its cursor were deleted; apply the workflow again, and its next run will copy \
+            everything".to_owned());
     }
     Ok(())
 }
@@ -152,7 +153,8 @@ fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, St
     // A dispatcher of version 0.8 would only look in the first slot.
     if own_slot.is_some() && !Feature::Ownership.is_in(ledger.rules()) {
         return Err(format!(
-            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish upgrading the cluster"
+            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish upgrading the cluster \
+             so that different queues can use the same name"
         ));
     }
 
@@ -166,8 +168,7 @@ fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, St
 /// Creates a cursor that stops its copy until somebody has set it.
 fn create_undecided(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Opened, String> {
     let fact = format!(
-        "a cursor named `{name}` belongs to a copy in another queue, and that copy may already have delivered \
-            the same data"
+        "a cursor named `{name}` belongs to a copy in another queue, so the same data may already have been delivered"
     );
     // A stored question would also stop the real runs.
     if user.is_trial() || user.spec.dry_run {
@@ -194,9 +195,9 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
         }
         Past::Shared(label) => {
             opened.cursor.problem = Some(format!(
-                "earlier runs of this copy may have used the same cursor, `{label}`, for different values; check what \
-                 the destination contains, and run `relais cursors set {name} VALUE`, or `relais cursors reset \
-                 {name}` to copy everything"
+                "earlier runs of this copy may have used the same cursor, `{label}`, for different values; check what the \
+                 destination contains, and run `relais cursors set {name} VALUE`. To copy everything instead, run `relais \
+                 cursors reset {name}`"
             ));
         }
         Past::At(earlier) => {
@@ -237,8 +238,8 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
         let position = opened.position.as_ref().and_then(Position::value).unwrap_or_else(|| "VALUE".to_owned());
         return Err(format!(
             "the cursor `{name}` belongs to the table `{before}`, so this copy would skip rows in `{now}`; choose \
-             another cursor name. If the table was only renamed, run `relais cursors set {name} '{position}'`, or \
-             `relais cursors reset {name}` to load everything"
+             another cursor name. If the table was only renamed, run `relais cursors set {name} '{position}'`. To load \
+             everything instead, run `relais cursors reset {name}`"
         ));
     }
     Ok(())

@@ -122,7 +122,7 @@ fn step() -> Type {
         Field::new(
             "without_approval",
             flag(),
-            "Confirms that the step is meant to start even if an earlier approval step isn't approved.",
+            "Silences the warning that this step can start even if an earlier approval was not granted.",
         ),
     ]);
     fields.extend(job_fields(Context::Step));
@@ -176,7 +176,8 @@ fn watched_folder() -> Type {
         Field::new(
             "within",
             duration(),
-            "The maximum time between new files. If `by` is set, a file must arrive within this period before the deadline.",
+            "The maximum time between new files. If `by` is set, this is instead the length of the arrival window that \
+             ends at the deadline.",
         ),
     ];
     let expect = record([deadlines, documents::calendar()].concat());

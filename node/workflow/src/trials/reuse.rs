@@ -114,10 +114,11 @@ impl TrialPlan {
             return Ok(());
         }
         if let Some(cause) = rounds::disturbance(source, run, new, &locks, None) {
-            self.warnings.push(format!("the data that run {} staged may be gone, because {cause}", run.id));
+            self.warnings.push(format!("the data staged by run {} may be gone, because {cause}", run.id));
         } else if !run.is_trial() {
             self.warnings
-                .push(format!("the trial uses the staged data, so retrying run {} will load that data again", run.id));
+                .push(format!("the trial uses the staged data, so a later retry of run {} will have to load that data \
+                again", run.id));
         }
         Ok(())
     }
@@ -129,8 +130,8 @@ impl TrialPlan {
             Err(PlanError::NothingToDo) => Plan::default(),
             Err(PlanError::CannotKeep(step)) => {
                 return Err(format!(
-                    "the earlier result of `{step}` can't be reused, because its items changed or it depends on a step \
-                     that hasn't run yet; run individual steps with --step, or start a trial without --continue"
+                    "the earlier result of `{step}` can't be reused, because that step's items changed or one of its \
+                     dependencies hasn't run yet; run individual steps with --step, or start a trial without --continue"
                 ));
             }
         };

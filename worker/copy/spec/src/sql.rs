@@ -104,7 +104,7 @@ impl SqlSpec {
         if root.has("file") {
             return Err(root
                 .get("file")
-                .invalid("is only supported in a workflow's or schedule's YAML file; put the SQL in `query`"));
+                .invalid("is only supported in YAML files that define a workflow or schedule; put the SQL in `query`"));
         }
 
         Ok(Self {
@@ -186,7 +186,8 @@ impl SqlSpec {
     fn check_batch(&self, batch: &Statement, later: &[Statement]) -> Result<(), &'static str> {
         if batch.loses_state_for(later) {
             return Err(
-                "has parameters, so its temporary tables and any USE would be lost at the next GO; remove that GO",
+                "has parameters, so its temporary tables and the effect of any USE statement would be lost at the next \
+                 GO; remove that GO",
             );
         }
         if self.expect.reads_changes() && batch.has(&["nocount on", "exec", "execute"]) {
@@ -229,7 +230,8 @@ impl SqlSpec {
                 && statement.text(|_| String::new()).to_lowercase().contains("_directory");
         if names_file || statement.begins_with(&["attach"]) {
             return Err(
-                "would access a file other than the connection's database; use a copy between two connections instead",
+                "would access a file other than the connection's database; use a `copy` step to move data between two \
+                 connections instead",
             );
         }
         if !statement.begins_with(&OF_SQLITE) {

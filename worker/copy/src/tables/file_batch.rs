@@ -77,8 +77,8 @@ impl<'a> FileBatch<'a> {
         match (self.reloaded.iter().min(), &leftover.used_by) {
             (None, _) => Err(Kind::Fatal.because(format!(
                 "the table was emptied before all steps had processed the previous rows, and the source files have \
-                 since been moved or changed. Put the files back to load them again, or continue without them by \
-                 running `relais cursors set {} '{end}'`",
+                 since been moved or changed. Put the files back so that they can be reloaded. To continue without them, \
+                 run `relais cursors set {} '{end}'`",
                 cursor.name
             ))),
             (Some(oldest), Some(used_by)) => {

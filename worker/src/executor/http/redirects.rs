@@ -90,7 +90,7 @@ fn refusal(status: StatusCode, method: &Method, visited: &[Url], to: &Url) -> Op
     };
     if becomes_get {
         let next_step = match status {
-            StatusCode::SEE_OTHER => "check that address to see whether the server processed the request",
+            StatusCode::SEE_OTHER => "visit that address to see whether the server processed the request",
             _ => "if that address is correct, use it as `url`",
         };
         let why = format!("the redirect was not followed, because the {method} would become a GET without a body");

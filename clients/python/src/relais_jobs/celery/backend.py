@@ -167,7 +167,7 @@ class Backend(BaseBackend):
         on_interval: Callable[[], object] | None = None,
         on_message: Callable[[Json], object] | None = None,
     ) -> Json:
-        """Polls until the task has a job, then long-polls that job."""
+        """Polls until the task's job exists, then waits for that job with long polling."""
         self._ensure_not_eager()
         task_id = str(task_id)
         deadline = math.inf if timeout is None else time.monotonic() + timeout
@@ -263,7 +263,7 @@ class Backend(BaseBackend):
 
 
 def _is_plain_value(stored: Json, own: Delivery) -> bool:
-    """Returns whether the return value can be stored unwrapped, which is what users and workflows expect."""
+    """Returns whether the task's result can be stored unwrapped. Users and workflows expect plain values."""
     if stored["status"] != states.SUCCESS or records.is_packed(stored) or is_envelope(stored["result"]):
         return False
     return not own.is_from_celery or (stored.keys() <= USUAL_KEYS and "children" not in stored)

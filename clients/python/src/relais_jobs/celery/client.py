@@ -34,7 +34,7 @@ class Client(Relais):
             self.connect = functools.partial(_connect_in_tests, self.connect)
 
     def owns(self, job: Json) -> bool:
-        """Jobs without a namespace come from an earlier version or another client, and belong to every namespace."""
+        """Returns whether the job is in this namespace, or has none (as with older versions and other clients)."""
         return namespace_of(job) in (None, self.namespace)
 
 
@@ -48,7 +48,7 @@ def has_test_node() -> bool:
 
 
 def _connect_in_tests(connect: Callable[[], HttpTransport]) -> HttpTransport:
-    """Connects only to a test node, because a developer's shell or login may point at production."""
+    """Refuses to connect without a test node, because the default address may be a production cluster."""
     if not has_test_node():
         raise RelaisError(
             "broker_url is memory://, so this application isn't allowed to connect to a cluster; in tests, set "

@@ -1,4 +1,4 @@
-"""Handles scheduled runs. The cluster creates their jobs, so the worker does what beat would do when sending a task."""
+"""Handles scheduled runs. These jobs don't come from beat, so the worker performs beat's publishing steps itself."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def task_of(schedule: Json) -> str:
 
 
 def expiry_of(job: Json, payload: Json) -> str | None:
-    """Applications use `request.expires` to work out when a late run was scheduled."""
+    """Returns the value of `request.expires`, from which applications derive a run's scheduled time."""
     seconds = payload.get("celery", {}).get(EXPIRES_KEY)
     if not (seconds and job.get("scheduled_at")):
         return None
@@ -49,7 +49,7 @@ def expiry_of(job: Json, payload: Json) -> str | None:
 
 @contextlib.contextmanager
 def without_publish_signals() -> Iterator[None]:
-    """Mutes the publish signals. A schedule's message is only a template, so no task is actually sent."""
+    """Mutes the publish signals while a schedule's message template is built, because no task is actually sent."""
     muted = (signals.before_task_publish, signals.after_task_publish, signals.task_sent)
     receivers = [list(signal.receivers) for signal in muted]
     for signal in muted:
@@ -64,7 +64,7 @@ def without_publish_signals() -> Iterator[None]:
 
 
 def send_publish_signals(message: Message, body: Any) -> None:
-    """Sends the publish signals, whose receivers may add headers."""
+    """Sends the publish signals, so that their receivers can add headers to the message."""
     details = {"sender": message.task, "body": body, "headers": message.headers}
     route = {"exchange": "", "routing_key": message.queue}
     properties = {**message.properties, "correlation_id": message.id}
@@ -84,7 +84,7 @@ def warn_of_double_runs(sender: Any, **_: Any) -> None:
     for schedule in schedules:
         if task_of(schedule) in sent_by_beat and not schedule["paused"]:
             log.warning(
-                "%s will run twice because the cluster also has a schedule for it; stop `celery beat`, or run "
+                "%s will run twice because both beat and the cluster schedule it; stop `celery beat`, or run "
                 "`relais schedules delete %s`",
                 task_of(schedule),
                 schedule["name"],

@@ -1,4 +1,4 @@
-"""The kombu transport. It only publishes, because Relais has its own worker to consume the jobs."""
+"""The kombu transport. It only publishes jobs; the Relais worker consumes them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _replies: ContextVar[list[Json]] = ContextVar("replies")
 
 
 def _urls_of(connection: Any) -> list[str]:
-    """kombu keeps a list of URLs as alternatives, and tries them in turn."""
+    """Returns the connection's URLs. If there are several, kombu stores them in `alt`."""
     return list(connection.alt or [connection.hostname or ""])
 
 
@@ -96,7 +96,7 @@ class Channel(base.StdChannel):
         return f"queue={quote(routing.plain_name(queue))}&{namespace}&state={WAITING}"
 
     def queue_declare(self, queue: str = "", passive: bool = False, **_: Any) -> Any:
-        """Applications use a passive declare to get a queue's length."""
+        """Returns the queue's length if `passive` is set, because applications use this call to count messages."""
         count = self.relais.transport.send("GET", f"jobs:count?{self._waiting_in(queue)}")["total"] if passive else 0
         return queue_declare_ok_t(queue, count, 0)
 
@@ -114,7 +114,7 @@ class Channel(base.StdChannel):
         raise NotImplementedError(NO_CONSUMER)
 
     def do_nothing(self, *_: Any, **__: Any) -> None:
-        """Queues are created when a job first uses them, and the application already knows their bindings."""
+        """Does nothing, because queues are created on first use and the application tracks its own bindings."""
 
     exchange_declare = queue_bind = basic_qos = basic_cancel = close = do_nothing
 

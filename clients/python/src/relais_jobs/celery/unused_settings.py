@@ -82,7 +82,7 @@ def unused_settings(app: Any, *, is_backend: bool) -> Iterator[tuple[str, str]]:
     url = broker_url.read(app.conf.broker_write_url)
     if url.scheme and url.scheme not in broker_url.SCHEMES:
         reason = (
-            f"the URL's database number or virtual host only selects the namespace `{url.namespace}`; if another "
+            f"the URL's database number or virtual host is only used as a namespace (`{url.namespace}`); if another "
             "deployment uses the same namespace, choose a different one with relais://NODE/NAMESPACE"
         )
         yield "broker_url's host", reason

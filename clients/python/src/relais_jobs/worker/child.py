@@ -1,4 +1,4 @@
-"""A process that runs tasks: plain functions one at a time, or all coroutines in one loop."""
+"""A process that runs tasks. Plain functions run one at a time, and coroutines share a single event loop."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _set_up_log() -> None:
 
 
 def _share_inherited_stream(channel: Channel, name: str) -> None:
-    """A preloaded app's logging handlers already hold the stream, so replacing it in `sys` would miss their output."""
+    """Patches the inherited stream in place, because a preloaded app's logging handlers still write to it."""
     inherited = getattr(sys, f"__{name}__")
     shared = SharedStream(channel, name)
     shared.original = open(  # noqa: SIM115 - it lasts as long as the process

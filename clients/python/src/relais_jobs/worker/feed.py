@@ -120,7 +120,7 @@ class Feed:
         self.is_due = any(attempt.is_due(now) for attempt in self.attempts.values())
 
     def next_step_at(self) -> float:
-        """Returns the time at which `step` next needs to run, even if no event occurs."""
+        """Returns the time by which `step` must be called again if no event occurs first."""
         return min([self.report_at] + [process.line.take_back_at for process in self.pool.processes])
 
     def step(self, now: float) -> None:
@@ -295,7 +295,7 @@ class Feed:
             self.pool.stop(attempt, "the job's lease was lost", 0)
 
     def is_done(self, now: float) -> bool:
-        """Returns whether nothing is running and there are no reports left that the cluster could still accept."""
+        """Returns whether the feed is idle, and every remaining report is too late for the cluster to accept."""
         # A proxy keeps a request for jobs open when its client has gone. The jobs in its answer would be lost.
         if self.pool.processes or self.reporting.is_busy or self.polling.is_busy:
             return False

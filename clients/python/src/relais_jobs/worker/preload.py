@@ -1,4 +1,4 @@
-"""Starts task processes by forking the loaded app, so that they don't have to import it.
+"""Forks task processes from a process that has already imported the app, so that the import happens only once.
 
     worker ─► anchor ─► template ─► keeper ─► child
 
@@ -78,7 +78,7 @@ class Template:
             return None
         what = "isn't responding" if self.is_stuck else "died"
         return RelaisError(
-            f"the process holding the preloaded app {what}, so no new task processes can start; restart the worker"
+            f"the process that preloaded the app {what}, so task processes can't be started; restart the worker"
         )
 
     def start(self, kind: str, channel: int, tickets: int) -> Fork:
@@ -115,7 +115,7 @@ class Template:
         return pid
 
     def reap(self, pid: int) -> None:
-        """Reaps a dead keeper. Until then it stays a zombie, so that its pid can't be reused by another process."""
+        """Reaps a dead keeper. Keepers remain zombies until this call, so that their pids can't be reused."""
         if not self.error():
             with contextlib.suppress(OSError):
                 self.requests.sendall(_request("reap", str(pid)))
@@ -177,7 +177,7 @@ def _is_readable(connection: socket.socket) -> bool:
 
 
 def _exit_after(call: Callable[[], object]) -> NoReturn:
-    """A fork must never return into the code that started the worker, or run that code's `finally` blocks."""
+    """Runs `call` and exits, so that a forked process never returns to its callers or runs their `finally` blocks."""
     code = 1
     try:
         call()
@@ -269,7 +269,7 @@ def _fork_keeper(
 
 
 def _redirect(stream: io.TextIOWrapper | None, number: int, pipe: int) -> None:
-    """Keeps the same stream object, because the app's logging handlers hold references to it."""
+    """Redirects a stream to a pipe. The stream object is reused, because the app's logging handlers refer to it."""
     os.dup2(pipe, number)
     os.close(pipe)
 
@@ -281,7 +281,7 @@ def _redirect(stream: io.TextIOWrapper | None, number: int, pipe: int) -> None:
 
 
 def _shut_down(inherited_files: list[Any]) -> None:
-    """Does what Python does at exit, except for freeing every object, which is slow in a large app."""
+    """Runs Python's usual exit steps, but doesn't free objects, because that is slow in a large app."""
     threading._shutdown()  # type: ignore[attr-defined]
     atexit._run_exitfuncs()
     _flush(inherited_files + _objects_of(*BUFFERED_FILES))
@@ -341,7 +341,7 @@ def _warnings(app: Application) -> list[str]:
 
 
 def _open_sockets() -> list[str]:
-    """Asks the operating system, so that connections opened by C libraries are found too."""
+    """Lists the open sockets. It queries the operating system in order to include those opened by C libraries."""
     # A client of Relais never uses the connections of another process.
     harmless = {0, 1, 2} | {one._socket.fileno() for one in _objects_of(Connection) if one.is_open}
     descriptors: set[int] = set()

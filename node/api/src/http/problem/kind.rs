@@ -89,14 +89,14 @@ kinds! {
         "Send the request again. With an `Idempotency-Key`, resubmitting never creates a duplicate job.";
     /// The current state does not allow the request.
     Conflict: "conflict", "conflict with the current state", 409,
-        "The current state does not allow the request. For example: the job has already finished, or hasn't finished yet; a \
-         lease has expired; another job has the unique key; a short id matches several jobs (see `candidates`); or the \
-         dispatcher role can't be moved.",
+        "The request conflicts with the current state. For example, the job is in the wrong state, a lease has expired, \
+         another job has the same unique key, or the dispatcher role can't be moved. This error also occurs if a short id \
+         matches several jobs (see `candidates`).",
         "Check the current state before trying again. If a lease has ended, stop working on the job: its result will not \
          be accepted.";
     /// The request is too large.
     TooLarge: "too-large", "request too large", 413,
-        "The body, a payload or the number of jobs in a batch exceeds the limit in `detail`.",
+        "The request body or a payload is too large, or a batch contains too many jobs. See `detail` for the limit.",
         "Store large data elsewhere and pass its location to the job, or split the batch.";
     /// The content type is not supported.
     UnsupportedMediaType: "unsupported-media-type", "unsupported media type", 415,
@@ -131,8 +131,8 @@ kinds! {
         "Check the node's log, and include both the log and `detail` when you report the error.";
     /// There is no dispatcher.
     NoDispatcher: "no-dispatcher", "no dispatcher", 503,
-        "There is no dispatcher, or this node can't reach it. A failover takes less than a second, but electing a dispatcher \
-         requires a majority of voters. A requested change may or may not have taken effect.",
+        "There is no dispatcher, or this node can't reach it. A failover takes less than a second, provided that a \
+         majority of voters are available. If you requested a change, it may or may not have taken effect.",
         "Wait for the number of seconds in `Retry-After`, then send the request again, using the same `Idempotency-Key` if you \
          are submitting a job. To read this node's local data, add `?consistency=local`. If the problem persists, run `relais \
          cluster status`.";
@@ -155,6 +155,6 @@ kinds! {
     DiskFull: "disk-full", "disk full", 507,
         "Too many voters are low on disk space, so the cluster isn't accepting new work. If their disks are almost full, the \
          cluster rejects all changes.",
-        "Free up disk space or delete finished jobs; `GET /v1/nodes` shows the affected nodes. Then send the request again. The \
-         original request may or may not have taken effect.";
+        "Find the affected nodes with `GET /v1/nodes`. Free up disk space or delete finished jobs, then send the request \
+         again. The original request may or may not have taken effect.";
 }

@@ -31,9 +31,9 @@ use types::{Definition, SqlType};
 
 const NO_SNAPSHOTS: &str = "snapshot isolation is off for this database, so rows that changed during the export may be \
     missing or duplicated; ask a database administrator to run ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION ON";
-const SNAPSHOT_REJECTED: &str = "the source includes a linked server, a memory-optimized table or another database \
-    without snapshot isolation, so the data was read without a snapshot; rows that changed during the export may be \
-    missing or duplicated";
+const SNAPSHOT_REJECTED: &str = "the data was read without a snapshot, because the source includes a linked server, a \
+    memory-optimized table, or a second database that has snapshot isolation turned off; rows that changed during the \
+    export may be missing or duplicated";
 
 pub(super) struct Mssql {
     client: Client,

@@ -171,9 +171,9 @@ impl Selection {
         if let Some(after) = after {
             if since.is_future(after) {
                 return Err(Error::Fatal(format!(
-                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; set the mark \
-                     to the highest valid value copied so far, using `relais cursors set` (or `since.after` if this \
-                     is the first run)"
+                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; use `relais \
+                     cursors set` to move the mark back to the highest valid value copied so far. If this is the first \
+                     run, correct `since.after` instead"
                 )));
             }
             let mark = literal(after)?;
@@ -181,8 +181,8 @@ impl Selection {
                 && self.highest(session, &column, None)?.is_some()
             {
                 tally.warn(
-                    "all rows are below the high-water mark, so new rows may be missed; if the column's values were reset, \
-                     reset the cursor too with `relais cursors reset`",
+                    "all rows are below the high-water mark, so new rows may be missed; if the column's values have \
+                     started over, run `relais cursors reset`",
                 );
             }
             self.conditions.push(format!("{column} > {mark}"));
@@ -270,7 +270,7 @@ impl Selection {
 fn look_back(mark: &str, lookback: Lookback) -> Result<String> {
     let (lower, advice) = match lookback {
         Lookback::Seconds(seconds) => {
-            (earlier(mark, seconds), "not a date or timestamp; use a number of values, like 1000")
+            (earlier(mark, seconds), "not a date or timestamp; for an integer column, use a number like 1000")
         }
         Lookback::Values(count) => {
             let lower = mark.parse::<i128>().ok().map(|number| number.saturating_sub(count.into()).to_string());

@@ -23,7 +23,8 @@ pub(super) fn check(session: &mut dyn Session, table: &[String], tally: &Tally) 
         Heirs::BehindTrigger(trigger) => {
             return Err(Error::Fatal(format!(
                 "`replace` doesn't empty this table's child tables, and the trigger {trigger} may route the new rows \
-                 to those tables; replace each child table separately, or empty them and load without `replace`"
+                 to those tables; use `replace` on each child table separately, or empty the child tables yourself and \
+                 load without `replace`"
             )));
         }
     }

@@ -25,7 +25,7 @@ const DICTIONARY_BYTES: usize = 64 << 10;
 /// About the memory that the footer needs for a column of a row group.
 const FOOTER_BYTES: usize = 1 << 10;
 const DIGIT_DROPPED: &str = "times were truncated to microseconds, because Spark can't read nanoseconds in Parquet; cast the \
-    column to text to keep the seventh digit, or set `allow_inexact` to accept the loss";
+    column to text to keep the seventh decimal place, or set `allow_inexact` to accept the loss";
 
 struct ParquetWriter {
     file: SerializedFileWriter<File>,
