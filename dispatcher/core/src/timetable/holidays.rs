@@ -130,7 +130,7 @@ impl Timetable {
             let substitute = self.substitute(skipped)?;
             if self.moved_to(substitute, first)? <= set_at {
                 return Some(format!(
-                    "the run for {skipped} moves to a time on {substitute} that has already passed; if it hasn't run, start it manually"
+                    "the run for {skipped} would move to {substitute}, but that time has already passed; if it hasn't run, start it manually"
                 ));
             }
             return (is_monthly && substitute.month() != skipped.month()).then(|| {
@@ -228,7 +228,7 @@ mod tests {
     fn a_move_that_is_set_too_late_is_a_warning() {
         let timetable = timetable("0 18 LW * *", "2027-05-31", Some(Before));
         let sunday = start_of("2027-05-30");
-        assert!(timetable.lost_runs(sunday, sunday)[0].contains("2027-05-28 that has already passed"));
+        assert!(timetable.lost_runs(sunday, sunday)[0].contains("2027-05-28, but that time has already passed"));
         assert!(timetable.lost_runs(start_of("2027-05-28"), sunday).is_empty());
     }
 }
