@@ -141,8 +141,8 @@ fn warnings(work: &WorkInDoubt, steps: &[(JobId, String)]) -> Vec<String> {
     }
     if !work.failed_jobs.is_empty() {
         warnings.push(format!(
-            "the unfinished jobs with `on_lost: fail` ({}) won't run, because the old cluster may have run them already; find \
-             them with `relais jobs --state failed`, and retry any that the old cluster didn't run: {}",
+            "the old cluster may have already run the unfinished jobs with `on_lost: fail`, so they were marked as failed \
+             ({} in total: {}). List them with `relais jobs --state failed`, and retry any that are still needed",
             work.failed_jobs.len(),
             some_of(work.failed_jobs.iter().map(JobId::to_string))
         ));

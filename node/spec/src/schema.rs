@@ -85,8 +85,8 @@ macro_rules! schemas {
 
 schemas! {
     pub enum:
-    Missed = one_of("How to handle scheduled times that were missed while no dispatcher was running: `skip` them, run \
-        `once`, or run `all` of them.",
+    Missed = one_of("How to handle runs that were missed while no dispatcher was running. `skip` drops them, `once` starts \
+        a single catch-up run, and `all` starts every missed run.",
         &MissedName::ALL.map(MissedName::as_str));
     Overlap = one_of("What to do when a run is due while the previous job is still running: `allow` both jobs, \
         `forbid` the new job, `replace` the old job, or `queue` the new job until the old job finishes.", &OverlapName::ALL.map(OverlapName::as_str));

@@ -102,7 +102,7 @@ async fn find_problem(clients: &[Client], count: usize) -> Result<Option<String>
             return Ok(Some(format!("{name} reports: {problem}")));
         }
         if dispatcher.is_some() && dispatcher != cluster.dispatcher {
-            return Ok(Some(format!("{name} reports a different dispatcher from the other nodes")));
+            return Ok(Some(format!("{name} disagrees with the other nodes about which node is the dispatcher")));
         }
         dispatcher = cluster.dispatcher;
     }
