@@ -146,7 +146,7 @@ fn services_leave_the_slots_beyond_their_limit_to_jobs() {
     fixture.apply(job_in("other", 2, "exec"));
     assert_eq!([fixture.state(1), fixture.state(2)], [StateName::Running; 2], "no slot is kept free for the instance");
     assert_eq!(instances_in(&fixture, StateName::Running).len(), 1);
-    assert_waits(&fixture, instances_in(&fixture, StateName::Queued)[0], "`service_slots` of 3");
+    assert_waits(&fixture, instances_in(&fixture, StateName::Queued)[0], "`service_slots` limit of 3");
 }
 
 #[test]

@@ -173,7 +173,7 @@ fn overlapping_jobs_are_skipped_or_replaced() {
     assert_eq!(fixture.state(old.0), StateName::Running);
     let Outcome::Submitted { id: new, .. } = fixture.fires("r", 6_000) else { panic!("not fired") };
     let wish = fixture.ledger.job(old).unwrap().cancel.expect("a wish to cancel it is kept");
-    assert_eq!(wish.reason, "schedule r replaces it");
+    assert_eq!(wish.reason, "replaced by a newer run of schedule r");
     fixture.apply(finish(old.0, fixture.fence(old.0), AttemptOutcome::Cancelled));
     assert_eq!((fixture.state(old.0), fixture.log("r").open.contains(&new)), (StateName::Cancelled, true));
 }
