@@ -160,7 +160,7 @@ def test_a_worker_names_the_settings_without_effect_and_obeys_the_others(cluster
     assert len(unused) == 4 and "hush" not in said, said
     for word in ("broker_url", "visibility_timeout", "worker_prefetch_multiplier", "result_expires"):
         assert any(word in line for line in unused)
-    assert "will run up to 3 of these tasks at a time" in said
+    assert "will run up to 3 jobs at a time for these tasks" in said
 
 
 @pytest.mark.parametrize(

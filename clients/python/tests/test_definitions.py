@@ -147,7 +147,7 @@ def test_no_submit_runs_another_function_of_the_same_name(app, tmp_path, monkeyp
     monkeypatch.syspath_prepend(tmp_path)
     twice = importlib.import_module("twice")
     first, second = app.task(twice.first), app.task(twice.work)
-    with pytest.raises(ValueError, match="another function was later registered"):
+    with pytest.raises(ValueError, match="a newer task is also named"):
         first.submit()
     app.task(importlib.reload(twice).work)
     assert second.submit().result() == 2

@@ -89,7 +89,7 @@ fn custom_job_kinds_survive_the_dispatcher_and_wait_for_their_node() {
         let why = cluster.nodes[0].read(&format!("/v1/jobs/{id}/explain"))?;
         (job["state"] == "queued").then_some(why)
     });
-    assert!(why["why"].as_str().unwrap().contains("offers kind `count-words`"), "{why}");
+    assert!(why["why"].as_str().unwrap().contains("supports the job kind `count-words`"), "{why}");
     cluster.nodes[2].start();
     let job = ended(&cluster, &id);
     assert_eq!((&job["state"], &job["node"]), (&json!("succeeded"), &json!("n3")), "{job}");

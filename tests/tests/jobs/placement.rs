@@ -180,7 +180,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
     assert_eq!(running(&cluster), 10);
     let said = relais(&cluster, 0, "node show n2");
     assert!(
-        said.contains("11 of 11 in use (from `relais node set`; started with 8)") && said.contains("gpu=yes"),
+        said.contains("11 of 11 in use (from `relais node set`; the node started with 8)") && said.contains("gpu=yes"),
         "{said}"
     );
     cluster.retry_until_accepted("PATCH", "/v1/nodes/n2", &json!({"slots": null, "labels": null}));

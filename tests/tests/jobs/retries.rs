@@ -133,7 +133,7 @@ fn lost_attempts_follow_the_retry_policy() {
     let row = cluster.await_state(poison, "failed");
     assert_eq!((outcomes(&row), error(&row)), (vec!["lost", "lost"], "lost_too_often"));
     let message = row["error"]["message"].as_str().expect("a message");
-    assert!(message.contains("2 attempts were lost, `max_lost` is 1"), "{message}");
+    assert!(message.contains("too many attempts were lost (2, but `max_lost` is 1)"), "{message}");
 }
 
 fn noop(more: Value) -> Value {

@@ -146,7 +146,7 @@ fn tells_of_merge(cluster: &Cluster, node: usize) -> Option<[bool; 2]> {
     let status = cluster.nodes[node].cluster()?;
     let alerts = cluster.nodes[node].read("/v1/alerts")?;
     let has_warning = status["warnings"].to_string().contains("merge is pending");
-    Some([has_warning, alerts["alerts"].to_string().contains("merge is due")])
+    Some([has_warning, alerts["alerts"].to_string().contains("merge is pending")])
 }
 
 #[test]

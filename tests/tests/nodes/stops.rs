@@ -138,7 +138,7 @@ fn nodes_that_stop_together_keep_serving_until_the_last_job_has_ended() {
             cluster.await_state(id, "succeeded");
         }
         cluster.until("a voter to wait for the others", |cluster| {
-            let is_waiting = |node: &Node| node.log().contains("waiting for other nodes that are shutting down");
+            let is_waiting = |node: &Node| node.log().contains("waiting for other nodes to finish shutting down");
             (count == 2 || cluster.nodes.iter().any(is_waiting)).then_some(())
         });
         gates[0].open();

@@ -260,7 +260,7 @@ fn likely_mistakes_are_warned_about() {
     for memory in [512, 4] {
         assert!(warnings(&format!(r#""requires":{{"memory":"{memory}"}}"#))[0].contains("bytes; did you mean"));
     }
-    let never = "/retry/max_attempts: is missing, so the job is never retried after a failure; set it to 2 or more";
+    let never = "/retry/max_attempts: is missing, so the job won't be retried if it fails; set this field to 2 or more";
     assert_eq!(warnings(r#""retry":{"initial_interval":"5s"}"#), [never]);
     assert_eq!(
         warnings(r#""on_complete":{"kind":"noop","payload":{},"retry":{"jitter":"none"}}"#),

@@ -258,7 +258,7 @@ async fn the_end_of_a_job_is_explained() {
     let lost = server.job(r#"{"kind":"noop","payload":{},"retry":{"max_lost":0}}"#).await;
     server.node.finish(&lost, AttemptOutcome::Lost);
     let response = why(&lost).await;
-    let told = "outcome unknown: 1 attempts were lost, `max_lost` is 0; of the last: exit code 3; attempt 1 on n1 was the last to start";
+    let told = "outcome unknown: too many attempts were lost (1, but `max_lost` is 0); last error: exit code 3; attempt 1 on n1 was the most recent";
     let advice = format!("before you run `relais retry {lost}`, check whether the work was already done");
     assert!(response.starts_with(told) && response.ends_with(&advice), "{response}");
     let gone = server.job(r#"{"kind":"noop","payload":{},"delay":"1h"}"#).await;

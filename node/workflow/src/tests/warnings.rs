@@ -22,7 +22,7 @@ fn a_path_around_an_approval_is_named() {
     for (mut pay, words) in [
         (json!({"needs": ["mail"]}), "`needs: {mail: ran}`"),
         (json!({"needs": {"mail": "ran"}}), ""),
-        (json!({"needs": {"mail": "finished"}}), "`sign` is rejected, or the run is cancelled"),
+        (json!({"needs": {"mail": "finished"}}), "`sign` is rejected, or if the run is cancelled"),
         (json!({"needs": {"sign": "ran"}}), "`sign` is rejected;"),
         (json!({"needs": {"mail": "finished"}, "if": "${{ steps.sign.state != 'failed' }}"}), "is still pending"),
         (json!({"needs": {"mail": "finished"}, "if": "${{ params.dry and steps.sign.state == 'succeeded' }}"}), ""),
@@ -235,7 +235,7 @@ fn a_downstream_merge_gets_a_warning_because_it_holds_no_lock() {
     let follower = read(json!({"workflow": "w", "on": {"after": {"workflows": ["fill"]}}, "steps": {"merge": merge}}));
     let caller = read(json!({"workflow": "w", "steps": {"pull": {"workflow": "fill"}, "merge": merge}}));
 
-    assert!(crate::links::check(&[&filler, &follower])[0].detail.contains("can replace the rows in `stage`"));
+    assert!(crate::links::check(&[&filler, &follower])[0].detail.contains("could replace the rows in `stage`"));
     assert!(crate::links::check(&[&filler, &caller]).is_empty());
 }
 

@@ -14,10 +14,10 @@ fn a_program_that_keeps_ending_is_restarted_and_reported_until_it_stays() {
     let check = json!({"command": ["test", "-e", cluster.folder().join("fine")], "start_period": "1m"});
     set(&cluster, "web", script, &json!({"alert": {"to": ["ops"]}, "health": check}));
     let failing = await_status(&cluster, "web", "failing");
-    assert_eq!(failing["instances"][0]["error"], "it has ended with exit code 0");
+    assert_eq!(failing["instances"][0]["error"], "it exited with code 0");
     assert!(relais(&cluster, 1, &["services", "where", "web"]).contains("no healthy instance"));
     let told = || receiver.of("/hook").into_iter().map(|request| request.body).collect::<Vec<_>>();
-    cluster.until("an alert", |_| told().iter().find(|body| body.contains("exit code 0")).map(drop));
+    cluster.until("an alert", |_| told().iter().find(|body| body.contains("exited with code 0")).map(drop));
     write(&cluster, "fine", "");
     cluster.until("the recovery", |_| told().iter().find(|body| body.contains("has recovered")).map(drop));
     await_service(&cluster, "web", "up", |service| service["healthy"] == 1);

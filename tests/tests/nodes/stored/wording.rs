@@ -27,6 +27,8 @@ const REWORDINGS: &[(&str, &str, &str)] = &[
     ("reason", "it waits for the success of", "it is waiting for a successful run of"),
     ("reason", "has not ended", "hasn't finished"),
     ("reason", "taken from run", "reused from run"),
+    // The reasons why scheduled times were skipped.
+    ("reason", "another job had its unique key", "another job held the same unique key"),
     // The descriptions of schedules.
     ("description", "then on the working day before", "moved to the previous working day"),
     // The warnings about channels, tokens and sign-on.

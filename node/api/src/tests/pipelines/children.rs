@@ -179,7 +179,7 @@ async fn depth_and_descendants_have_limits() {
 
     put(&server, "w1", json!({"steps": {"a": {"for_each": "${{ range(10000) }}", "workflow": "w11"}}})).await;
     let wide = start(&server, "w0", "03-01T22:00").await;
-    assert_says(&get(&server, &wide).await["error"], "more than 10000 children");
+    assert_says(&get(&server, &wide).await["error"], "more than 10000 child runs");
 }
 
 #[actix_web::test]

@@ -122,10 +122,10 @@ async fn a_trial_may_not_append_the_rows_that_the_next_run_appends_again() {
         let mut trial = options;
         trial["definition"] = load_with(&append_to("orders"));
         let refused = server.send_json("POST", "/v1/runs", &trial).await;
-        assert!(refused.status == 409 && refused.text.contains("would add them again"), "{}", refused.text);
+        assert!(refused.status == 409 && refused.text.contains("would add the same rows again"), "{}", refused.text);
 
         trial["definition"] = load_with(&append_to("scratch"));
-        assert_says(&send(&server, "POST", "runs:preview", trial).await["warnings"], "if real runs use");
+        assert_says(&send(&server, "POST", "runs:preview", trial).await["warnings"], "any real run that uses");
     }
 
     let only_the_copy = json!({"definition": load_with(&append_to("orders")), "step": "pull"});

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const EVENTS: u64 = 4;
 /// These warnings don't excuse a wrong warehouse: the first reports a repair, and no two days here share a row.
-const HARMLESS_WARNINGS: [&str; 2] = ["so the rows were loaded again", "may overwrite with older rows"];
+const HARMLESS_WARNINGS: [&str; 2] = ["The rows have now been loaded again", "may overwrite with older rows"];
 
 /// Fails before it touches anything if the test has planted a fault for its step.
 const SCRIPT: &str =

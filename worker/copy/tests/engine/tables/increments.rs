@@ -103,7 +103,7 @@ fn an_export_says_when_its_column_could_hide_new_rows() {
                 &[1, 3],
                 "a future timestamp",
             ),
-            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "values were reset"),
+            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "values have started over"),
         ] {
             let (folder, mut schedule) = (Folder::new(), Schedule::default());
             let export =
