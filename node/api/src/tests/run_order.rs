@@ -204,7 +204,7 @@ async fn a_preview_warns_of_work_that_is_dropped_cleaned_up_or_done_by_another_r
 
     let preview = format!("/v1/runs/{}:preview-retry", run["id"].as_str().unwrap());
     let warnings = send(&server, "POST", &preview, json!({})).await["warnings"].to_string();
-    assert!(warnings.contains("`down` cleaned up") && !warnings.contains("twice"), "{warnings}");
+    assert!(warnings.contains("`down` may have cleaned up") && !warnings.contains("twice"), "{warnings}");
 
     send(&server, "PUT", "/v1/workflows/w", json!({"steps": {"up": {"run": ":"}}})).await;
     backfill(&server).await;
