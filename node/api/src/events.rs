@@ -148,10 +148,7 @@ pub(crate) fn stream(api: &Arc<Api>, request: &Request) -> HandlerResult {
             if is_kept {
                 (Some(id), None)
             } else {
-                (
-                    newest,
-                    Some("this node has already discarded some events that came after the requested id"),
-                )
+                (newest, Some("this node has already discarded some events that came after the requested id"))
             }
         }
     };

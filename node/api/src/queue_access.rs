@@ -121,9 +121,8 @@ pub(crate) fn refused(caller: &Caller) -> Problem {
 
 /// The names of schedules, workflows, services, secrets, connections and channels are the same for all queues.
 pub(crate) fn name_is_taken(name: &str) -> Problem {
-    let detail = format!(
-        "the name `{name}` is already taken in a queue that the token can't modify; choose another name"
-    );
+    let detail =
+        format!("the name `{name}` is already taken in a queue that the token can't modify; choose another name");
     Problem::new(ProblemKind::Forbidden, detail)
 }
 

@@ -212,7 +212,8 @@ pub(crate) async fn delete(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await;
     let allowed_if = rights::check_deletion(&api.backend.ledger(), &request.caller, &queue)?;
     if find(api, &queue)?.counts.iter().any(|jobs| *jobs > 0) {
-        let detail = format!("queue `{queue}` still has jobs; first purge the waiting jobs and delete the finished ones");
+        let detail =
+            format!("queue `{queue}` still has jobs; first purge the waiting jobs and delete the finished ones");
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let act = QueueCommand::Set(QueueConfig { fields: Fields::of(field::Deleted(())), ..Default::default() });

@@ -96,8 +96,7 @@ impl Freshness {
 
     /// Refuses a change that builds on the data of this node, if that may be outdated.
     pub(crate) fn require_current(self) -> Result<(), Problem> {
-        let detail =
-            "can't check the current version, because there is no dispatcher. Nothing was changed; try again in a moment";
+        let detail = "can't check the current version, because there is no dispatcher. Nothing was changed; try again in a moment";
         self.stale_ms.map_or(Ok(()), |_| Err(Problem::new(ProblemKind::NoDispatcher, detail)))
     }
 

@@ -204,8 +204,7 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "lease" => (
             duration(),
-            "How long a node can be out of contact with the dispatcher before the node pauses its jobs \
-            (2s to 5m).",
+            "How long a node can be out of contact with the dispatcher before the node pauses its jobs (2s to 5m).",
         ),
         "pair_lease" => (
             duration(),
@@ -260,9 +259,10 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string", "enum": ["allow", "refuse"]}),
             "Whether nodes `allow` or `refuse` unencrypted HTTP requests from other machines.",
         ),
-        "idempotency_retention" => {
-            (duration(), "How long Relais remembers a new idempotency key in order to detect duplicate submissions (10m to 1d).")
-        }
+        "idempotency_retention" => (
+            duration(),
+            "How long Relais remembers a new idempotency key in order to detect duplicate submissions (10m to 1d).",
+        ),
         "audit_retention" => (duration(), "How long audit trail entries are kept (1d to 3650d)."),
         "audit_retention_count" => (
             json!({"type": "integer", "minimum": 1_000, "maximum": 1_000_000}),

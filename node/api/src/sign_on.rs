@@ -33,8 +33,7 @@ fn refused(detail: impl Into<String>) -> Problem {
 }
 
 fn not_set_up() -> Problem {
-    let detail =
-        "single sign-on isn't set up on this cluster; use an API token, or configure sign-on with \
+    let detail = "single sign-on isn't set up on this cluster; use an API token, or configure sign-on with \
          `relais sign-on set -f FILE`";
     Problem::new(ProblemKind::NotFound, detail)
 }

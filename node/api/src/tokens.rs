@@ -264,8 +264,9 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
             refuse_limits("must be set inside each grant")?;
             grants::read(all, "/grants")
         }
-        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only valid for an API token, and can't be combined with \
-            `role`")),
+        (_, _, Some(_)) => {
+            Err(Problem::invalid_field("/grants", "is only valid for an API token, and can't be combined with `role`"))
+        }
         (Some("join"), None, _) | (None, Some("join"), _) => match body.kinds {
             Some(_) => Err(Problem::invalid_field("/kinds", "is not valid for a join token; remove it")),
             None => Ok(Vec::new()),

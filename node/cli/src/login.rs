@@ -252,7 +252,9 @@ fn confirm(printer: Printer, address: &Address, authority: &Authority) -> Result
             fingerprints.join(" or ")
         )));
     }
-    tell!("This machine doesn't trust the certificate authority presented by {address} yet. Its SHA-256 fingerprint is");
+    tell!(
+        "This machine doesn't trust the certificate authority presented by {address} yet. Its SHA-256 fingerprint is"
+    );
     fingerprints.iter().for_each(|fingerprint| tell!("  {fingerprint}"));
     tell!(
         "Check that `relais cluster ca` on a node prints the same fingerprint. If not, someone may be intercepting this \

@@ -175,7 +175,8 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         );
     }
     for other in &workflow.passed_over {
-        let advice = format!("to trigger on runs with any parameters, use {{workflow: {}, params: any}}", other.workflow);
+        let advice =
+            format!("to trigger on runs with any parameters, use {{workflow: {}, params: any}}", other.workflow);
         table.field("ignored run", &format!("run {} has different parameters; {advice}", other.run));
     }
     table.field("calls", &workflow.calls.join(", "));

@@ -155,7 +155,8 @@ pub(crate) struct Counters {
 
 impl Default for Counters {
     fn default() -> Self {
-        let help = "Time taken for an entry proposed by this node to be stored by a majority of voters and applied locally.";
+        let help =
+            "Time taken for an entry proposed by this node to be stored by a majority of voters and applied locally.";
         let options = HistogramOpts::new("relais_journal_commit_seconds", help).buckets(COMMIT_BOUNDS.to_vec());
         Self {
             stale_orders: AtomicU64::default(),

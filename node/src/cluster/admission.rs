@@ -179,7 +179,9 @@ impl Admission {
         let secret_hash = SecretHash::of(&join.secret).0;
         let token = ledger.tokens().find(|token| token.hash == secret_hash);
         let Some((token, old)) = token.zip(ledger.nodes().find(|row| row.name == *name)) else {
-            return Err("the join token was just removed, or the node that previously had this name is gone; try again".into());
+            return Err(
+                "the join token was just removed, or the node that previously had this name is gone; try again".into(),
+            );
         };
 
         let is_alike = old.is_worker_only() && old.limits() == token.fields.worker_limits();

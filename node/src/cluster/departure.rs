@@ -114,8 +114,7 @@ impl Departure {
             }
             if !others_may_stop && !std::mem::replace(&mut is_logged, true) {
                 tracing::info!(
-                    "waiting for other nodes to finish shutting down; they need this node's vote to complete \
-                    their jobs"
+                    "waiting for other nodes to finish shutting down; they need this node's vote to complete their jobs"
                 );
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -70,7 +70,11 @@ fn refused_requests_show_the_invalid_field_and_the_next_step() {
         (400, 1, "correct the request and send it again"),
         (401, 77, "set a valid API token in RELAIS_TOKEN or with --token-file"),
         (403, 77, "use an API token whose role allows this"),
-        (404, 1, "list the available objects with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"),
+        (
+            404,
+            1,
+            "list the available objects with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`",
+        ),
         (413, 1, "send a smaller request"),
         (422, 1, "correct the request and send it again"),
         (429, 1, "wait a moment and try again"),

@@ -186,11 +186,7 @@ fn check_starts(
         let schedule = schedule.as_mut()?;
         if schedule.overlap == Overlap::Replace {
             let pointer = if written.overlap.is_null() { "/on/schedule/overlap" } else { "/overlap" };
-            push(
-                errors,
-                pointer,
-                "would cancel each file's run as soon as the next file arrives; use `queue`",
-            );
+            push(errors, pointer, "would cancel each file's run as soon as the next file arrives; use `queue`");
         }
         schedule.set_watch(watch);
     }

@@ -72,7 +72,10 @@ fn a_submit_that_waits_too_long_for_a_disk_is_told_so() {
     slow.start();
     cluster.await_whole();
     cluster.nodes[followers[1]].kill();
-    let cause = format!("the dispatcher n{} did not store the request in time; either the network or a voter's disk", dispatcher + 1);
+    let cause = format!(
+        "the dispatcher n{} did not store the request in time; either the network or a voter's disk",
+        dispatcher + 1
+    );
     until("an answer that names the cause", Duration::from_secs(60), || {
         let answer = cluster.nodes[dispatcher].ask("POST", "/v1/jobs", r#"{"kind": "noop", "payload": {}}"#)?;
         (answer.status == 503 && answer.text().contains(&cause)).then_some(())

@@ -123,9 +123,7 @@ impl<'a> Probe<'a> {
             in_target.insert(String::new());
         }
         let about = |error: Error| {
-            error.about(
-                "can't use an empty marker file to check whether the source and destination overlap",
-            )
+            error.about("can't use an empty marker file to check whether the source and destination overlap")
         };
         if self.is_seen(target, source, [&in_target, &in_source]).await.map_err(about)? {
             return Err(Error::overlap());

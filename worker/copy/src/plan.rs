@@ -110,8 +110,9 @@ async fn target_of_file(ends: &Ends, spec: &CopySpec) -> Result<String> {
         if_allowed(spec, ends.target.check(&as_folder(path)).await)?;
     }
     check_name(&ends.file_name).map_err(|_| {
-        Kind::Fatal
-            .because("the source path has no file name and is not an index page; add a file name to the destination path")
+        Kind::Fatal.because(
+            "the source path has no file name and is not an index page; add a file name to the destination path",
+        )
     })?;
     Ok(as_folder(path) + &ends.file_name)
 }

@@ -44,8 +44,7 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         let detail = format!(
-            "pruning the {id} breaks {left}; add the pruned definition back to your files, or remove the \
-            references to it"
+            "pruning the {id} breaks {left}; add the pruned definition back to your files, or remove the references to it"
         );
         warnings.push(Warning::new("/prune", detail));
     }

@@ -74,8 +74,7 @@ impl<'a> Reviewer<'a> {
 
     /// Warns of a rule that says when work is late, if no channel would hear of that. `own` is the rule of a schedule.
     pub(crate) fn unheard_alert(&mut self, own: Option<&AlertRule>, spec: &JobSpec) -> Option<Warning> {
-        let detail =
-            "doesn't specify a channel, and neither the queue nor the cluster has a default channel, so nobody will be notified";
+        let detail = "doesn't specify a channel, and neither the queue nor the cluster has a default channel, so nobody will be notified";
         self.ledger()?.channels_for(own, spec).is_empty().then(|| Warning::new("/alert", detail))
     }
 

@@ -99,7 +99,8 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     if read::refresh(api, false).await.stale_ms.is_some() {
-        let detail = "can't check which jobs match, because there is no dispatcher. Nothing was changed; try again in a moment";
+        let detail =
+            "can't check which jobs match, because there is no dispatcher. Nothing was changed; try again in a moment";
         return Err(Problem::new(ProblemKind::NoDispatcher, detail));
     }
     let names = NodeNames::of(&api.backend.ledger());

@@ -162,9 +162,7 @@ fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Op
     } else if is_reported {
         format!("{error}; {attempt} was the most recent; {advice}")
     } else {
-        format!(
-            "{error}; {attempt} was the most recent, and its result will still be accepted if it arrives; {advice}"
-        )
+        format!("{error}; {attempt} was the most recent, and its result will still be accepted if it arrives; {advice}")
     })
 }
 

@@ -196,9 +196,10 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     if matches!(job.role(), JobRole::Run(_)) {
-        let detail =
-            format!("output belongs to a run's steps, not to the run itself; GET /v1/runs/{} lists the job for each \
-                step", job.id);
+        let detail = format!(
+            "output belongs to a run's steps, not to the run itself; GET /v1/runs/{} lists the job for each step",
+            job.id
+        );
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let source = source(&job, output_request.attempt)?.filter(|source| source.external_worker.is_none());

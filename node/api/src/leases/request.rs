@@ -176,7 +176,9 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
             push(
                 errors,
                 &format!("/kinds/{index}"),
-                &format!("is `{kind}`, a built-in kind that only runs on nodes; external workers can't lease such jobs"),
+                &format!(
+                    "is `{kind}`, a built-in kind that only runs on nodes; external workers can't lease such jobs"
+                ),
             );
         }
     }

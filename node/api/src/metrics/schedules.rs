@@ -54,9 +54,11 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     by_schedule("relais_schedule_consecutive_failures", "The number of consecutive failed runs, by schedule.", |row| {
         Some(row.health.failures.into())
     });
-    by_schedule("relais_schedule_last_success_timestamp_seconds", "The time of the schedule's last successful run.", |row| {
-        row.health.succeeded_at.map(|at| at.0 as f64 / 1_000.0)
-    });
+    by_schedule(
+        "relais_schedule_last_success_timestamp_seconds",
+        "The time of the schedule's last successful run.",
+        |row| row.health.succeeded_at.map(|at| at.0 as f64 / 1_000.0),
+    );
     by_schedule("relais_schedule_last_duration_seconds", "How long the schedule's last finished run took.", |row| {
         row.duration_ms.map(|ms| ms as f64 / 1_000.0)
     });

@@ -28,8 +28,10 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("POST", "/v1/cursors/{name}:set", "setCursor", "Set a cursor's value")
             .served(Permission::Submit, CHECKED, |api, request| cursors::set(api, request).boxed())
             .query(&[CURSOR_QUEUE])
-            .details("The next copy reads only rows beyond this value. For files, the value is a timestamp, and the next \
-                copy reads files modified from that time onwards.")
+            .details(
+                "The next copy reads only rows beyond this value. For files, the value is a timestamp, and the next \
+                copy reads files modified from that time onwards.",
+            )
             .request_body(schema_of::<SetCursorBody>())
             .response(200, cursor(), "The cursor.")
             .problems(&[409]),

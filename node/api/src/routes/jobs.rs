@@ -177,13 +177,17 @@ fn changes() -> Vec<Operation> {
             .request_body(schema_of::<JobPatch>())
             .response(200, job(), "The job with its new priority.")
             .problems(&[409, 422]),
-        operation("POST", "/v1/jobs/{id}:start", "startJob", "Queue a job now instead of waiting for its start time or next \
-            retry")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::start(api, request).boxed())
-            .details("The job still needs a free slot, and its queue's limits still apply.")
-            .idempotent()
-            .response(200, job(), "The job is queued, or has started.")
-            .problems(&[409]),
+        operation(
+            "POST",
+            "/v1/jobs/{id}:start",
+            "startJob",
+            "Queue a job now instead of waiting for its start time or next retry",
+        )
+        .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::start(api, request).boxed())
+        .details("The job still needs a free slot, and its queue's limits still apply.")
+        .idempotent()
+        .response(200, job(), "The job is queued, or has started.")
+        .problems(&[409]),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete a finished job")
             .served(Permission::Submit, QueueAccess::Job, |api, request| jobs::delete(api, &request.object).boxed())
             .no_content("The job was deleted.")

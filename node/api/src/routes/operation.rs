@@ -331,9 +331,7 @@ impl Operation {
             Permission::Metrics => {
                 "Requires a token with the `read` role, except for requests from the node's own machine.".to_owned()
             }
-            Permission::AnyRole => {
-                "Requires a token with any role, if the cluster uses tokens.".to_owned()
-            }
+            Permission::AnyRole => "Requires a token with any role, if the cluster uses tokens.".to_owned(),
             permission => {
                 format!("Requires a token with the `{}` role, if the cluster uses tokens.", role(permission))
             }

@@ -183,7 +183,11 @@ pub(crate) const EXPORT: [Parameter; 2] = [
     parameter("contents", "Include file contents.", switch),
 ];
 pub(crate) const SIGNATURE: [Parameter; 3] = [
-    parameter("webhook-id", "The delivery id. If the same id is sent again within 24 hours, no new run is started.", any_text),
+    parameter(
+        "webhook-id",
+        "The delivery id. If the same id is sent again within 24 hours, no new run is started.",
+        any_text,
+    ),
     parameter("webhook-timestamp", "When the request was signed, in Unix seconds.", any_text),
     parameter(
         "webhook-signature",
@@ -196,8 +200,7 @@ pub(crate) const ALL: Parameter =
 pub(crate) const REMOVE: [Parameter; 3] = [
     parameter(
         "force",
-        "Remove the node even if it is online and not drained. Its running jobs are then treated as \
-         lost.",
+        "Remove the node even if it is online and not drained. Its running jobs are then treated as lost.",
         switch,
     ),
     parameter("purge", "Delete the node's data. The request must be sent to that node.", switch),

@@ -131,8 +131,7 @@ fn of_starts() -> Vec<Operation> {
             .response(
                 200,
                 Json(schema_of::<HookAnswer>()),
-                "Either this request was ignored, or an earlier request with the same id \
-                already started the run.",
+                "Either this request was ignored, or an earlier request with the same id already started the run.",
             )
             .problems(&[401, 409, 422, 503]),
     ]
@@ -160,8 +159,10 @@ fn of_runs() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:cancel", "cancelRun", "Cancel a run")
             .served(Permission::Run, CHECKED, |api, request| runs::cancel(api, request).boxed())
-            .details("A step still runs if its dependency uses the `finished` condition. To stop such steps too, cancel the \
-                run a second time.")
+            .details(
+                "A step still runs if its dependency uses the `finished` condition. To stop such steps too, cancel the \
+                run a second time.",
+            )
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, run(), "The run was cancelled before it started.")
             .response(202, run(), "The run's steps are being stopped.")

@@ -52,8 +52,7 @@ impl MarkBody {
         if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
             return Err(Problem::invalid_field(
                 "/note",
-                "must be 1 to 500 characters long; explain what was done instead of running \
-                 the steps",
+                "must be 1 to 500 characters long; explain what was done instead of running the steps",
             ));
         }
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {

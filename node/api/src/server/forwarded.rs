@@ -72,7 +72,9 @@ async fn check_input(request: Request) -> Result<Request, Problem> {
     }
     // Otherwise the result would depend on which node the request happened to be forwarded to.
     if request.route.removes_node() && request.query.boolean("purge")? {
-        return Err(invalid("only the node itself can delete its data; run `relais leave --purge` on that node".to_owned()));
+        return Err(invalid(
+            "only the node itself can delete its data; run `relais leave --purge` on that node".to_owned(),
+        ));
     }
 
     let (bytes, route) = (request.body.clone(), request.route);

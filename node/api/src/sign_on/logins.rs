@@ -273,8 +273,7 @@ fn revocations(api: &Api, caller: &Caller, name: &str) -> Result<Vec<Record>, Pr
 pub(crate) async fn log_out(api: &Api, request: &Request) -> HandlerResult {
     let details = &request.caller.details;
     let (Some(id), Some(_)) = (details.token, &details.person) else {
-        let detail =
-            "can't sign out, because you aren't signed in; to revoke an API token, ask an admin to run `relais token revoke`";
+        let detail = "can't sign out, because you aren't signed in; to revoke an API token, ask an admin to run `relais token revoke`";
         return Err(Problem::new(ProblemKind::Conflict, detail));
     };
     commit_and_wait(api, Record::TokenRevoked { id }).await?;

@@ -53,8 +53,9 @@ pub(super) fn limit_end(ledger: &Ledger, caller: &Caller, wanted: Option<UnixMs>
     let own = ledger.tokens().find(|token| Some(token.id) == caller.details.token).and_then(|token| token.expires_at);
     match own.zip(wanted) {
         Some((own, wanted)) if wanted > own => {
-            let detail = format!("would make the new token outlast your own token, which expires at {own}; \
-                choose a shorter duration");
+            let detail = format!(
+                "would make the new token outlast your own token, which expires at {own}; choose a shorter duration"
+            );
             Err(Problem::of_field(ProblemKind::Forbidden, "/ttl", detail))
         }
         _ => Ok(wanted.or(own)),

@@ -110,11 +110,17 @@ impl TryBody {
     fn check_options(&self) -> Result<(), Problem> {
         let children = self.children.as_ref().map_or(0, Vec::len);
         if children > CHILDREN_MAX {
-            return Err(Problem::invalid_field("/children", "contains more than 500 workflows; include fewer in each trial"));
+            return Err(Problem::invalid_field(
+                "/children",
+                "contains more than 500 workflows; include fewer in each trial",
+            ));
         }
         if self.continues.is_some() && self.time.is_some() {
-            return Err(Problem::invalid_field("/time", "can't be combined with `continues`, because the trial reuses the \
-                earlier run's scheduled time; omit `time`"));
+            return Err(Problem::invalid_field(
+                "/time",
+                "can't be combined with `continues`, because the trial reuses the \
+                earlier run's scheduled time; omit `time`",
+            ));
         }
         if let Some(name) = self.environment() {
             check_name(name).map_err(|why| Problem::invalid_field("/environment", why.to_string()))?;

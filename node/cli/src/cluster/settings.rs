@@ -92,9 +92,7 @@ fn text_of(value: &Value) -> String {
 fn description(key: &str) -> &'static str {
     match key {
         "name" => "the name of the cluster",
-        "takeover" => {
-            "the takeover policy for a two-node cluster: available, off, tiebreak:HOST:PORT, fence:COMMAND"
-        }
+        "takeover" => "the takeover policy for a two-node cluster: available, off, tiebreak:HOST:PORT, fence:COMMAND",
         "takeover_after" => "how long the other node must be unreachable before a takeover",
         "lease" => "how long jobs keep running without contact with the dispatcher",
         "pair_lease" => "the same as `lease`, for a two-node cluster",
@@ -103,7 +101,9 @@ fn description(key: &str) -> &'static str {
             "how long a job can stay paused on an unreachable node; also the maximum delay before a long-running job is \
              reassigned"
         }
-        "retry_elsewhere" => "how long a retry waits for a different node before falling back to one where the job failed",
+        "retry_elsewhere" => {
+            "how long a retry waits for a different node before falling back to one where the job failed"
+        }
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "ephemeral_timeout" => "how long an ephemeral node can be unreachable before it is removed",
@@ -130,7 +130,9 @@ fn description(key: &str) -> &'static str {
         "alert_to" => "the channels that receive cluster alerts; also the default channels for all other alerts",
         "alert_late" => "the default deadline for jobs and runs, or none; any that haven't succeeded by then are late",
         "heartbeat_url" => "a URL to call every minute, for external monitoring, or none",
-        "isolation" => "whether jobs must run on isolated nodes if their queue has a queue-limited token: optional, required",
+        "isolation" => {
+            "whether jobs must run on isolated nodes if their queue has a queue-limited token: optional, required"
+        }
         "service_slots" => "the default number of slots that each queue's services may use, or none",
         "keep_in" => "where workflows store artifacts larger than 16 MiB: CONNECTION, CONNECTION:PATH, or none",
         "page_url" => "the web UI's address, used for links in alerts, or none",

@@ -24,7 +24,8 @@ pub(super) fn findings(alerts: &[Alert]) -> Vec<Finding> {
 
     let mut findings: Vec<Finding> = newest.values().copied().take(NAMED_MAX).map(warning).collect();
     if newest.len() > NAMED_MAX {
-        let detail = format!("there are alerts for {} more workflows, schedules, services or queues", newest.len() - NAMED_MAX);
+        let detail =
+            format!("there are alerts for {} more workflows, schedules, services or queues", newest.len() - NAMED_MAX);
         findings.push(Finding::warning("alerts", detail, "see `relais alerts`"));
     }
     findings

@@ -92,8 +92,11 @@ fn check_free_space(subject: String, free: u64, total: u64) -> Finding {
     let percent = free * 100 / total.max(1);
     let detail = format!("{} free of {} ({percent}%)", format_bytes(free as f64), format_bytes(total as f64));
     if free < MIN_FREE_BYTES {
-        return Finding::bad(subject, detail, "free up disk space; the node stops accepting work when free space falls \
-            below --min-free");
+        return Finding::bad(
+            subject,
+            detail,
+            "free up disk space; the node stops accepting work when free space falls below --min-free",
+        );
     }
     if percent < MIN_FREE_PERCENT {
         return Finding::warning(

@@ -47,7 +47,9 @@ fn next_step(problem: &Problem) -> &'static str {
         400 | 422 => "correct the request and send it again",
         401 => "set a valid API token in RELAIS_TOKEN or with --token-file",
         403 => "use an API token whose role allows this; `relais whoami` shows your permissions",
-        404 => "list the available objects with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`",
+        404 => {
+            "list the available objects with `relais jobs`, `relais nodes`, `relais schedules list` or `relais token list`"
+        }
         409 if !problem.candidates.is_empty() => "use a longer id prefix",
         409 => "check the current state with `relais job ID` or `relais cluster status`",
         413 => "send a smaller request",

@@ -41,8 +41,7 @@ pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &st
         }
         if !node.draining {
             return Err(Failure::Local(format!(
-                "{name} was undrained while this command was waiting, so the node is now accepting \
-                jobs; drain it again"
+                "{name} was undrained while this command was waiting, so the node is now accepting jobs; drain it again"
             )));
         }
         if running != told {

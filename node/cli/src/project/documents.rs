@@ -271,8 +271,7 @@ fn find_files(
             continue;
         }
         if path.is_dir() && path.is_symlink() {
-            let detail =
-                "is a symlink to a directory, so it was skipped; if that is intended, list it under `ignore`";
+            let detail = "is a symlink to a directory, so it was skipped; if that is intended, list it under `ignore`";
             warnings.push(format!("relais: warning: {} {detail}", path.display()));
         } else if path.is_dir() {
             find_files(&path, is_ignored, found, warnings)?;

@@ -72,7 +72,9 @@ async fn write_set(
     lists: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let own = folder_of_set(hash);
-    let gone = || Failure::Local(format!("the node didn't send all of the files for {own}; export again into a new directory"));
+    let gone = || {
+        Failure::Local(format!("the node didn't send all of the files for {own}; export again into a new directory"))
+    };
     let files = transfer::members(&content_of(hash, lists).ok_or_else(gone)?)?;
     let contents = transfer::download(client, &files).await?;
     for file in files {

@@ -383,8 +383,7 @@ fn size(text: &str) -> Result<String, String> {
 
 /// Parses `FIRST-LAST`, both inclusive, or `COUNT`, which starts at 0. Returns the first number and the count.
 fn array(text: &str) -> Result<(u32, u32), String> {
-    let number =
-        |text: &str| text.parse::<u32>().map_err(|_| "not a valid array; use FIRST-LAST or COUNT".to_owned());
+    let number = |text: &str| text.parse::<u32>().map_err(|_| "not a valid array; use FIRST-LAST or COUNT".to_owned());
     let (first, count) = match text.split_once('-') {
         Some((first, last)) => {
             let (first, last) = (number(first)?, number(last)?);

@@ -49,8 +49,9 @@ async fn waiting_step(client: &Client, id: &str, verb: &str) -> Result<String, F
     match names[..] {
         [only] => Ok(only.to_owned()),
         [] => Err(Failure::Usage(format!("no step of this run is waiting for approval; see `relais runs show {id}`"))),
-        _ => {
-            Err(Failure::Usage(format!("{} are waiting for approval; choose one with `relais {verb} {id} STEP`", names.join(", "))))
-        }
+        _ => Err(Failure::Usage(format!(
+            "{} are waiting for approval; choose one with `relais {verb} {id} STEP`",
+            names.join(", ")
+        ))),
     }
 }

@@ -143,11 +143,8 @@ fn report(printer: Printer, response: &Response) -> Result<u8, Failure> {
 
     if refused > 0 {
         let has_warnings = runs.iter().any(|run| run.refusal.is_some() && !run.warnings.is_empty());
-        let advice = if has_warnings {
-            "; add --despite-warnings to retry even if this could skip or repeat work"
-        } else {
-            ""
-        };
+        let advice =
+            if has_warnings { "; add --despite-warnings to retry even if this could skip or repeat work" } else { "" };
         tell!("relais: {} could not be retried{advice}", plural(refused, "run"));
     }
     Ok(u8::from(refused > 0))

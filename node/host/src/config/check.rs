@@ -72,7 +72,8 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     }
     let worker_only = switch("worker_only", all.worker_only)? || ephemeral;
     if witness && worker_only {
-        let why = "a witness must be a voter, but worker-only nodes can't vote; use --witness or --worker-only, not both";
+        let why =
+            "a witness must be a voter, but worker-only nodes can't vote; use --witness or --worker-only, not both";
         return Err(ConfigError::Conflict(why.to_owned()));
     }
     let listen_address = |text: &str| address::parse_listen(text).map_err(|e| e.to_string());
@@ -185,11 +186,9 @@ fn images(text: &str) -> Result<Vec<String>, String> {
     };
     match patterns.len() <= 64 && patterns.iter().all(is_valid) {
         true => Ok(patterns),
-        false => {
-            Err("is not a list of up to 64 images; use a comma-separated list such as \
+        false => Err("is not a list of up to 64 images; use a comma-separated list such as \
                 `python:3.13,registry.example/*`, or `*` to allow all images"
-                .to_owned())
-        }
+            .to_owned()),
     }
 }
 

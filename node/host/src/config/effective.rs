@@ -40,10 +40,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         (
             "job_users",
             &all.job_users,
-            or_derived(
-                given(&all.job_users),
-                "the node's own user, or any user if the node runs as root",
-            ),
+            or_derived(given(&all.job_users), "the node's own user, or any user if the node runs as root"),
         ),
         ("resources", &all.resources, or_derived(given(&all.resources), "none")),
         ("images", &all.images, or_derived(given(&all.images), "none")),

@@ -364,7 +364,10 @@ pub fn alert() -> Field {
             "Raises an alert if the job or run still hasn't succeeded this long after it was due. The minimum is 1s.",
         ),
     ])
-    .named("AlertSpec", "An alert rule. Omitted fields are inherited from the queue or, failing that, from the cluster.");
+    .named(
+        "AlertSpec",
+        "An alert rule. Omitted fields are inherited from the queue or, failing that, from the cluster.",
+    );
 
     Field::new("alert", rule, "Which channels receive alerts, and when a job or run is considered late.")
 }

@@ -34,8 +34,10 @@ fn rows_twice(raw: &RawSpec<'_>) -> Option<Warning> {
 
     let detail = match copy.load() {
         Some(load) if !load.upsert.is_empty() => return None,
-        Some(_) => "causes some rows to be read again, which would create duplicates in the table; add `upsert` with the table's \
-            key columns",
+        Some(_) => {
+            "causes some rows to be read again, which would create duplicates in the table; add `upsert` with the table's \
+            key columns"
+        }
         None => {
             "causes some rows to be read again, so the exported files will contain duplicates; any program that reads those \
              files must deduplicate the rows"

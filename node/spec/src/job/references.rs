@@ -57,7 +57,11 @@ pub(super) fn read(
     let mut known = Vec::new();
     let depends_on = depends_on.unwrap_or_default();
     if depends_on.len() > DEPENDENCIES_MAX {
-        push(errors, "/depends_on", "lists more than 1000 jobs; move some to an intermediate job, and depend on that job");
+        push(
+            errors,
+            "/depends_on",
+            "lists more than 1000 jobs; move some to an intermediate job, and depend on that job",
+        );
         return (known, local);
     }
     // A batch can have a million dependencies, so a pointer is made only for an error.

@@ -46,9 +46,11 @@ pub fn is_valid_kind(text: &str) -> bool {
 /// Checks all fields except the payload and adds the defaults. Returns `None` if there is no kind.
 pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut FieldErrors) -> Option<JobSpec> {
     match raw.kind.as_ref().map(|kind| kind_error(&kind.0)) {
-        None => {
-            push(errors, "/kind", "is missing; use exec, http, noop, external, or a custom kind that one of your nodes supports")
-        }
+        None => push(
+            errors,
+            "/kind",
+            "is missing; use exec, http, noop, external, or a custom kind that one of your nodes supports",
+        ),
         Some(Some(wrong)) => push(errors, "/kind", &wrong),
         Some(None) => {}
     }

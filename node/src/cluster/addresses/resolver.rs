@@ -56,7 +56,10 @@ impl Resolver {
         lookup.ended_at = Some(self.node.clock.mono());
 
         if addrs.is_empty() && !lookup.has_failed {
-            tracing::warn!(host, "can't resolve a node's host name; will retry, and use the last known address until then");
+            tracing::warn!(
+                host,
+                "can't resolve a node's host name; will retry, and use the last known address until then"
+            );
         }
         lookup.has_failed = addrs.is_empty();
         if !addrs.is_empty() && addrs != lookup.addrs {

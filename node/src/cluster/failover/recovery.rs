@@ -135,9 +135,11 @@ impl Recovery {
             ));
         }
         if answers.intersection(voters).count() * 2 > voters.len() {
-            return Err("a majority of the voters can be reached, so they will elect a dispatcher; check `relais cluster \
+            return Err(
+                "a majority of the voters can be reached, so they will elect a dispatcher; check `relais cluster \
              status` in a moment"
-                .to_owned());
+                    .to_owned(),
+            );
         }
         Ok(())
     }

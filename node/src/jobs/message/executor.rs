@@ -154,9 +154,11 @@ impl MessageExecutor {
         letter: &Letter<'_>,
         progress: &mut Progress,
     ) -> Result<(), Undelivered> {
-        let channel = Channel::parse(&input.channels[name])
-            .map_err(|_| because("this version can't read the channel's settings; reconfigure the channel with `relais \
-                channels set`"))?;
+        let channel = Channel::parse(&input.channels[name]).map_err(|_| {
+            because(
+                "this version can't read the channel's settings; reconfigure the channel with `relais channels set`",
+            )
+        })?;
         // `echo` adds a line end to a value.
         let value_of =
             |secret: &str| input.secrets.get(secret).map_or("", |value| value.trim_end_matches(['\r', '\n']));

@@ -143,8 +143,8 @@ impl JobOutput {
     async fn request_copies(&self, node: NodeId, request: &CopyRequest, limit: Duration) -> Option<CopyReply> {
         let request = codec::encode(COPY_FORMAT, request).into();
         let answer = self.node.send(node, Purpose::Output, request, limit).await;
-        let answer =
-            answer.inspect_err(|error| tracing::debug!(%node, %error, "no response to a request about copies of job output"));
+        let answer = answer
+            .inspect_err(|error| tracing::debug!(%node, %error, "no response to a request about copies of job output"));
         codec::decode(COPY_FORMAT, &answer.ok()?, OUTPUT_BYTES_MAX).ok()
     }
 

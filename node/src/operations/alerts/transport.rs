@@ -72,9 +72,11 @@ impl Transport {
 
     async fn send_notice(&self, notice: &Notice, extent: Extent, progress: &mut Progress) -> Result<(), Undelivered> {
         let (stored, _) = self.document(&DocumentKind::Channel.named(&notice.message.channel))?;
-        let channel = Channel::parse(&serde_json::from_str(&stored.text).unwrap_or_default())
-            .map_err(|_| because("this version can't read the channel's settings; reconfigure the channel with `relais \
-                channels set`"))?;
+        let channel = Channel::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(|_| {
+            because(
+                "this version can't read the channel's settings; reconfigure the channel with `relais channels set`",
+            )
+        })?;
 
         match channel {
             Channel::Slack(secret) => {

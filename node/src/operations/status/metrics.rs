@@ -275,6 +275,10 @@ impl Status {
         page.gauge("relais_net_peers_connected", "Nodes connected.", counters.connected as f64);
         page.counter("relais_net_received_bytes_total", "Bytes received from nodes.", counters.bytes_in);
         page.counter("relais_net_sent_bytes_total", "Bytes sent to nodes.", counters.bytes_out);
-        page.counter("relais_net_connections_lost_total", "Times that a connection to another node was lost.", counters.losses);
+        page.counter(
+            "relais_net_connections_lost_total",
+            "Times that a connection to another node was lost.",
+            counters.losses,
+        );
     }
 }

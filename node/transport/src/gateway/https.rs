@@ -36,7 +36,9 @@ pub enum GatewayError {
     )]
     NotUpgraded,
     /// A node does not know the path.
-    #[error("a node responded with status {0}; check the URL's path, and make sure that the node runs relais 0.8.0 or later")]
+    #[error(
+        "a node responded with status {0}; check the URL's path, and make sure that the node runs relais 0.8.0 or later"
+    )]
     Refused(StatusCode),
     /// Another server has answered.
     #[error(

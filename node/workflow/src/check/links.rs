@@ -23,7 +23,11 @@ fn check_name(name: &Json, pointer: &str, errors: &mut FieldErrors) {
     match name.as_str() {
         None => push(errors, pointer, "must be the name of a workflow"),
         Some(name) if name.contains(OPEN) => {
-            push(errors, pointer, "the workflow name can't be an expression; add one step per workflow, each with an `if`");
+            push(
+                errors,
+                pointer,
+                "the workflow name can't be an expression; add one step per workflow, each with an `if`",
+            );
         }
         Some(name) => {
             if let Err(why) = ScheduleName::parse_as(DefinitionKind::Workflow, &name) {
@@ -76,7 +80,11 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
     }
     // The end of one run starts a follower only once, but would then be needed for two of its times.
     if followed.iter().any(|one| followed.iter().any(|other| one.name == other.name && one.shift != other.shift)) {
-        push(errors, POINTER, "lists the same workflow with two different shifts; replace one entry with a `wait` step");
+        push(
+            errors,
+            POINTER,
+            "lists the same workflow with two different shifts; replace one entry with a `wait` step",
+        );
     }
 
     let values = &workflow.after.params;

@@ -124,8 +124,10 @@ impl Search<'_> {
         let names = names.join("`, `");
         Some((
             "needs",
-            format!("the conditions of `{names}` can't all be true at once; to continue after whichever branch runs, use \
-                `not_failed`"),
+            format!(
+                "the conditions of `{names}` can't all be true at once; to continue after whichever branch runs, use \
+                `not_failed`"
+            ),
         ))
     }
 

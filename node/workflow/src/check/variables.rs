@@ -82,8 +82,10 @@ impl Pass {
     fn string(&mut self, string: &str, path: &[&str]) -> Result<Option<Json>, String> {
         let in_step: &[&str] = match path {
             [VARS, ..] => {
-                return Err("a variable can't contain an expression; put the expression directly in the field that needs it"
-                    .to_owned());
+                return Err(
+                    "a variable can't contain an expression; put the expression directly in the field that needs it"
+                        .to_owned(),
+                );
             }
             // Here, `${{` is plain text in a definition without variables.
             ["params" | "description", ..]

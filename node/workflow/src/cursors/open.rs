@@ -142,7 +142,8 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
         return Err("the workflow and its cursor were deleted; apply the workflow again, and its next run will copy \
-            everything".to_owned());
+            everything"
+            .to_owned());
     }
     Ok(())
 }

@@ -21,8 +21,9 @@ impl Fuel {
     pub(crate) fn burn(&self, bytes: usize) -> Result<(), String> {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.unwrap_or(0));
-        left.map(drop)
-            .ok_or_else(|| "the expression needs too much time or memory; move the computation into a step's script".to_owned())
+        left.map(drop).ok_or_else(|| {
+            "the expression needs too much time or memory; move the computation into a step's script".to_owned()
+        })
     }
 
     /// Pays for copying a value.

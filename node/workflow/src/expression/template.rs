@@ -244,9 +244,9 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
             Err("its value is empty, so the path would point to the parent directory".to_owned())
         }
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
-        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused(
-            "contains a placeholder that would be expanded during the copy",
-        ),
+        Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => {
+            refused("contains a placeholder that would be expanded during the copy")
+        }
         Place::Path => Ok(value.to_owned()),
         Place::PathPattern => escape(Place::Pattern, &escape(Place::Path, value)?),
         Place::Pattern if value.contains('\\') => refused("contains a backslash"),

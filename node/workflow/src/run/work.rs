@@ -206,9 +206,11 @@ impl<S: Source> Decision<'_, S> {
             self.effort.set(self.effort.get() + value.text().len());
             bytes += value.text().len();
             if bytes > FUEL_BYTES {
-                return Err("this step reads more than 96 MiB of results from earlier steps; change those steps to store \
+                return Err(
+                    "this step reads more than 96 MiB of results from earlier steps; change those steps to store \
                     their data elsewhere"
-                    .to_owned());
+                        .to_owned(),
+                );
             }
             values.insert(wanted, value);
         }

@@ -116,9 +116,10 @@ impl TrialPlan {
         if let Some(cause) = rounds::disturbance(source, run, new, &locks, None) {
             self.warnings.push(format!("the data staged by run {} may be gone, because {cause}", run.id));
         } else if !run.is_trial() {
-            self.warnings
-                .push(format!("the trial uses the staged data, so a later retry of run {} will have to load that data \
-                again", run.id));
+            self.warnings.push(format!(
+                "the trial uses the staged data, so a later retry of run {} will have to load that data again",
+                run.id
+            ));
         }
         Ok(())
     }
@@ -155,8 +156,9 @@ impl TrialPlan {
 
         if !changed.is_empty() {
             let names = listed(&changed);
-            self.warnings
-                .push(format!("these steps won't run again, even though their definitions or files have changed: {names}"));
+            self.warnings.push(format!(
+                "these steps won't run again, even though their definitions or files have changed: {names}"
+            ));
         }
         Ok(())
     }

@@ -57,10 +57,9 @@ impl CursorSpec {
 fn name(text: &str) -> Result<String, String> {
     check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
-        return Err(
-            "this is a label that Relais generates for unnamed cursors; choose a different name (the cursor \
-             will keep its position)".into()
-        );
+        return Err("this is a label that Relais generates for unnamed cursors; choose a different name (the cursor \
+             will keep its position)"
+            .into());
     }
     Ok(text.to_owned())
 }

@@ -44,8 +44,7 @@ impl ScanSpec {
         };
         let folder = |text: &str| match text.contains('{') {
             true => {
-                Err("the path of a watched directory can't contain a placeholder; watch the parent directory \
-                    instead"
+                Err("the path of a watched directory can't contain a placeholder; watch the parent directory instead"
                     .to_owned())
             }
             false => path::relative(text),

@@ -102,9 +102,9 @@ impl SqlSpec {
         let root = Field::root(&value);
         root.only(&["connection", "query", "file", "params", "expect", "max_rows", "transaction", "time_zone"])?;
         if root.has("file") {
-            return Err(root
-                .get("file")
-                .invalid("is only supported in YAML files that define a workflow or schedule; put the SQL in `query`"));
+            return Err(root.get("file").invalid(
+                "is only supported in YAML files that define a workflow or schedule; put the SQL in `query`",
+            ));
         }
 
         Ok(Self {

@@ -120,7 +120,8 @@ fn explain(complaint: &str) -> Error {
         )
     } else {
         let cause = complaint.trim().lines().last().unwrap_or("the server didn't respond");
-        Kind::Unreachable
-            .because(format!("{cause:.300}; check `host` and `port`, and make sure that this node can reach the server"))
+        Kind::Unreachable.because(format!(
+            "{cause:.300}; check `host` and `port`, and make sure that this node can reach the server"
+        ))
     }
 }

@@ -27,7 +27,9 @@ const CAN_REPLACE: i32 = 11;
 #[derive(Debug, thiserror::Error)]
 pub enum NotIsolated {
     /// Jobs can have the rights of the node.
-    #[error("jobs can run as the same user as the node; run the node as root, and list only non-root users in `job_users`")]
+    #[error(
+        "jobs can run as the same user as the node; run the node as root, and list only non-root users in `job_users`"
+    )]
     NodeUser,
     /// Two names stand for one user.
     #[error("`{0}` and `{1}` have the same user id; remove one of them from `job_users`")]

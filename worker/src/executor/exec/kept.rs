@@ -230,7 +230,10 @@ impl Found<'_> {
         if has_match {
             Ok(())
         } else {
-            Err(refusal(path, "no file matches the pattern; if that is expected, list the parent directory in `keep` instead"))
+            Err(refusal(
+                path,
+                "no file matches the pattern; if that is expected, list the parent directory in `keep` instead",
+            ))
         }
     }
 

@@ -105,7 +105,13 @@ async fn children_are_trials_and_keep_the_items_and_steps_that_have_succeeded() 
     let real = start(&server, "all", "03-01T02:00").await;
     work(&server, Some("nara"));
 
-    assert_refused(&server, "runs", json!({"definition": parent, "children": []}), "must include the workflow `orders`").await;
+    assert_refused(
+        &server,
+        "runs",
+        json!({"definition": parent, "children": []}),
+        "must include the workflow `orders`",
+    )
+    .await;
     let body = json!({"definition": parent, "children": [orders("edited")], "continues": id_of(&real)});
     let trial = try_out(&server, body).await;
     assert_eq!(work(&server, Some("stored")), ["orders.load", "orders.send"]);

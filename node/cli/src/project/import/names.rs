@@ -74,10 +74,8 @@ impl<'a> Names<'a> {
     pub(super) fn warnings(&self) -> Vec<(usize, String)> {
         let mut warnings = Vec::new();
         for (name, line) in self.similar.iter().filter(|(name, _)| !self.taken.contains_key(**name)) {
-            let advice = format!(
-                "if this line is meant to replace the existing schedule, run `relais schedules \
-                delete {name}`"
-            );
+            let advice =
+                format!("if this line is meant to replace the existing schedule, run `relais schedules delete {name}`");
             warnings.push((*line, format!("the cluster already has a similar schedule, and both would run; {advice}")));
         }
         warnings

@@ -9,7 +9,8 @@ const LINE_BYTES_MAX: usize = 2_000;
 const SCRIPT_LINES_MAX: usize = 100;
 
 const TAG: &str = "YAML treats a leading `!` as a tag, not as part of the value; quote the whole value";
-const ANCHOR: &str = "YAML treats a word that starts with `&` as an anchor and drops it from the value; quote the whole value";
+const ANCHOR: &str =
+    "YAML treats a word that starts with `&` as an anchor and drops it from the value; quote the whole value";
 const COMMENT: &str = "YAML treats everything after `#` as a comment; quote the whole value, or add a space after `#` if it is \
     a comment";
 const JOINED: &str = "YAML joins the lines of this script into one command; use `run: |` to keep them separate";

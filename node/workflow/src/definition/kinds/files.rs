@@ -25,7 +25,11 @@ impl Kind for Files {
             Field::new("connection", text(), "The storage connection.").required(),
             Field::new("path", text(), "A path or pattern.").required(),
             Field::new("modified", record(window.into()), "Includes only files modified within this time window."),
-            Field::new("quiet", duration(), "How long a new file must stay unchanged before it is included; 30s by default."),
+            Field::new(
+                "quiet",
+                duration(),
+                "How long a new file must stay unchanged before it is included; 30s by default.",
+            ),
         ]);
         let purpose = match self.0 {
             FileAction::List => "Lists files.",

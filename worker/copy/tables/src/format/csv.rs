@@ -158,7 +158,8 @@ impl Reader for CsvReader {
             if filled <= expected && (expected..=expected + self.unnamed).contains(&found) {
                 row.truncate(expected);
             } else if found == expected + self.unnamed {
-                row.problem = Some(format!("the row has a value in column {filled}, but that column has no name in the header"));
+                row.problem =
+                    Some(format!("the row has a value in column {filled}, but that column has no name in the header"));
             } else {
                 row.problem = Some(format!(
                     "the row has {found} fields separated by {:?}, but should have \
