@@ -233,7 +233,8 @@ async fn a_run_that_its_lock_holder_waits_for_fails_instead_of_hanging() {
     let other = start(&server, "other", "03-01T22:00").await;
 
     assert_eq!(work(&server, None), ["main.pull"]);
-    assert_says(&get(&server, &other).await["error"], &format!("run {} has locked a table", id_of(&holder)));
+    let cause = format!("run {} is waiting for this run, but has locked a table", id_of(&holder));
+    assert_says(&get(&server, &other).await["error"], &cause);
 }
 
 #[actix_web::test]
