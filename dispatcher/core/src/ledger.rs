@@ -8,7 +8,7 @@
 //!
 //! The rows include the error messages of jobs. Changing such a message changes the rows, so replicas of different
 //! releases would no longer be equal. Like any other change of the results, it needs a new version of the rules; see
-//! [`wording`].
+//! [`crate::wording`].
 //!
 //! Changes that others must learn of are returned as [`Event`]s. They exist only after their batch is committed, so no
 //! client or worker can be notified too early.
@@ -32,7 +32,6 @@ mod queues;
 mod schedules;
 mod services;
 mod storage;
-mod wording;
 mod workflows;
 
 pub use crate::rows::tables::LoadError;

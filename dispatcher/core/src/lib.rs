@@ -18,3 +18,4 @@ pub mod rows;
 pub mod takeover;
 pub mod timetable;
 pub mod voters;
+mod wording;

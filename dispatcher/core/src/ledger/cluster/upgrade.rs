@@ -6,7 +6,7 @@
 //! The state is in the table of the settings, under names that nobody can set, because the earlier version reads it there.
 
 use crate::ledger::Ledger;
-use crate::ledger::wording::Wording;
+use crate::wording::Wording;
 use relais_protocol::feature::{Feature, OLDEST_PEER_RULES, RULES, rules_of, version_of};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::record::Record;

@@ -2,9 +2,9 @@
 
 use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
-use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
+use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};

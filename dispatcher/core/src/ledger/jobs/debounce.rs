@@ -5,7 +5,7 @@
 //! run, unless the next submit replaces them.
 
 use crate::ledger::Ledger;
-use crate::ledger::wording::Wording;
+use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;

@@ -4,8 +4,8 @@
 //! dispatcher keeps the time of each lease. The ledger only learns that a lease has ended.
 
 use super::attempts::is_final;
-use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
+use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};

@@ -5,7 +5,7 @@
 //! ends superseded attempts.
 
 use super::order::{MergeOrder, running_attempt};
-use crate::ledger::wording::Wording;
+use crate::wording::Wording;
 use relais_protocol::codec;
 use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::fields::field;

@@ -3,7 +3,7 @@
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
-use crate::ledger::wording::Wording;
+use crate::wording::Wording;
 use relais_protocol::confinement::UserRule;
 use relais_protocol::failure_streak::Verdict;
 use relais_protocol::feature::Feature;

@@ -21,10 +21,10 @@ pub(in crate::ledger) use former_owners::predates;
 pub use status::ScheduleStatus;
 
 use crate::ledger::cluster::ClockError;
-use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
+use crate::wording::Wording;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::codec;
 use relais_protocol::deploy::DeployCause;

@@ -23,9 +23,9 @@ mod stops;
 pub use status::{InstanceState, ServiceStatus};
 
 use crate::ledger::nodes::Resources;
-use crate::ledger::wording::Wording;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
+use crate::wording::Wording;
 use relais_protocol::alert::Cause;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;

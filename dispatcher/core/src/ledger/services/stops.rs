@@ -2,7 +2,7 @@
 
 use super::Open;
 use crate::ledger::Ledger;
-use crate::ledger::wording::Wording;
+use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
