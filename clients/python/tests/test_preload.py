@@ -148,7 +148,7 @@ def test_without_its_template_the_worker_exits_after_its_tasks(start, tmp_path):
     succeeding, crashing = call("gated"), call("gated", 7)
     runner_of(crashing)
     os.kill(parent(parent(runner_of(succeeding))), signal.SIGKILL)
-    until("the error", lambda: "preloaded app died" in (tmp_path / "log").read_text())
+    until("the error", lambda: "preloaded the app died" in (tmp_path / "log").read_text())
 
     (tmp_path / "gate").touch()
     assert succeeding.result(90) == 0
@@ -164,7 +164,7 @@ def test_a_frozen_template_does_not_hang_the_worker(start, tmp_path):
     (tmp_path / "gate").touch()
 
     assert process.wait(90) == 1
-    assert "preloaded app isn't responding" in (tmp_path / "log").read_text()
+    assert "preloaded the app isn't responding" in (tmp_path / "log").read_text()
     until("the end of the template", lambda: not is_alive(template))
 
 

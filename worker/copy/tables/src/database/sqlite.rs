@@ -271,7 +271,7 @@ impl From<rusqlite::Error> for Error {
             Some(ErrorCode::Unknown) | None => Self::Fatal(format!("{says}; check the names and the query")),
             Some(ErrorCode::NotADatabase) => Self::Fatal(format!("{says}; check the connection's `path`")),
             Some(ErrorCode::ReadOnly) => Self::Fatal(format!(
-                "{says}; queries must be read-only, and loading data requires write access to the database file \
+                "{says}; a query must be read-only, and loading data requires write access to the database file \
                     and its directory"
             )),
             Some(_) => Self::Failed(format!("{says}; check the path, the disk, and the permissions of the job's user")),

@@ -123,7 +123,7 @@ fn a_user_who_may_not_create_tables_is_told_the_statement() {
          ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT, UPDATE ON TABLES TO clerk; CREATE TABLE s.t (id int)"
     ));
     let mut copy = Copy::new(&folder.end().at("a.csv"), &database.end.with("user", "clerk")).set("to.table", "s.t");
-    database.sql(copy.run().fails(2, "permission denied").message.split_once("run: ").unwrap().1);
+    database.sql(copy.run().fails(2, "permission denied").message.split_once("create it with: ").unwrap().1);
     assert_eq!(copy.run().ok().result["rows"], 2);
 }
 
