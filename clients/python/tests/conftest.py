@@ -1,10 +1,12 @@
 """Real nodes and workers. RELAIS_BIN names the program."""
 
+import errno
 import json
 import os
 import random
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -37,11 +39,24 @@ def is_paused(pid):
     return "State:\tT" in Path(f"/proc/{pid}/status").read_text()
 
 
+def reserve_network():
+    """Returns a loopback network that no other test is using, and a socket that reserves the network until it is closed."""
+    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    while True:
+        network = f"127.{random.randint(2, 250)}.{random.randint(0, 250)}"
+        try:
+            claim.bind(f"\0relais-test-network-{network}")
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        else:
+            return network, claim
+
+
 class Cluster:
     def __init__(self, folder, count):
         self.folder, self.nodes, self.workers, self.join = folder, {}, [], []
-        # Addresses of its own, so that no other test has its ports.
-        network = f"127.{random.randint(2, 250)}.{random.randint(0, 250)}"
+        network, self.claim = reserve_network()
         self.hosts = {f"n{number}": f"{network}.{number}" for number in range(1, count + 1)}
         self.addresses = [f"{host}:7790" for host in self.hosts.values()]
         self.env = {**os.environ, "RELAIS_ADDR": self.addresses[0], "FOLDER": str(folder)}
@@ -102,6 +117,7 @@ class Cluster:
         self.stop_workers()
         for name in self.nodes:
             self.kill(name)
+        self.claim.close()
 
 
 @pytest.fixture(scope="module")
