@@ -52,12 +52,20 @@ install_other_python() {
     chmod +x "$program"
 }
 
+# Debian's Node.js is too old, so this script doesn't install it.
+require_node() {
+    node --eval 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' || {
+        echo "The tests need Node.js 26 or later. Install it from https://nodejs.org, and put it on the PATH." >&2
+        return 1
+    }
+}
+
 install_real_parts() {
     install curl curl
     install jq jq
     install strace strace
     install promtool prometheus
-    install node nodejs npm
+    require_node
     install mkfs.xfs xfsprogs
     install ip iproute2
     install nft nftables
@@ -102,7 +110,7 @@ restore_dependencies() {
 }
 
 save_dependencies() {
-    tar --create --format posix --file "$cache/$1.new" --exclude '*relais*' "target/$1"/{.fingerprint,build,deps} &&
+    tar --create --format posix --file "$cache/$1.new" --exclude '*relais*' "target/$1/build" &&
         mv "$cache/$1.new" "$cache/$1.tar" || echo "The compiled dependencies could not be saved for the next run."
 }
 

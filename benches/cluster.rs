@@ -105,11 +105,9 @@ fn measure(scale: &'static Scale, rows: &[Row]) -> Result<bool, Failed> {
     Ok(run.failures.is_empty())
 }
 
-/// Returns `target/bench`. This program is in `target/PROFILE/deps`.
+/// Returns `target/bench`.
 fn results_folder() -> Result<PathBuf, Failed> {
-    let own = std::env::current_exe()?;
-    let target = own.ancestors().nth(3).unwrap_or(Path::new("target"));
-    let folder = target.join("bench");
+    let folder = relais_test_support::built::profile_directory()?.with_file_name("bench");
     std::fs::create_dir_all(&folder)?;
     Ok(folder)
 }

@@ -106,7 +106,7 @@ def check_typescript(description: Path, url: str, node_modules: Path) -> None:
     shutil.copy(HERE / "test_client.ts", folder)
     (folder / "node_modules").symlink_to(node_modules)
 
-    options = ["--strict", "--skipLibCheck", "--target", "es2022", "--module", "nodenext", "--outDir", "built"]
+    options = ["--strict", "--skipLibCheck", "--types", "node", "--module", "nodenext", "--outDir", "built"]
     run(folder, "node_modules/.bin/tsc", *options, "test_client.ts")
     run(folder, "node", "built/test_client.js", url, json.dumps(PAYLOAD))
     check_effects(url, "typescript")

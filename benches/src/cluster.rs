@@ -60,14 +60,14 @@ pub fn program() -> Result<PathBuf, Failed> {
     if let Some(named) = std::env::var_os("RELAIS_BIN") {
         return Ok(PathBuf::from(named));
     }
-    let own = std::env::current_exe()?;
-    let beside = own.ancestors().skip(1).take(2).map(|folder| folder.join("relais")).find(|file| file.is_file());
-    beside.ok_or_else(|| {
-        let own = own.display();
-        Failed::NoProgram(format!(
-            "the program `relais` is not beside {own}: build it first with `cargo build --release`, or name one in RELAIS_BIN"
-        ))
-    })
+    let program = relais_test_support::built::profile_directory()?.join("relais");
+    if !program.is_file() {
+        return Err(Failed::NoProgram(format!(
+            "{} is missing: build it with `cargo build --release`, or name another program in RELAIS_BIN",
+            program.display()
+        )));
+    }
+    Ok(program)
 }
 
 /// Calls `look` every 2 ms until it returns a value.

@@ -1,5 +1,5 @@
 # Builds the image for a node: docker build --file deploy/container/Dockerfile --tag relais .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release -p relais-node

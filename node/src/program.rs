@@ -57,7 +57,6 @@ impl Program {
 
     /// Runs the program: the `relais` command line, and the entry points of its own child processes. Call it outside of
     /// any async runtime.
-    #[must_use]
     pub fn main(self) -> ExitCode {
         let first = std::env::args_os().nth(1);
         match first.as_deref().and_then(|argument| argument.to_str()) {

@@ -51,7 +51,6 @@ impl StartFailed {
 }
 
 /// Runs one node until it is stopped. It offers the kinds of `handlers` in addition to the built-in ones.
-#[must_use]
 pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
     let can_join_again = config.ephemeral && config.join.as_ref().is_some_and(|join| join.token.is_some());
     let is_witness = config.witness;
@@ -60,7 +59,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
     }
     crate::base::logging::init(config.log_format);
     // It fails if this process has installed a provider already, which is the same one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = relais_host::tls::crypto_provider().install_default();
     let system = actix_rt::System::new();
     let ended = match CoreRuntime::start().and_then(|core| Ok((core, handler_runtime(handlers)?))) {
         Ok((core, runtime)) => {

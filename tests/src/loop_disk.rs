@@ -14,7 +14,7 @@
 
 use crate::cluster::wait::until;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;

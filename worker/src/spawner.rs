@@ -51,7 +51,6 @@ use std::process::ExitCode;
 /// Call this at the start of `main`, before any thread or
 /// runtime exists, with one end of the node's socket pair as standard input. It closes all descriptors above 2. It
 /// returns once the other end of the socket is closed and no descendant is left.
-#[must_use]
 pub fn main() -> ExitCode {
     if let Some(code) = init::main() {
         return code;

@@ -122,6 +122,7 @@ impl Client {
             return Err(Error::Setup("no node address was given".to_owned()));
         }
         // This fails if a provider is already installed, which is fine.
+        #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let build = |http: reqwest::ClientBuilder| {
             let mut http = http

@@ -47,7 +47,7 @@ pub(crate) fn directed<T>(mut items: impl DoubleEndedIterator<Item = T>, reverse
 
 /// Rows in memory, for tests, the simulator and ledgers without a store.
 #[derive(Default)]
-pub struct MemoryRows(parking_lot::RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
+pub struct MemoryRows(parking_lot::RecursiveRwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
 
 impl MemoryRows {
     /// Applies `changes`.
@@ -64,11 +64,11 @@ impl MemoryRows {
 
 impl Rows for MemoryRows {
     fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.read_recursive().get(key).cloned()
+        self.0.read().get(key).cloned()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
-        let rows = self.0.read_recursive();
+        let rows = self.0.read();
         let range = rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
         directed(range, reverse).all(|(key, row)| visit(key, row));
     }

@@ -103,7 +103,7 @@ fn hex(hash: u128) -> String {
 pub fn write(out: &mut impl Write, manifest: &Manifest, snapshot: &LedgerSnapshot) -> io::Result<()> {
     write_part(out, &serde_json::to_vec(manifest)?)?;
     while let Some(page) = snapshot.0.next_page().map_err(io::Error::other)? {
-        write_part(out, &lz4_flex::compress_prepend_size(&page))?;
+        write_part(out, &lz4_flex::block::compress_prepend_size(&page))?;
     }
     Ok(())
 }
@@ -157,7 +157,9 @@ impl<R: Read> BackupReader<R> {
         if length > PART_BYTES_MAX {
             return Err(invalid("it contains a page of rows that is too large"));
         }
-        lz4_flex::decompress_size_prepended(&page).map(Some).map_err(|_| invalid("it contains an invalid page of rows"))
+        lz4_flex::block::decompress_size_prepended(&page)
+            .map(Some)
+            .map_err(|_| invalid("it contains an invalid page of rows"))
     }
 }
 

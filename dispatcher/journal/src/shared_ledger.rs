@@ -4,7 +4,7 @@
 //! small tables, such as nodes and settings, can use it like the ledger itself.
 
 use crate::{Applied, LoadError, StateMachine};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{RecursiveRwLock, RecursiveRwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::{Changes, MemoryRows, Rows};
 use relais_protocol::cluster::ClusterMetadata;
@@ -18,9 +18,9 @@ pub type AppliedSink = Box<dyn Fn(Index, Vec<Event>) + Send + Sync>;
 
 /// The ledger, shared between the journal and all readers.
 pub struct SharedLedger {
-    ledger: RwLock<Ledger>,
+    ledger: RecursiveRwLock<Ledger>,
     /// The overview from another node.
-    cluster_metadata: RwLock<Ledger>,
+    cluster_metadata: RecursiveRwLock<Ledger>,
     uses_cluster_metadata: AtomicBool,
     sink: AppliedSink,
 }
@@ -29,7 +29,7 @@ impl SharedLedger {
     /// An empty ledger. The journal loads it.
     #[must_use]
     pub fn new(sink: AppliedSink) -> Self {
-        let empty = || RwLock::new(Ledger::new(Arc::new(MemoryRows::default())));
+        let empty = || RecursiveRwLock::new(Ledger::new(Arc::new(MemoryRows::default())));
         Self { ledger: empty(), cluster_metadata: empty(), uses_cluster_metadata: AtomicBool::new(false), sink }
     }
 
@@ -56,14 +56,14 @@ impl SharedLedger {
 
     /// Locks the ledger of this node for reading, even if the overview is in use. Dispatching, healing and recovery
     /// need this one.
-    pub fn own(&self) -> RwLockReadGuard<'_, Ledger> {
-        self.ledger.read_recursive()
+    pub fn own(&self) -> RecursiveRwLockReadGuard<'_, Ledger> {
+        self.ledger.read()
     }
 
     /// Locks the ledger or the overview for reading. The journal applies nothing until the guard is dropped. A thread
     /// that holds a guard may call this again: the lock is recursive, so it does not wait for a waiting writer.
-    pub fn read(&self) -> RwLockReadGuard<'_, Ledger> {
-        if self.uses_cluster_metadata() { self.cluster_metadata.read_recursive() } else { self.own() }
+    pub fn read(&self) -> RecursiveRwLockReadGuard<'_, Ledger> {
+        if self.uses_cluster_metadata() { self.cluster_metadata.read() } else { self.own() }
     }
 }
 

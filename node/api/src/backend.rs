@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
@@ -304,7 +304,7 @@ pub trait Backend: Send + Sync + 'static {
     fn random(&self) -> u128;
     /// Locks the ledger of this node for reading. Hold the lock briefly: the node can't apply journal entries
     /// meanwhile.
-    fn ledger(&self) -> RwLockReadGuard<'_, Ledger>;
+    fn ledger(&self) -> RecursiveRwLockReadGuard<'_, Ledger>;
     /// Returns whether this node has a ledger. Without one, requests go to another node through [`Backend::forward_request`].
     fn has_ledger(&self) -> bool;
     /// Returns whether this node is worker-only. Other nodes then don't take its word for who a caller is.

@@ -216,7 +216,7 @@ impl CopyData {
 }
 
 /// Shows the progress of all shards together, until it is dropped.
-async fn show_progress(printer: Printer, client: &Client, ids: &[String]) -> std::convert::Infallible {
+async fn show_progress(printer: Printer, client: &Client, ids: &[String]) -> ! {
     let line = Progress::spinner(printer);
     loop {
         let mut reports = Vec::new();

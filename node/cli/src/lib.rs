@@ -165,7 +165,6 @@ fn tree() -> clap::Command {
 /// The node and the API are given as functions, so that a change to them does not compile this package again.
 ///
 /// Must be called outside of any async runtime, because commands start their own.
-#[must_use]
 pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode, check_documents: CheckDocuments) -> ExitCode {
     let tree = help::with_overview(tree());
     let command = typed::translate(&tree, std::env::args_os().collect()).map(|words| {

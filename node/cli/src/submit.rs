@@ -26,7 +26,7 @@ use crate::output::{Format, Printer};
 use crate::piped_input;
 use crate::signals::unless_interrupted;
 use input::Input;
-use rand::TryRngCore;
+use rand::TryRng;
 use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 use std::str::FromStr;
@@ -319,7 +319,7 @@ fn print_submitted(printer: Printer, response: &Response, id: &str) -> Result<()
 
 pub(crate) fn random_key() -> Result<String, Failure> {
     let mut bytes = [0u8; 16];
-    rand::rngs::OsRng.try_fill_bytes(&mut bytes).map_err(|error| {
+    rand::rngs::SysRng.try_fill_bytes(&mut bytes).map_err(|error| {
         Failure::Local(format!("can't create a random idempotency key: {error}; set one with --key"))
     })?;
     Ok(format!("cli-{:032x}", u128::from_be_bytes(bytes)))

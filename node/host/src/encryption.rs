@@ -85,8 +85,7 @@ impl Costs {
 
     /// Decodes costs that this process can afford.
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut numbers =
-            bytes.chunks_exact(4).map(|bytes| u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
+        let mut numbers = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes);
         let mut next = |max| numbers.next().filter(|number| (1..=max).contains(number));
         let (memory_kib, passes) = (next(COSTS_MAX.memory_kib)?, next(COSTS_MAX.passes)?);
         Some(Self { memory_kib, passes, lanes: next(COSTS_MAX.lanes)? })

@@ -5,8 +5,8 @@
 //! - Deterministic code gets a seed in its constructor instead.
 
 use crate::clock::Clock;
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use relais_protocol::ids::JobId;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::cell::{Cell, RefCell};
@@ -22,19 +22,19 @@ thread_local! {
 
 #[expect(clippy::disallowed_methods, reason = "the only place where the system seeds a generator")]
 fn from_system() -> StdRng {
-    StdRng::from_os_rng()
+    rand::make_rng()
 }
 
 /// Returns 128 random bits.
 #[must_use]
 pub fn random_u128() -> u128 {
-    RNG.with_borrow_mut(Rng::random)
+    RNG.with_borrow_mut(RngExt::random)
 }
 
 /// Returns 64 random bits, for seeds and jitter.
 #[must_use]
 pub fn random_u64() -> u64 {
-    RNG.with_borrow_mut(Rng::random)
+    RNG.with_borrow_mut(RngExt::random)
 }
 
 /// Creates a job id: a UUID of version 7 with the current wall-clock time.

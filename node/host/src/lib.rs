@@ -11,3 +11,4 @@ pub mod keyring;
 pub mod metrics;
 pub mod network;
 pub mod new_file;
+pub mod tls;

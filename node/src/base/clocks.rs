@@ -194,7 +194,7 @@ impl Clocks {
     /// Compares the wall clocks, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut asked_last, mut is_compared) = (NodeId(0), false);
-        for round in 0u64.. {
+        for round in 0..=u64::MAX {
             if is_compared || round >= FIRST_ROUNDS {
                 self.node.next_tick(ASK_INTERVAL).await;
             } else {

@@ -54,7 +54,7 @@ impl ShortageWatch {
     /// Watches, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut low = false;
-        for check in 0u64.. {
+        for check in 0..=u64::MAX {
             let times = if low { LOW_SPACE_FACTOR } else { 1 };
             for _ in 0..times {
                 self.node.next_check(INTERVAL / times).await;

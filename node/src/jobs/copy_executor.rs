@@ -15,7 +15,6 @@ use relais_protocol::role::JobRole;
 use relais_worker::executor::{AttemptResult, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use relais_workflow::cursors;
 use serde_json::{Map, Value};
-use std::convert::Infallible;
 use std::error::Error;
 use std::fs::Permissions;
 use std::future::pending;
@@ -70,7 +69,7 @@ impl CopyExecutor {
                 Some((_, Err(error))) => Some(error.into()),
                 None => None,
             };
-            pending::<Infallible>().await
+            pending::<!>().await
         };
         let engine = copy_tasks::engine(std::mem::take(&mut task.payload));
         let (to_engine, engine_stop) = watch::channel(None);
@@ -149,12 +148,12 @@ impl CopyExecutor {
     }
 
     /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
-    async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> Infallible {
+    async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> ! {
         let warn = |error| {
             tracing::warn!(%error, "can't create a temporary file; this copy won't share its bandwidth limit \
             with other copies")
         };
-        let Ok(file) = file.map_err(warn) else { return pending().await };
+        let Ok(file) = file.map_err(warn) else { pending::<!>().await };
         let mut written = Vec::new();
         loop {
             if let Ok(Reply::ConnectionUsers(users)) = self.inputs.ask(Call::ConnectionUsers).await
@@ -196,12 +195,12 @@ impl Executor for CopyExecutor {
 
 /// Passes the reasons to stop on to the engine. It removes its partial files when it gets SIGTERM. So it is killed when
 /// its node shuts down, and the next attempt continues them.
-async fn pass_on(mut stop: StopSignal, to_engine: watch::Sender<Option<StopReason>>) -> Infallible {
+async fn pass_on(mut stop: StopSignal, to_engine: watch::Sender<Option<StopReason>>) -> ! {
     loop {
         let reason = *stop.borrow_and_update();
         to_engine.send_replace(if reason == Some(StopReason::Shutdown) { Some(StopReason::Fenced) } else { reason });
         if stop.changed().await.is_err() {
-            return pending().await;
+            pending::<!>().await;
         }
     }
 }

@@ -98,7 +98,6 @@ fn kill_and_restart(delay: Duration) -> io::Error {
 }
 
 /// The main function of [`RESTART_COMMAND`].
-#[must_use]
 pub(crate) fn restart_main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(2);
     let delay_ms = number(arguments.next()).unwrap_or(0);
@@ -125,7 +124,6 @@ fn pause(duration: Duration) -> io::Result<()> {
 }
 
 /// The main function of [`RESUME_COMMAND`].
-#[must_use]
 pub(crate) fn resume_main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(2);
     let (Some(pid), Some(delay_ms)) = (number(arguments.next()), number(arguments.next())) else {

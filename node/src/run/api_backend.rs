@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 use relais_api::backend::{
     ActorState, Backend, CertificateStatus, ClusterStatus, ForwardedRequest, ForwardedResponse, OutputCopy,
     OutputQuery, Readiness, RecoveryPlan, RemoveOptions, ResponseMetadata,
@@ -111,7 +111,7 @@ impl Backend for ApiBackend {
         entropy::random_u128()
     }
 
-    fn ledger(&self) -> RwLockReadGuard<'_, Ledger> {
+    fn ledger(&self) -> RecursiveRwLockReadGuard<'_, Ledger> {
         self.0.node.ledger.read()
     }
 

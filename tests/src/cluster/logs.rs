@@ -1,5 +1,6 @@
 //! Saves the node logs of a failed test, since its temporary directory is about to be deleted.
 
+use relais_test_support::built::profile_directory;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -13,9 +14,7 @@ pub(super) fn keep_logs(directory: &Path) {
 
 fn copy_logs(directory: &Path) -> io::Result<PathBuf> {
     let test = std::thread::current().name().unwrap_or("unnamed").replace("::", "-");
-    let program = std::env::current_exe()?;
-    let profile = program.ancestors().skip(1).find(|parent| !parent.ends_with("deps"));
-    let saved = profile.unwrap_or(&program).with_file_name("test-logs").join(test);
+    let saved = profile_directory()?.with_file_name("test-logs").join(test);
     fs::create_dir_all(&saved)?;
 
     for entry in fs::read_dir(directory)? {

@@ -1,5 +1,6 @@
 //! Finds the program under test, and tells what it was built with.
 
+use relais_test_support::built::profile_directory;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -48,12 +49,9 @@ pub fn released(version: &str) -> PathBuf {
 
 /// Returns a program of this package. Cargo builds all of them before it runs a test program.
 fn built(name: &str) -> PathBuf {
-    let own = std::env::current_exe().expect("a test knows its own file");
-    // The test is target/PROFILE/deps/TEST-HASH, or target/PROFILE/PROGRAM. `target` can be anywhere.
-    let beside = own.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|file| file.is_file());
-    beside.unwrap_or_else(|| {
-        panic!("`{name}` is not beside {}: `cargo build -p relais-tests --bins` builds it", own.display())
-    })
+    let program = profile_directory().expect("Cargo built this test").join(name);
+    assert!(program.is_file(), "{} is missing: `cargo build -p relais-tests --bins` builds it", program.display());
+    program
 }
 
 /// Returns whether the program has the switches for planted bugs. An optimized build has them only with the feature

@@ -146,11 +146,11 @@ fn majority(run: &mut Run) {
     // Every change gets this answer. Cancelling an ended job changes nothing if there is space.
     let list = scenario.cluster.nodes[spared].read("/v1/jobs?state=succeeded&limit=1&consistency=local");
     let over = list.and_then(|list| Some(list["jobs"][0]["id"].as_str()?.to_owned())).expect("a job that is over");
-    for number in 0..3 {
+    for node in &scenario.cluster.nodes {
         let answer = until("a change that is answered 507", DETECTION_LIMIT, || {
             // After a while, the nodes release their reserves.
             full.iter().for_each(|disk| disks[*disk].fill(FREE_BYTES));
-            let answer = scenario.cluster.nodes[number].ask("POST", &format!("/v1/jobs/{over}:cancel"), "{}");
+            let answer = node.ask("POST", &format!("/v1/jobs/{over}:cancel"), "{}");
             answer.filter(|answer| answer.status == 507)
         });
         assert!(answer.header("retry-after").is_some(), "{:?}", answer.headers);

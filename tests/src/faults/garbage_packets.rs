@@ -2,7 +2,7 @@
 
 use super::{Fault, Run, Scenario, Variant};
 use crate::cluster::{Node, Options};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::cluster::http::Http;
 use crate::cluster::wait::until;
 use crate::loop_disk::{Disk, Kind};
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::harness::report::FaultReport;
 use super::harness::runner;
 use super::{Fault, InjectedFault, Run, Scenario, Variant};
 use crate::cluster::Options;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -40,7 +40,7 @@ pub(crate) fn take(bytes: &[u8]) -> Outcome {
     let copy = TempDir::new().expect("a folder for the copy");
     let dir = copy.path().join("journal");
     copy_all(&whole.path().join("journal"), &dir);
-    for step in bytes.chunks_exact(STEP).take(STEPS_MAX) {
+    for step in bytes.as_chunks::<STEP>().0.iter().take(STEPS_MAX) {
         damage(&dir, step);
     }
     let runtime = runtime();

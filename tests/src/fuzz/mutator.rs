@@ -1,7 +1,7 @@
 //! Seeded mutations of an input, as a fuzzer without feedback makes them.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::ops::Range;
 
 /// The limit of changes to one input.

@@ -12,7 +12,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Once;
 
 /// The oldest Node.js version that the build supports.
-const NODE_LEAST: (u32, u32) = (20, 19);
+const NODE_LEAST: u32 = 26;
 
 fn home() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/api/page")
@@ -31,10 +31,10 @@ pub(super) fn prepare() {
     static PREPARED: Once = Once::new();
     // If it fails, the next test tries again, and so fails with the same advice.
     PREPARED.call_once_force(|_| {
-        let advice = format!("install Node.js {}.{} or later, with npm", NODE_LEAST.0, NODE_LEAST.1);
+        let advice = format!("install Node.js {NODE_LEAST} or later, with npm");
         let version = said(&run("node", &["--version"]).expect(&advice));
-        let mut parts = version.trim().trim_start_matches('v').split('.').map(|part| part.parse().unwrap_or(0));
-        assert!((parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= NODE_LEAST, "{advice}; this is {version}");
+        let major = version.trim_start_matches('v').split('.').next().and_then(|major| major.parse().ok());
+        assert!(major >= Some(NODE_LEAST), "{advice}; this is {version}");
         let installed = run("npm", &["ci", "--no-audit", "--no-fund"]).expect(&advice);
         assert!(installed.status.success(), "`npm ci` failed; it needs a registry:\n{}", said(&installed));
     });

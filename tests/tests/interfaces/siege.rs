@@ -3,7 +3,7 @@
 //! all the while.
 
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
 use relais_tests::hostile_clients::{Bystander, ClientsThatNeverRead, Memory, SlowClients, head, send};

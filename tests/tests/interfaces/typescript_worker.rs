@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-const BUILT: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/typescript-worker");
+const WORKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/worker/worker.mts");
 const QUEUE: &str = "pages";
 
 struct Worker(Child);
@@ -21,7 +21,7 @@ impl Worker {
         nodes.rotate_left(cluster.dispatcher().0);
 
         let mut command = Command::new("node");
-        command.arg(format!("{BUILT}/worker.mjs")).arg(nodes.join(",")).arg(QUEUE);
+        command.arg(WORKER).arg(nodes.join(",")).arg(QUEUE);
         Self(command.env_remove("RELAIS_TOKEN").stdin(Stdio::null()).spawn().expect("node runs"))
     }
 }
@@ -73,8 +73,8 @@ fn answer(mut request: TcpStream) {
 #[ignore = "needs Node.js"]
 fn the_worker_of_the_manual_goes_through_a_failover_a_cancel_a_timeout_and_a_shutdown() {
     prepare();
-    let built = run("npm", &["run", "example-worker", "--", "--outDir", BUILT]).expect("npm runs");
-    assert!(built.status.success(), "the linter or the compiler has refused the worker:\n{}", said(&built));
+    let checked = run("npm", &["run", "example-worker"]).expect("npm runs");
+    assert!(checked.status.success(), "the linter or the type checker rejected the worker:\n{}", said(&checked));
 
     let mut cluster = Cluster::start(3, Options::default());
     let mut worker = Worker::start(&cluster);

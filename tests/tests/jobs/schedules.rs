@@ -188,11 +188,11 @@ fn users_see_what_a_cron_expression_means() {
     let (code, said, told) = relais(0, &["schedules", "set", "late", "--cron", "*/90 * * * *", "--", "true"]);
     assert!(code == Some(0) && said.starts_with("late runs next at 20"), "{code:?} {said} {told}");
     assert!(told.contains("warning: minute `*/90`"), "{told}");
-    for node in 0..cluster.nodes.len() {
-        let schedule = until("the schedule", SEEN, || cluster.nodes[node].read("/v1/schedules/late"));
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        let schedule = until("the schedule", SEEN, || node.read("/v1/schedules/late"));
         assert_eq!((&schedule["description"], &schedule["cron"]), (&json!("every hour, UTC"), &json!("*/90 * * * *")));
         assert_eq!(schedule["warnings"][0]["pointer"], "/cron");
-        let (_, shown, _) = relais(node, &["schedules", "show", "late"]);
+        let (_, shown, _) = relais(number, &["schedules", "show", "late"]);
         assert!(shown.contains("every hour, UTC") && shown.contains("`*/90`"), "{shown}");
     }
     let (code, _, told) = relais(2, &["schedules", "preview", "0 22-2 * * *"]);

@@ -2,7 +2,7 @@
 
 use super::stops::has_paused_job;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use relais_tests::cluster::{Cluster, Gate, Options};
 use relais_tests::network_proxy::Rule;
 use relais_tests::tier;

@@ -4,7 +4,7 @@
 //! `RELAIS_PAIR_ROUNDS` sets the number of rounds, and `RELAIS_SEED` the seed of the first. Each further round has the next seed.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use relais_protocol::ids::Fence;
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::jobs::Job;

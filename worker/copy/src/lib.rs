@@ -42,7 +42,6 @@ const NICE: i32 = 10;
 ///
 /// After a failure, the result has the message in its member [`RESULT_ERROR`], and it is the last line of standard error. The
 /// exit code is then 1 if a retry can help, and 2 if not.
-#[must_use]
 pub fn main() -> ExitCode {
     let Err(error) = run() else { return ExitCode::SUCCESS };
     let message = report::printable(&error.message);
@@ -61,6 +60,7 @@ fn run() -> Result<()> {
     // The parser's message could quote a secret.
     let task = serde_json::from_reader(std::io::stdin().lock())
         .map_err(|_| Kind::Fatal.because("no valid task on standard input; use `relais copy` to start a copy"))?;
+    #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     // The node comes first. Threads and `ssh` inherit this.
     if rustix::process::getpriority_process(None)? < NICE {

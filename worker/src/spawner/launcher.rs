@@ -12,12 +12,13 @@ use super::messages::{RunAs, StartRequest};
 use crate::control_groups;
 use nix::unistd::{Gid, Uid};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::ffi::{CString, OsStr};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// The argument before the path of the file. The spawner's own arguments come first.
 pub(super) const FLAG: &str = "--launch";
@@ -77,7 +78,7 @@ pub(super) fn main(file: &OsStr) -> ExitCode {
     ExitCode::from(126)
 }
 
-fn launch(file: &File) -> Result<Infallible, LaunchError> {
+fn launch(file: &File) -> Result<!, LaunchError> {
     let failed =
         |what: String| move |error: io::Error| LaunchError { errno: None, message: format!("{what}: {error}") };
     let request: StartRequest = read_json(file).map_err(failed("can't read the start request".to_owned()))?;
@@ -92,19 +93,19 @@ fn launch(file: &File) -> Result<Infallible, LaunchError> {
     std::env::set_current_dir(&request.cwd)
         .map_err(failed(format!("can't change directory to `{}`", request.cwd.display())))?;
     // Rust programs ignore this signal, and commands would inherit that. They don't inherit a handler.
-    let handled = signal_hook::flag::register(signal_hook::consts::SIGPIPE, Default::default());
+    let handled = signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::new(AtomicBool::new(false)));
     handled.map_err(failed("can't reset the SIGPIPE handler".to_owned()))?;
     let Err(error) = execute(&request);
     Err(LaunchError { errno: error.raw_os_error(), message: error.to_string() })
 }
 
-fn execute(request: &StartRequest) -> io::Result<Infallible> {
+fn execute(request: &StartRequest) -> io::Result<!> {
     let text = |bytes: &[u8]| CString::new(bytes).map_err(io::Error::other);
     let program = text(request.program.as_os_str().as_encoded_bytes())?;
     let arguments = request.argv.iter().map(|argument| text(argument.as_bytes())).collect::<io::Result<Vec<_>>>()?;
     let variables = request.env.iter().map(|(name, value)| text(format!("{name}={value}").as_bytes()));
     let variables = variables.collect::<io::Result<Vec<_>>>()?;
-    Ok(nix::unistd::execve(&program, &arguments, &variables)?)
+    nix::unistd::execve(&program, &arguments, &variables).map_err(io::Error::from)
 }
 
 /// Gives this process the rights of the user, and no others.

@@ -4,10 +4,9 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { gunzipSync } from "node:zlib";
 
-const home = dirname(dirname(fileURLToPath(import.meta.url)));
+const home = dirname(import.meta.dirname);
 const out = mkdtempSync(join(tmpdir(), "relais-page-"));
 
 function filesOf(folder) {

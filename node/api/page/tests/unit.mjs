@@ -1,10 +1,9 @@
 // The pure parts of the page, without a browser: JSON without a loss, the form's spec, the parts of an event stream.
 import assert from "node:assert/strict";
 import { dirname } from "node:path";
-import { fileURLToPath } from "node:url";
 import { createServer } from "vite";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const root = dirname(import.meta.dirname);
 // What the modules expect of a browser when they are loaded.
 globalThis.document = { baseURI: "http://node/" };
 globalThis.sessionStorage = { getItem: () => null };

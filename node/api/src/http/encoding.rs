@@ -7,7 +7,7 @@ use actix_web::http::{Method, StatusCode};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rand::TryRngCore;
+use rand::TryRng;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,7 @@ fn new_id() -> String {
     static PROCESS: OnceLock<u32> = OnceLock::new();
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     // If there are no random bytes, two nodes may use the same ids. This only makes logs harder to read.
-    let process = PROCESS.get_or_init(|| rand::rngs::OsRng.try_next_u32().unwrap_or_default());
+    let process = PROCESS.get_or_init(|| rand::rngs::SysRng.try_next_u32().unwrap_or_default());
     format!("{process:08x}-{}", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 

@@ -5,7 +5,7 @@ mod users;
 
 use crate::Api;
 use crate::http::request::Caller;
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::confinement::named_user;
@@ -29,7 +29,7 @@ pub(crate) struct Reviewer<'a> {
     api: &'a Api,
     caller: &'a Caller,
     now: UnixMs,
-    ledger: Option<RwLockReadGuard<'a, Ledger>>,
+    ledger: Option<RecursiveRwLockReadGuard<'a, Ledger>>,
     queue: Option<(QueueName, Option<Warning>)>,
     requires: Option<(Requires, Option<Warning>)>,
     unknown_queues: usize,

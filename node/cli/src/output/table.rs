@@ -16,7 +16,7 @@ impl Table {
     /// Creates a table with these columns. The first column is never wrapped.
     pub(crate) fn new(printer: Printer, columns: &[&str]) -> Self {
         let mut inner = comfy_table::Table::new();
-        inner.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+        inner.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
         // A serial console, or the terminal of a new container, reports a width of 0.
         let width = inner.width().filter(|width| printer.terminal && *width > 0);
         if !printer.colour {
@@ -24,7 +24,6 @@ impl Table {
         }
         inner.set_width(width.unwrap_or(WIDTH_WITHOUT_TERMINAL));
         inner.set_header(columns.iter().map(|name| bold(Cell::new(name), printer)));
-        inner.set_truncation_indicator("…");
         let last = columns.len().saturating_sub(1);
         for (at, column) in inner.column_iter_mut().enumerate() {
             column.set_padding((0, if at == last { 0 } else { 2 }));

@@ -98,7 +98,7 @@ async fn a_client_without_a_certificate_is_refused() {
     let node = cluster.node(2);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(cluster.ca.certificate().clone()).unwrap();
-    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(relais_host::tls::crypto_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_root_certificates(roots)

@@ -67,7 +67,7 @@ impl HaProxy {
 
     pub(super) fn ask(&self) -> Option<Instance> {
         let answer = Http::new(self.1, Duration::from_millis(200)).send("GET", "/", &[], b"").ok()?;
-        let text = Some(answer.text()).filter(|_| answer.status == 200)?;
+        let text = (answer.status == 200).then(|| answer.text())?;
         let [fence, node, pid] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
         let node = node[1..].parse::<usize>().ok()? - 1;
         Some(Instance { fence: fence.parse().ok()?, node, pid: Pid::from_raw(pid.parse().ok()?) })

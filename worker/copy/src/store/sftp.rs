@@ -16,7 +16,7 @@ use open_files::OpenFiles;
 use relais_copy_spec::Sftp;
 use relais_protocol::time::UnixMs;
 use russh_sftp::client::error::Error as SftpError;
-use russh_sftp::protocol::{FileAttributes, FileType, OpenFlags, Packet, StatusCode};
+use russh_sftp::protocol::{FileAttributes, FileType, OpenFlags, Packet, SftpHandle, StatusCode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl From<SftpError> for Error {
 /// An open file or folder. It is also closed if its operation fails or is cancelled.
 struct Handle {
     session: Arc<Session>,
-    id: String,
+    id: SftpHandle,
 }
 
 impl Handle {
@@ -78,7 +78,7 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        if !self.id.is_empty() {
+        if !self.id.as_bytes().is_empty() {
             let (session, id) = (self.session.clone(), std::mem::take(&mut self.id));
             tokio::spawn(async move { session.sftp.close(id).await });
         }

@@ -100,7 +100,7 @@ pub(crate) fn three_nodes() -> Vec<Node> {
 }
 
 fn current_program() -> PathBuf {
-    let built = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("relais");
+    let built = relais_test_support::built::profile_directory().unwrap().join("relais");
     let program = std::env::var_os("RELAIS_BIN").map_or(built, Into::into);
     assert!(program.is_file(), "`cargo test --workspace` builds {}", program.display());
     program

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Passes on each change of the progress file and of the checkpoint file. Never returns.
-pub(super) async fn watch_files(files: &Arc<AttemptFiles>, task: &Task) -> std::convert::Infallible {
+pub(super) async fn watch_files(files: &Arc<AttemptFiles>, task: &Task) -> ! {
     let (mut last_progress, mut last_checkpoint) = (None, task.input.checkpoint.clone());
     let mut has_warned = false;
     loop {

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::MemoryRows;
 use relais_host::failure::{DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
@@ -39,7 +39,7 @@ type Outputs = HashMap<u16, Vec<(Stream, u8)>>;
 
 /// A node with a ledger in memory.
 pub(crate) struct TestNode {
-    ledger: RwLock<Ledger>,
+    ledger: RecursiveRwLock<Ledger>,
     index: AtomicU64,
     now: AtomicU64,
     count: AtomicU64,
@@ -70,7 +70,7 @@ pub(crate) struct TestNode {
 impl TestNode {
     pub(super) fn new(slots: u32) -> Arc<Self> {
         let node = Arc::new(Self {
-            ledger: RwLock::new(Ledger::new(Arc::new(MemoryRows::default()))),
+            ledger: RecursiveRwLock::new(Ledger::new(Arc::new(MemoryRows::default()))),
             index: AtomicU64::new(0),
             now: AtomicU64::new(START_MS),
             count: AtomicU64::new(0),
@@ -243,7 +243,7 @@ impl Backend for TestNode {
             | u128::from(self.count.load(Ordering::SeqCst))
     }
 
-    fn ledger(&self) -> RwLockReadGuard<'_, Ledger> {
+    fn ledger(&self) -> RecursiveRwLockReadGuard<'_, Ledger> {
         self.ledger.read()
     }
 

@@ -4,7 +4,7 @@ use super::queue_admins::{done, two_teams};
 use super::*;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Only the contents of the other team's objects have this word.
 const PRIVATE: &str = "private";

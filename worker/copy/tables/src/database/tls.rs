@@ -3,7 +3,7 @@
 use super::network::authorities;
 use relais_copy_spec::{DatabaseServer, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
@@ -36,13 +36,20 @@ fn config_with(
     if server.tls == Tls::Verify {
         roots.add_parsable_certificates(authorities(server)?);
     }
-    let mut config =
-        ClientConfig::builder_with_protocol_versions(versions).with_root_certificates(roots).with_no_client_auth();
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
+        .with_protocol_versions(versions)
+        .expect("ring supports TLS 1.2 and 1.3");
+    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     if server.tls == Tls::Unverified {
         let verifier = AnyCertificate { algorithms: config.crypto_provider().signature_verification_algorithms, proof };
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
     }
     Ok(config)
+}
+
+#[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 #[derive(Debug)]
@@ -121,7 +128,7 @@ mod tests {
 
     #[test]
     fn sha_1_is_offered_only_where_no_signature_is_checked() {
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         let offers_sha_1 = |proof| {
             AnyCertificate { algorithms, proof }.supported_verify_schemes().contains(&SignatureScheme::RSA_PKCS1_SHA1)
         };

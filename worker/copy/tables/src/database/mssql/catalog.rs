@@ -132,8 +132,8 @@ pub(super) fn unique_keys(client: &mut Client, table: &str) -> Result<Vec<BTreeS
         AND k.key_ordinal > 0";
 
     let mut indexes: BTreeMap<Option<String>, BTreeSet<String>> = BTreeMap::new();
-    for pair in client.values(query, &[&table])?.chunks_exact(2) {
-        indexes.entry(pair[0].clone()).or_default().extend(pair[1].clone());
+    for [index, column] in client.values(query, &[&table])?.as_chunks().0 {
+        indexes.entry(index.clone()).or_default().extend(column.clone());
     }
     Ok(indexes.into_values().collect())
 }

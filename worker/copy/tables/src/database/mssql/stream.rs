@@ -154,7 +154,8 @@ fn ask_browser(browser: SocketAddr, instance: &str) -> io::Result<u16> {
 fn port_in(answer: &[u8]) -> Option<u16> {
     let text = String::from_utf8_lossy(answer.get(3..)?);
     let parts: Vec<&str> = text.split(';').collect();
-    parts.chunks_exact(2).find(|pair| pair[0] == "tcp")?[1].parse().ok()
+    let [_, port] = parts.as_chunks().0.iter().find(|[name, _]| *name == "tcp")?;
+    port.parse().ok()
 }
 
 /// The message is a table with the number, the offset and the length of each option, and then their values.
@@ -178,7 +179,7 @@ fn prelogin(wants_tls: bool) -> Vec<u8> {
 }
 
 fn encryption_of(prelogin: &[u8]) -> Option<u8> {
-    let mut table = prelogin.chunks_exact(5).take_while(|entry| entry[0] != OPTIONS_END);
+    let mut table = prelogin.as_chunks::<5>().0.iter().take_while(|entry| entry[0] != OPTIONS_END);
     let entry = table.find(|entry| entry[0] == OPTION_ENCRYPTION)?;
     prelogin.get(usize::from(u16::from_be_bytes([entry[1], entry[2]]))).copied()
 }
