@@ -23,6 +23,8 @@ use std::time::Duration;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
+/// Gateways of every version expect a node to sign their challenge with a P-256 key. rcgen's default is another curve.
+const KEY_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
 const DAY_MS: u64 = 86_400_000;
 const CA_DAYS: u64 = 3_653;
 /// Certificates are valid from a day before their creation, so that nodes whose clock is slow accept them.
@@ -72,7 +74,7 @@ impl ClusterCa {
     /// # Errors
     /// If the system returns no random numbers.
     pub fn create(cluster: ClusterId, now: UnixMs) -> Result<Self, IdentityError> {
-        let key = KeyPair::generate().map_err(IdentityError::Make)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(IdentityError::Make)?;
         let mut params = params(&format!("relais cluster {cluster}"), now, CA_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -261,7 +263,7 @@ impl NodeKey {
     /// # Errors
     /// If the system returns no random numbers.
     pub fn generate() -> Result<Self, IdentityError> {
-        KeyPair::generate().map(Self).map_err(IdentityError::Make)
+        KeyPair::generate_for(KEY_ALGORITHM).map(Self).map_err(IdentityError::Make)
     }
 
     /// Reads a key from PEM (PKCS #8).
