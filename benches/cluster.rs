@@ -82,7 +82,7 @@ fn measure(scale: &'static Scale, rows: &[Row]) -> Result<bool, Failed> {
     let peer = JetStream::find().map_err(|why| println!("SKIPPED: JetStream: {why}; ours is measured alone")).ok();
     let released = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from);
     let mut run = Run::new(scale, program.clone(), folder.clone(), peer);
-    run.released = released.map(|path| if path.is_dir() { path.join("0.8.0/relais") } else { path });
+    run.released = released.map(|path| if path.is_dir() { path.join("0.9.0/relais") } else { path });
     for row in rows {
         row.run(&mut run);
         if let Some(released) = run.released.clone().filter(|_| row.is_repeated_by_released()) {

@@ -3,7 +3,7 @@
 
 Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] benches/large_batch.py [ROUNDS]
 
-With RELEASES, the program RELEASES/0.8.0/relais is measured, too.
+With RELEASES, the program RELEASES/0.9.0/relais is measured, too.
 
 All requests go to the dispatcher of three nodes. Each kind of small request gets a batch of its own: a probe needs only
 the thread that serves HTTP, a read needs the ledger and a majority, and a submit needs an entry in the journal.

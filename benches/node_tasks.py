@@ -3,7 +3,7 @@
 
 Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] NODE_PATH=FOLDER/node_modules benches/node_tasks.py [ROUNDS]
 
-With RELEASES, the program RELEASES/0.8.0/relais is measured, too.
+With RELEASES, the program RELEASES/0.9.0/relais is measured, too.
 
 It needs `npm install bullmq ioredis graphile-worker` in FOLDER, and `redis-server`, `postgres` and `psql` on the PATH. Relais has
 three nodes, BullMQ one Redis with `appendfsync always`, and Graphile Worker one PostgreSQL that syncs. One process has 32 callers

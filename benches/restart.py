@@ -3,7 +3,7 @@
 
 Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] benches/restart.py [ROUNDS]
 
-With RELEASES, the program RELEASES/0.8.0/relais is measured, too.
+With RELEASES, the program RELEASES/0.9.0/relais is measured, too.
 """
 
 from __future__ import annotations

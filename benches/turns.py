@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 from servers import program
 
-LAST_RELEASE = "0.8.0"
+LAST_RELEASE = "0.9.0"
 
 # Starts its servers on the stack, and returns its figures by their units.
 Turn = Callable[[ExitStack], dict[str, float]]

@@ -13,4 +13,4 @@ configMapGenerator:
 images:
   - name: relais
     newName: registry.example.com/relais
-    newTag: 0.9.0
+    newTag: 0.10.0

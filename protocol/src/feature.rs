@@ -1,13 +1,13 @@
 //! The features that earlier versions lack. A cluster uses one only when all its nodes know it, and when it can't go back
 //! to a version that does not.
 //!
-//! Each release has a number for its *rules*: version 0.9.0 has the rules 9. Every journal entry names the rules by which
+//! Each release has a number for its *rules*: version 0.10.0 has the rules 10. Every journal entry names the rules by which
 //! it is applied, so replicas of different versions stay equal.
 
 /// The rules of this version.
-pub const RULES: u16 = 9;
+pub const RULES: u16 = 10;
 /// The rules of the oldest version that works in one cluster with this one. The data of all versions opens.
-pub const OLDEST_PEER_RULES: u16 = 8;
+pub const OLDEST_PEER_RULES: u16 = 9;
 
 /// Something that an earlier version can't read, or does in another way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// The only released version whose nodes work in one cluster with those of this version.
-pub const LAST_RELEASE: &str = "0.8.0";
+pub const LAST_RELEASE: &str = "0.9.0";
 /// The released versions, with their commits.
-const RELEASES: [(&str, &str); 5] = [
+const RELEASES: [(&str, &str); 6] = [
     ("0.1.0", "95774ad"),
     ("0.5.0", "68172c1"),
     ("0.6.0", "f0495e71"),
     ("0.7.0", "b913efa2"),
-    (LAST_RELEASE, "da2abace"),
+    ("0.8.0", "da2abace"),
+    (LAST_RELEASE, "a218fad7"),
 ];
 
 /// Returns the program under test: `RELAIS_BIN`, or the one that was built with the tests.
