@@ -17,6 +17,7 @@ pub use restore::restore;
 use crate::FORMAT;
 use crate::checkpoints::CheckpointStore;
 use crate::checkpoints::database::snapshot_reader::SnapshotReader;
+use crate::checkpoints::row_file::{invalid, read_page, read_part, write_page, write_part};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::Index;
 use relais_protocol::time::UnixMs;
@@ -28,9 +29,6 @@ use std::sync::Arc;
 /// The format of a backup in which jobs can have state rows. Version 0.5.0 must refuse it: it would pass over those rows, and
 /// run ended jobs again.
 const FORMAT_WITH_STATE_ROWS: u32 = 4;
-
-/// The maximum size of a manifest or a page. A page has about 1 MiB, or a single larger row.
-const PART_BYTES_MAX: usize = 32 << 20;
 
 /// How much memory old rows may take while a backup is written.
 const PRESERVED_MAX: usize = 128 << 20;
@@ -103,14 +101,9 @@ fn hex(hash: u128) -> String {
 pub fn write(out: &mut impl Write, manifest: &Manifest, snapshot: &LedgerSnapshot) -> io::Result<()> {
     write_part(out, &serde_json::to_vec(manifest)?)?;
     while let Some(page) = snapshot.0.next_page().map_err(io::Error::other)? {
-        write_part(out, &lz4_flex::block::compress_prepend_size(&page))?;
+        write_page(out, &page)?;
     }
     Ok(())
-}
-
-fn write_part(out: &mut impl Write, part: &[u8]) -> io::Result<()> {
-    out.write_all(&(part.len() as u32).to_le_bytes())?;
-    out.write_all(part)
 }
 
 /// Reads a backup.
@@ -152,34 +145,6 @@ impl<R: Read> BackupReader<R> {
 
     /// Returns the next encoded rows, or `None` at the end.
     fn next_page(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let Some(page) = read_part(&mut self.from)? else { return Ok(None) };
-        let length = page.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize);
-        if length > PART_BYTES_MAX {
-            return Err(invalid("it contains a page of rows that is too large"));
-        }
-        lz4_flex::block::decompress_size_prepended(&page)
-            .map(Some)
-            .map_err(|_| invalid("it contains an invalid page of rows"))
+        read_page(&mut self.from)
     }
-}
-
-fn invalid(reason: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason.into())
-}
-
-/// Reads a length and as many bytes. Returns `None` at the end.
-fn read_part(from: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let mut length = Vec::new();
-    from.take(4).read_to_end(&mut length)?;
-    let length = match <[u8; 4]>::try_from(length) {
-        Ok(length) => u32::from_le_bytes(length) as usize,
-        Err(length) if length.is_empty() => return Ok(None),
-        Err(_) => return Err(io::ErrorKind::UnexpectedEof.into()),
-    };
-    if length > PART_BYTES_MAX {
-        return Err(invalid("it contains a section that is too large"));
-    }
-    let mut part = vec![0; length];
-    from.read_exact(&mut part)?;
-    Ok(Some(part))
 }

@@ -2,15 +2,17 @@
 //!
 //! The ledger hands over its changed rows for each checkpoint. Reads see these rows at once, before they are on disk;
 //! [`page`] merges them with the stored ones. [`writer`] writes the checkpoints. It never writes to the database that
-//! reads use, see [`database`].
+//! reads use, see [`database`]. [`fallback`] keeps a copy that doesn't depend on sled.
 
 pub(crate) mod blocks;
 pub(crate) mod database;
+pub(crate) mod fallback;
 pub(crate) mod key_space;
 pub(crate) mod kv_store;
 pub(crate) mod meta;
 pub(crate) mod page;
 pub(crate) mod row_codec;
+pub(crate) mod row_file;
 pub(crate) mod row_list;
 pub(crate) mod writer;
 

@@ -3,6 +3,7 @@
 pub(crate) mod ballast;
 pub(crate) mod double_buffered_file;
 pub(crate) mod flush_progress;
+pub(crate) mod retired_log;
 pub(crate) mod syncer;
 
 use relais_protocol::codec;
@@ -31,6 +32,15 @@ impl StoreError {
     pub(crate) fn damaged(reason: impl Into<String>) -> Self {
         Self::Damaged(reason.into())
     }
+
+    /// Returns the reason if the stored data is at fault, and the error itself if the machine is.
+    pub(crate) fn into_damage(self) -> Result<String, Self> {
+        match self {
+            Self::Damaged(reason) => Ok(reason),
+            Self::Io(error) if !is_environment(&error) => Ok(error.to_string()),
+            other => Err(other),
+        }
+    }
 }
 
 /// Decodes a small stored value. `name` is for the error message. A missing or malformed value is damage.
@@ -41,9 +51,9 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: Option<&[u8]>) -> R
 
 /// Returns whether `error` is a problem of the machine, not of the stored data.
 pub(crate) fn is_environment(error: &io::Error) -> bool {
-    use io::ErrorKind::{OutOfMemory, PermissionDenied, ReadOnlyFilesystem, StorageFull};
+    use io::ErrorKind::{OutOfMemory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     /// EIO, ENFILE and EMFILE.
     const OS: [i32; 3] = [5, 23, 24];
-    matches!(error.kind(), OutOfMemory | PermissionDenied | ReadOnlyFilesystem | StorageFull)
+    matches!(error.kind(), OutOfMemory | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull)
         || error.raw_os_error().is_some_and(|code| OS.contains(&code))
 }

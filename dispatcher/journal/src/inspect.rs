@@ -5,8 +5,8 @@
 //! disk space as the journal takes.
 
 use crate::Rows;
-use crate::checkpoints::meta::{Checkpoint, CheckpointMeta};
-use crate::checkpoints::{CheckpointStore, row_codec};
+use crate::checkpoints::CheckpointStore;
+use crate::checkpoints::meta::Checkpoint;
 use crate::disk::syncer::OnFatal;
 use crate::log::Log;
 use crate::log::state::ForkPoint;
@@ -15,9 +15,10 @@ use crate::store::{self, OpenError, Opened, StoreOptions};
 use crate::type_config::TypeConfig;
 use openraft::storage::RaftLogReader;
 use openraft::{Entry, EntryPayload};
+use relais_core::ledger::Ledger;
 use relais_core::ledger::dump::{self, DumpRow};
 use relais_protocol::codec;
-use relais_protocol::ids::{Generation, Index, RaftId};
+use relais_protocol::ids::{ClusterId, Generation, Index, RaftId};
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch};
 use serde::Serialize;
 use std::fs;
@@ -68,6 +69,8 @@ pub struct Report {
     pub committed: Option<Index>,
     /// The newest checkpoint. Its rows were counted and hashed again.
     pub checkpoint: Option<Checkpoint>,
+    /// Why the newest database is unreadable, if `checkpoint` had to be recovered from elsewhere.
+    pub checkpoint_damage: Option<String>,
     /// The voters of the last membership in the log.
     pub voters: Vec<RaftId>,
 }
@@ -118,6 +121,7 @@ pub struct Inspection {
     id: RaftId,
     log: Log,
     checkpoints: Arc<CheckpointStore>,
+    checkpoint_damage: Option<String>,
     writers: Option<Writers>,
     copy: TemporaryFolder,
 }
@@ -141,12 +145,14 @@ impl Drop for Inspection {
 }
 
 impl Inspection {
-    /// Copies the journal in `dir` to `scratch`, which must not exist, and opens the copy. This verifies the log, the
+    /// Copies the journal in `dir` to `scratch`, replacing whatever is there, and opens the copy. This verifies the log, the
     /// high-water mark, the vote state and the rows of the ledger.
     ///
     /// # Errors
     /// Returns [`InspectError::Damaged`] with the first problem found.
     pub async fn of(dir: &Path, scratch: &Path) -> Result<Self, InspectError> {
+        // A process that was killed may have left its copy behind.
+        drop(TemporaryFolder(scratch.to_path_buf()));
         let copy = TemporaryFolder(scratch.to_path_buf());
         copy_folder(dir, &copy.0)?;
         let id = store::folder::read_raft_id(&copy.0)
@@ -156,7 +162,8 @@ impl Inspection {
             Opened::Clean(store) => {
                 let (log, checkpoints) = (store.log, store.checkpoints);
                 store.checkpoint_writer.close().await;
-                Ok(Self { id, log, checkpoints, writers: Some(store.writers), copy })
+                let checkpoint_damage = store.checkpoint_damage;
+                Ok(Self { id, log, checkpoints, checkpoint_damage, writers: Some(store.writers), copy })
             }
             Opened::Damaged { reason, .. } => Err(InspectError::Damaged(reason)),
         }
@@ -169,7 +176,7 @@ impl Inspection {
     pub async fn verify(&self) -> Result<Report, InspectError> {
         let vote_state = self.log.vote_state();
         let meta = self.checkpoints.meta();
-        self.verify_rows(&meta)?;
+        self.verify_rows()?;
         dump::check(self.checkpoints.clone()).map_err(InspectError::Damaged)?;
         let members = meta.membership.membership().voter_ids();
         let mut voters: Vec<RaftId> = members.map(RaftId).collect();
@@ -195,6 +202,7 @@ impl Inspection {
             span: first.zip(last),
             committed: self.committed(),
             checkpoint: meta.checkpoint(),
+            checkpoint_damage: self.checkpoint_damage.clone(),
             voters,
         })
     }
@@ -246,23 +254,20 @@ impl Inspection {
         Ok(())
     }
 
-    /// Reads the rows as for a snapshot, and checks their count and their hash.
-    fn verify_rows(&self, meta: &CheckpointMeta) -> Result<(), InspectError> {
-        let damaged = |what: &dyn std::fmt::Display| InspectError::Damaged(what.to_string());
+    /// Reads the rows as for a snapshot, which checks their count and their hash.
+    fn verify_rows(&self) -> Result<(), InspectError> {
         let Some(reader) = self.checkpoints.snapshot_reader(None) else { return Ok(()) };
-        let mut found = CheckpointMeta::default();
-        while let Some(page) = reader.next_page().map_err(|e| damaged(&e))? {
-            for (key, row) in row_codec::unpack(&page).map_err(|e| damaged(&e))? {
-                found.add(&key, &row.unwrap_or_default());
-            }
-        }
-        if (found.rows, found.hash) == (meta.rows, meta.hash) {
-            return Ok(());
-        }
-        Err(InspectError::Damaged(format!(
-            "the row count or hash doesn't match what was written (found {} rows, expected {})",
-            found.rows, meta.rows
-        )))
+        while reader.next_page().map_err(|error| InspectError::Damaged(error.to_string()))?.is_some() {}
+        Ok(())
+    }
+
+    /// Returns the cluster that the newest checkpoint belongs to, or `None` if there is no checkpoint.
+    ///
+    /// # Errors
+    /// The ledger cannot be loaded.
+    pub fn cluster(&self) -> Result<Option<ClusterId>, InspectError> {
+        let ledger = Ledger::load(self.checkpoints.clone(), Index(0));
+        Ok(ledger.map_err(|error| InspectError::Damaged(error.to_string()))?.cluster())
     }
 
     /// Returns the rows of the newest checkpoint as they are stored.

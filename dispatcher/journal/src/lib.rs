@@ -8,7 +8,7 @@
 //!
 //! - `log` is the replicated log: write-ahead log, vote state, high-water mark.
 //! - `checkpoints` stores the rows of the ledger in a key-value store. The newest checkpoint is also the snapshot for
-//!   peers.
+//!   peers. A plain copy of a recent checkpoint protects against bugs in the key-value store.
 //! - `store` opens, creates and upgrades the folder with both of them.
 //! - `raft` connects openraft to the store and to the network, and implements [`Journal`].
 //! - `disk` syncs files and stops the store at the first failure.
@@ -44,6 +44,7 @@ pub mod inspect;
 pub mod memory;
 pub mod power;
 
+pub use checkpoints::fallback::HasSpace;
 pub use checkpoints::meta::Checkpoint;
 pub use disk::ballast::{keep as keep_ballast, release as release_ballast};
 pub use disk::syncer::{AwaitSpace, Counters, Disk, OnFatal, PlantedBug, SyncMode, Synced, is_disk_full};
@@ -52,7 +53,7 @@ pub use raft::status::{JournalStatus, Role};
 pub use raft::{RaftJournal, StartError};
 pub use relais_core::rows::{Changes, Rows};
 pub use shared_ledger::{AppliedSink, SharedLedger};
-pub use store::folder::put_aside;
+pub use store::folder::{is_unused, put_aside, put_back, read_raft_id};
 pub use store::format::FORMAT;
 #[doc(hidden)]
 pub use store::format::put as write_format;

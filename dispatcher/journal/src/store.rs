@@ -4,7 +4,7 @@
 //!   journal/wal/          the log                         journal/log.mark     the high-water mark of the log
 //!   journal/checkpoints/  the databases (sled)            journal/checkpoint   the number of the newest database
 //!   journal/vote          the vote state and the raft id  journal/format       the format of this folder
-//!   journal/ballast       reserved space for a full disk
+//!   journal/fallback      a checkpoint as a plain file    journal/ballast      reserved space for a full disk
 //! ```
 //!
 //! A power cut may keep any part of the unsynced data, in any order. So data that was synced is never overwritten:
@@ -13,20 +13,22 @@
 
 pub(crate) mod folder;
 pub(crate) mod format;
+mod recovery;
 mod upgrade;
 pub(crate) mod writers;
 
+use crate::checkpoints::fallback::{FallbackDisk, FallbackWriter, HasSpace};
 use crate::checkpoints::writer::{CheckpointWriter, CheckpointWriterHandle};
 use crate::checkpoints::{CheckpointStore, StoreStatus, database};
 use crate::disk::double_buffered_file::DoubleBufferedFile;
 use crate::disk::syncer::{AwaitSpace, Disk, OnFatal, SyncMode, Synced, Syncer};
 use crate::disk::{self, StoreError, ballast};
+use crate::log::Log;
 use crate::log::memory_index::{Append, MemoryIndex};
 use crate::log::state::{HighWaterMark, VoteState};
-use crate::log::wal::Wal;
 use crate::log::writer::LogWriter;
-use crate::log::{Log, wal};
 use crate::store::format::StoredFormat;
+use crate::store::recovery::{Recovered, isolate_sled};
 use crate::store::writers::Writers;
 use relais_protocol::ids::RaftId;
 use std::io;
@@ -52,12 +54,14 @@ pub struct StoreOptions {
     pub id: RaftId,
     /// How to sync.
     pub sync: SyncMode,
-    /// If the store is not open after this time, it counts as damaged.
+    /// If sled hasn't opened a database after this time, that database counts as damaged.
     pub open_limit: Duration,
     /// Called once when a write or a sync fails.
     pub on_fatal: OnFatal,
     /// Called when the disk may be full. Without it, a write to a full disk fails.
     pub await_space: Option<AwaitSpace>,
+    /// Asked before a fallback snapshot is written.
+    pub has_space: HasSpace,
     /// The number of log entries to keep although a checkpoint includes them, for followers that are behind.
     pub kept_entries: u64,
     /// A database that has never held this many bytes keeps its free space.
@@ -70,7 +74,7 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// Options with normal syncs and two minutes to open.
+    /// Options with normal syncs and two minutes to open a database.
     pub fn new(dir: impl Into<PathBuf>, id: RaftId, on_fatal: OnFatal) -> Self {
         let (sync, open_limit) = (SyncMode::default(), Duration::from_secs(120));
         let (kept_entries, compact_from_bytes, disk, status) = (KEPT_ENTRIES, COMPACT_FROM_BYTES, None, Arc::default());
@@ -81,6 +85,7 @@ impl StoreOptions {
             open_limit,
             on_fatal,
             await_space: None,
+            has_space: Arc::new(|_| true),
             kept_entries,
             compact_from_bytes,
             disk,
@@ -151,6 +156,8 @@ pub struct Store {
     pub(crate) id: RaftId,
     pub(crate) options: StoreOptions,
     last: Option<u64>,
+    /// Why the newest checkpoint had to be replaced when the store was opened.
+    pub(crate) checkpoint_damage: Option<String>,
     pub(crate) log: Log,
     pub(crate) checkpoints: Arc<CheckpointStore>,
     pub(crate) checkpoint_writer: CheckpointWriterHandle,
@@ -179,7 +186,7 @@ impl Store {
 /// See [`OpenError`]. Damage is not an error, but a result.
 pub async fn open(options: StoreOptions) -> Result<Opened, OpenError> {
     let (tx, rx) = oneshot::channel();
-    let (dir, limit) = (options.dir.clone(), options.open_limit);
+    let dir = options.dir.clone();
     let io_error = |error| OpenError::Io { dir: dir.clone(), error };
     let is_simulated = options.disk.is_some();
     let opening = move || {
@@ -195,17 +202,7 @@ pub async fn open(options: StoreOptions) -> Result<Opened, OpenError> {
     } else {
         std::thread::Builder::new().name("journal-open".to_owned()).spawn(opening).map_err(io_error)?;
     }
-    match tokio::time::timeout(limit, rx).await {
-        Ok(Ok(opened)) => opened,
-        Ok(Err(_)) => Ok(Opened::Damaged {
-            reason: "the thread that was opening it exited".to_owned(),
-            found: folder::read_raft_id(&dir),
-        }),
-        Err(_) => Ok(Opened::Damaged {
-            reason: format!("it could not be opened within {} s", limit.as_secs()),
-            found: folder::read_raft_id(&dir),
-        }),
-    }
+    rx.await.unwrap_or_else(|_| Err(io_error(io::Error::other("the thread that was opening it exited"))))
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
@@ -295,7 +292,8 @@ fn open_once(options: &StoreOptions) -> Result<Store, OpenOnceError> {
         // Only the format file is missing.
         StoredFormat::Missing if !upgrade::is_due(dir) => format::write(dir)?,
         StoredFormat::Missing | StoredFormat::Older => {
-            upgrade::prepare(dir, &syncer)?;
+            let (old_dir, syncer) = (dir.clone(), syncer.clone());
+            isolate_sled(options.open_limit, move || upgrade::prepare(&old_dir, &syncer))?;
             format::write(dir)?;
         }
         StoredFormat::Damaged => {
@@ -315,9 +313,15 @@ fn open_once(options: &StoreOptions) -> Result<Store, OpenOnceError> {
     let (mark_file, bytes) = DoubleBufferedFile::open(&dir.join("log.mark"))?;
     syncer.sync(Synced::LogMark, mark_file.path(), || mark_file.sync())?;
     let acknowledged: HighWaterMark = disk::decode("the high-water mark", Some(&bytes))?;
-    let database::OpenedDatabase { database, meta, origin, newest } = database::open(dir, &syncer)?;
-    let (wal, recovered) = Wal::open(&dir.join(wal::FOLDER), syncer.clone(), meta.next_index())?;
-    let mut memory = recovered.verify(acknowledged, &meta)?;
+    let (recovered, newest) = recovery::recover(dir, &syncer, acknowledged, options.open_limit)?;
+    let fallback_disk = FallbackDisk {
+        dir: dir.clone(),
+        retired: recovered.wal.retired(),
+        syncer: syncer.clone(),
+        has_space: options.has_space.clone(),
+    };
+    let fallback = FallbackWriter::new(fallback_disk, recovered.usable_fallback(dir), options.disk.is_none())?;
+    let Recovered { database, meta, origin, wal, mut memory, damage } = recovered;
 
     let checkpoints = Arc::new(CheckpointStore::new(database, syncer.clone(), meta, options.status.clone()));
     let frames = wal.frames();
@@ -338,13 +342,15 @@ fn open_once(options: &StoreOptions) -> Result<Store, OpenOnceError> {
         dir.join(database::FOLDER),
         newest,
         origin,
+        fallback,
         options.compact_from_bytes,
     );
     let (log_handle, checkpoint_writer, writers) =
         Writers::start(log_writer, checkpoint_writer, options.disk.is_some())?;
     let last = memory.last().map(|last| last.index);
     let log = Log::new(frames, syncer.clone(), log_handle, memory, vote_state);
-    Ok(Store { id, last, options: options.clone(), log, checkpoints, checkpoint_writer, syncer, writers })
+    let options = options.clone();
+    Ok(Store { id, last, checkpoint_damage: damage, options, log, checkpoints, checkpoint_writer, syncer, writers })
 }
 
 /// Writes the first entry of the last fork if it is missing.

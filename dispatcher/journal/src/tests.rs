@@ -4,6 +4,7 @@ mod backup;
 mod checkpoint_store;
 mod cluster;
 mod damage;
+mod fallback;
 mod fixture;
 mod fork;
 mod golden;

@@ -135,7 +135,11 @@ fn print_report(printer: Printer, report: &Report) -> Result<(), Failure> {
     let none = || "none".to_owned();
     let mut table = Table::key_values(printer);
     table.field("journal", &report.id.to_string());
-    table.field("result", "intact: all entries, checksums and rows are valid");
+    let result = match &report.checkpoint_damage {
+        None => "intact: all entries, checksums and rows are valid".to_owned(),
+        Some(damage) => format!("recoverable: the node will replace its damaged checkpoint when it starts ({damage})"),
+    };
+    table.field("result", &result);
     let span = report.span.map_or_else(none, |(first, last)| format!("{first} to {last}"));
     table.field("entries", &format!("{} ({span}), {} bytes", report.entries, report.bytes));
     table.field("committed", &report.committed.map_or_else(none, |index| index.to_string()));
@@ -168,7 +172,7 @@ fn report_json(report: &Report) -> Value {
         "whole": true, "journal": report.id.to_string(), "history": report.history, "fork": fork,
         "term": report.term, "entries": report.entries, "bytes": report.bytes,
         "first": report.span.map(|(first, _)| first), "last": report.span.map(|(_, last)| last),
-        "committed": report.committed, "checkpoint": checkpoint,
+        "committed": report.committed, "checkpoint": checkpoint, "checkpoint_damage": report.checkpoint_damage,
         "voters": report.voters.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }

@@ -93,6 +93,12 @@ impl DiskReserve {
         Ok(())
     }
 
+    /// Returns whether `bytes` can be written without taking the space that the journal needs to keep working.
+    pub(crate) fn has_space(&self, bytes: u64) -> bool {
+        // If the free space is unknown, the write itself will tell.
+        free_bytes(&self.data_dir).map_or(true, |free| free >= bytes.saturating_add(WORKING_BYTES))
+    }
+
     /// Blocks until `bytes` are free, and draws on the reserve for that. Returns `false` if the node stops first.
     pub(crate) fn await_space(&self, bytes: u64) -> bool {
         while !vital::has_stopped() {

@@ -1,5 +1,7 @@
 //! A damaged store is detected at start, put aside, and copied anew from the other nodes.
 
+mod rebuilds;
+
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Outage, Plan};
 use relais_tests::tier;

@@ -2,7 +2,7 @@
 
 use crate::backup::{BackupReader, hex};
 use crate::checkpoints::database::{self, Database};
-use crate::checkpoints::meta::{CheckpointMeta, META_KEY};
+use crate::checkpoints::meta::CheckpointMeta;
 use crate::checkpoints::{CheckpointStore, StoreStatus};
 use crate::disk::StoreError;
 use crate::disk::syncer::{SyncMode, Syncer};
@@ -11,7 +11,6 @@ use crate::store::folder;
 use crate::types::{LogId, Membership, Vote};
 use openraft::CommittedLeaderId;
 use relais_core::ledger::{Ledger, RestoredNode};
-use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Index, RaftId};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -83,7 +82,7 @@ fn create_checkpoint<T>(
     };
     let mut meta = CheckpointMeta { applied: Some(applied), membership: Membership::new(Some(applied), alone), ..meta };
     database.write_rows(changes.iter(), &mut meta)?;
-    database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
+    database.write_meta(&meta)?;
     database::publish_first(new, &database, &meta)?;
     let vote = Some(Vote::new(summary.term, raft.0));
     Ok(((node, findings), VoteState { raft_id: raft.0, vote, history: Some(generation), fork: None }))

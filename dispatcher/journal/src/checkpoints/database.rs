@@ -10,6 +10,10 @@
 //! reuses parts of its file before the data that replaces them is synced, and it writes even while it is being opened.
 //! The newest database is therefore neither written to nor opened. When a node starts, it works on a copy. The next
 //! checkpoint goes to the other database. After that one is synced, a single small write makes it the newest.
+//!
+//! Sled's `snap.*` file looks like a cache, but is part of the database. Without it, recovery starts at the segment that
+//! the newest segment's header points to. After saving that file, sled feels free to erase, reuse or truncate any older
+//! segment without live pages, including that one. Recovery would take the gap for a torn log, and erase everything.
 
 pub(crate) mod snapshot_reader;
 
@@ -20,13 +24,12 @@ use crate::checkpoints::row_codec;
 use crate::checkpoints::row_list::RowList;
 use crate::disk::double_buffered_file::DoubleBufferedFile;
 use crate::disk::syncer::{Synced, Syncer};
-use crate::disk::{self, StoreError, is_environment};
+use crate::disk::{self, StoreError};
 use parking_lot::{Mutex, MutexGuard};
 use relais_protocol::codec;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
 use std::time::Duration;
@@ -40,8 +43,13 @@ pub(crate) const KEY_BYTES_MAX: usize = 400;
 /// How often, and at which interval, to try again to open a database that is still locked.
 const LOCK_TRIES: u32 = 100;
 const LOCK_WAIT: Duration = Duration::from_millis(50);
-/// The files that make up a database. Sled creates the others again.
-pub(crate) const FILES: [&str; 2] = ["conf", "db"];
+/// The files in which sled keeps its settings and its data.
+const CONFIG_FILE: &str = "conf";
+const LOG_FILE: &str = "db";
+/// The start of the name under which sled saves its page table when it opens a database.
+const PAGE_TABLE_PREFIX: &str = "snap.";
+/// The end of that name while the file is being written.
+const UNFINISHED: &str = ".generating";
 
 /// An open database.
 pub(crate) struct Database {
@@ -58,12 +66,10 @@ impl Database {
     /// Opens the database with this number, or creates it.
     pub(crate) fn open(folder: &Path, number: u64) -> Result<Self, StoreError> {
         let dir = path(folder, number);
-        // Sled caches in these files what it found at the last open. It can do without them, but not with a torn one.
-        for entry in fs::read_dir(&dir).into_iter().flatten() {
-            let entry = entry?;
-            if entry.file_name().as_encoded_bytes().starts_with(b"snap.") {
-                fs::remove_file(entry.path())?;
-            }
+        fs::create_dir_all(&dir)?;
+        // Sled would pick a page table that it didn't finish writing, and then refuse to open.
+        for name in file_names(&dir)?.iter().filter(|name| name.ends_with(UNFINISHED)) {
+            fs::remove_file(dir.join(name))?;
         }
         let mut tries = 0;
         let kv = loop {
@@ -84,8 +90,9 @@ impl Database {
         let (source, target) = (path(folder, from), path(folder, number));
         remove(folder, number)?;
         fs::create_dir(&target)?;
-        for name in FILES {
-            fs::copy(source.join(name), target.join(name))?;
+        fs::copy(source.join(LOG_FILE), target.join(LOG_FILE))?;
+        for name in small_files(&source)? {
+            fs::copy(source.join(&name), target.join(&name))?;
         }
         Self::open(folder, number)
     }
@@ -123,6 +130,11 @@ impl Database {
         Ok(())
     }
 
+    /// Stores the description of the rows. Does not sync.
+    pub(crate) fn write_meta(&self, meta: &CheckpointMeta) -> Result<(), StoreError> {
+        self.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, meta)))
+    }
+
     /// Locks the readers. No row may change without this lock.
     pub(crate) fn lock_readers(&self) -> MutexGuard<'_, Vec<Weak<SnapshotReader>>> {
         self.readers.lock()
@@ -131,15 +143,17 @@ impl Database {
     /// Syncs the content of the database.
     pub(crate) fn sync(&self, syncer: &Syncer) -> Result<(), StoreError> {
         self.kv.flush()?;
-        syncer.sync(Synced::Checkpoint, &self.dir.join("db"), || self.kv.file().sync_data())?;
+        syncer.sync(Synced::Checkpoint, &self.dir.join(LOG_FILE), || self.kv.file().sync_data())?;
         Ok(())
     }
 
     /// Syncs a new database, including the names of its files.
     pub(crate) fn sync_new(&self, syncer: &Syncer) -> Result<(), StoreError> {
         self.sync(syncer)?;
-        let conf = self.dir.join("conf");
-        syncer.sync(Synced::Checkpoint, &conf, || File::open(&conf)?.sync_all())?;
+        for name in small_files(&self.dir)? {
+            let path = self.dir.join(name);
+            syncer.sync(Synced::Checkpoint, &path, || File::open(&path)?.sync_all())?;
+        }
         syncer.sync_dir(Synced::Checkpoint, &self.dir)?;
         syncer.sync_dir(Synced::Checkpoint, self.dir.parent().unwrap_or(&self.dir))?;
         Ok(())
@@ -164,24 +178,12 @@ pub(crate) struct NewestCheckpoint {
     pub(crate) next_index: u64,
 }
 
-/// The result of [`open`].
-pub(crate) struct OpenedDatabase {
-    /// A copy of the newest intact database.
-    pub(crate) database: Database,
-    /// The description of its checkpoint.
-    pub(crate) meta: CheckpointMeta,
-    /// The number of the database that was copied.
-    pub(crate) origin: u64,
-    /// The file with the number of the newest database.
-    pub(crate) newest: DoubleBufferedFile,
-}
-
 /// Creates the first, empty database in the journal's folder `dir`. The caller must sync that folder.
 pub(crate) fn create(dir: &Path) -> Result<(), StoreError> {
     let folder = dir.join(FOLDER);
     fs::create_dir(&folder)?;
     let database = Database::open(&folder, 1)?;
-    database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &CheckpointMeta::default())))?;
+    database.write_meta(&CheckpointMeta::default())?;
     publish_first(dir, &database, &CheckpointMeta::default())
 }
 
@@ -190,91 +192,15 @@ pub(crate) fn publish_first(dir: &Path, database: &Database, meta: &CheckpointMe
     database.kv.flush()?;
     database.kv.file().sync_all()?;
     database.kv.close();
-    File::open(database.dir.join("conf"))?.sync_all()?;
+    for name in small_files(&database.dir)? {
+        File::open(database.dir.join(name))?.sync_all()?;
+    }
     for folder in [&database.dir, &dir.join(FOLDER)] {
         File::open(folder)?.sync_all()?;
     }
     let newest = NewestCheckpoint { number: database.number, next_index: meta.next_index() };
     DoubleBufferedFile::create(&dir.join(NEWEST_FILE), &codec::encode(codec::FORMAT, &newest))?;
     Ok(())
-}
-
-/// Opens the newest database in the journal's folder `dir`, or the one before it if that is damaged. The caller must
-/// check that the log reaches back far enough.
-pub(crate) fn open(dir: &Path, syncer: &Syncer) -> Result<OpenedDatabase, StoreError> {
-    let folder = dir.join(FOLDER);
-    let mut numbers = numbers(&folder)?;
-    let work = numbers.iter().max().map_or(1, |last| last + 1);
-    let (newest, bytes) = DoubleBufferedFile::open(&dir.join(NEWEST_FILE))?;
-    let named: NewestCheckpoint = disk::decode("the newest checkpoint's number", Some(&bytes))?;
-    // The name must be on disk before any other database is removed.
-    syncer.sync(Synced::NewestCheckpoint, newest.path(), || newest.sync())?;
-    // Sorted so that `pop` returns the newest one first, then the others by falling number.
-    numbers.sort_unstable_by_key(|number| (*number == named.number, *number));
-    let mut why = StoreError::Damaged("there is no checkpoint".to_owned());
-    while let Some(origin) = numbers.pop() {
-        let least = if origin == named.number { named.next_index } else { 0 };
-        match open_copy(&folder, (origin, work), least, &numbers) {
-            Ok((database, meta)) => {
-                for number in numbers {
-                    remove(&folder, number)?;
-                }
-                return Ok(OpenedDatabase { database, meta, origin, newest });
-            }
-            Err(other @ StoreError::Closed) => return Err(other),
-            Err(StoreError::Io(error)) if is_environment(&error) => return Err(error.into()),
-            Err(damaged) => {
-                let reason = damaged.to_string();
-                tracing::warn!(checkpoint = origin, %reason, "a checkpoint is damaged; trying the previous checkpoint");
-                remove(&folder, work)?;
-                if origin == named.number {
-                    why = StoreError::Damaged(reason);
-                }
-            }
-        }
-    }
-    Err(why)
-}
-
-/// Opens a copy and verifies its rows. If the disk is full, deletes the databases `others` first.
-fn open_copy(
-    folder: &Path,
-    (origin, work): (u64, u64),
-    least: u64,
-    others: &[u64],
-) -> Result<(Database, CheckpointMeta), StoreError> {
-    let is_full =
-        |error: &StoreError| matches!(error, StoreError::Io(error) if error.kind() == io::ErrorKind::StorageFull);
-    let open = || {
-        // Sled panics on some kinds of damage.
-        let copied = catch_unwind(AssertUnwindSafe(|| Database::copy(folder, origin, work)));
-        copied.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while opening the database".to_owned())))
-    };
-    let database = match open() {
-        Err(error) if is_full(&error) => {
-            for number in others {
-                remove(folder, *number)?;
-            }
-            open()?
-        }
-        opened => opened?,
-    };
-    let read = catch_unwind(AssertUnwindSafe(|| verify_rows(&database.kv)));
-    let meta = read.unwrap_or_else(|_| Err(StoreError::Damaged("sled panicked while reading the database".to_owned())));
-    let meta = meta.and_then(|meta| match meta.next_index() < least {
-        true => Err(StoreError::Damaged(format!(
-            "it ends before entry {}, but should contain every entry before {least}",
-            meta.next_index()
-        ))),
-        false => Ok(meta),
-    });
-    match meta {
-        Ok(meta) => Ok((database, meta)),
-        Err(error) => {
-            database.kv.close();
-            Err(error)
-        }
-    }
 }
 
 fn path(folder: &Path, number: u64) -> PathBuf {
@@ -289,20 +215,31 @@ pub(crate) fn remove(folder: &Path, number: u64) -> io::Result<()> {
     }
 }
 
-fn numbers(folder: &Path) -> Result<Vec<u64>, StoreError> {
-    let names = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(StoreError::Damaged(format!("`{FOLDER}` is missing")));
-        }
-        names => names?,
-    };
-    let names = names.map(|entry| Ok(entry?.file_name().to_str().and_then(|name| name.parse().ok())));
-    Ok(names.filter_map(io::Result::transpose).collect::<io::Result<_>>()?)
+/// Returns the numbers of the databases in `folder`, in ascending order.
+pub(crate) fn numbers(folder: &Path) -> io::Result<Vec<u64>> {
+    let mut numbers: Vec<u64> = file_names(folder)?.iter().filter_map(|name| name.parse().ok()).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+fn file_names(dir: &Path) -> io::Result<Vec<String>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+/// Returns the names of the files that make up the database in `dir`, apart from [`LOG_FILE`].
+fn small_files(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = file_names(dir)?;
+    names.retain(|name| name == CONFIG_FILE || (name.starts_with(PAGE_TABLE_PREFIX) && !name.ends_with(UNFINISHED)));
+    Ok(names)
+}
+
+pub(crate) fn read_meta(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
+    disk::decode("the checkpoint's metadata", kv.read(META_KEY)?.as_deref())
 }
 
 /// Reads all rows and checks them against the count and the hash in the meta. Also measures their stored size.
 pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
-    let meta: CheckpointMeta = disk::decode("the checkpoint's metadata", kv.read(META_KEY)?.as_deref())?;
+    let meta = read_meta(kv)?;
     if meta.space_id > 1 {
         return Err(StoreError::damaged("the checkpoint's metadata has an invalid key space"));
     }
@@ -321,12 +258,7 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
         last = block.last_key().map(<[u8]>::to_vec);
         Ok(true)
     })?;
-    if (found.rows, found.hash) != (meta.rows, meta.hash) {
-        return Err(StoreError::damaged(format!(
-            "the row count or hash doesn't match what was written (found {} rows, expected {})",
-            found.rows, meta.rows
-        )));
-    }
+    meta.check_rows(&found)?;
     kv.set_bytes(bytes as u64)?;
     Ok(meta)
 }

@@ -72,6 +72,9 @@ pub(crate) struct KvStore {
 impl KvStore {
     /// Opens the store in `dir`, or creates it. Can panic or hang if the files are damaged.
     pub(crate) fn open(dir: &Path) -> Result<Self, StoreError> {
+        if relais_core::planted::is_planted("sled-loses-everything") && dir.join("db").exists() {
+            std::fs::remove_dir_all(dir)?;
+        }
         let db = sled::Config::new()
             .path(dir)
             .flush_every_ms(None)

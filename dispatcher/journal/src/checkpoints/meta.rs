@@ -1,6 +1,7 @@
 //! The description of a checkpoint: its position in the journal, its members, and the count and the hash of its rows.
 
 use crate::checkpoints::key_space::KeySpace;
+use crate::disk::StoreError;
 use crate::types::{LogId, Membership, SnapshotMeta};
 use relais_protocol::ids::Index;
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,17 @@ impl CheckpointMeta {
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.rows = self.rows.wrapping_add(1);
         self.hash = self.hash.wrapping_add(row_hash(key, value));
+    }
+
+    /// Checks that the rows that were added to `found` are those that this describes.
+    pub(crate) fn check_rows(&self, found: &Self) -> Result<(), StoreError> {
+        if (found.rows, found.hash) == (self.rows, self.hash) {
+            return Ok(());
+        }
+        Err(StoreError::damaged(format!(
+            "the row count or hash doesn't match what was written (found {} rows, expected {})",
+            found.rows, self.rows
+        )))
     }
 
     /// Removes a row from the count and the hash.

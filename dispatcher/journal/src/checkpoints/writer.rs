@@ -7,8 +7,9 @@
 
 use crate::checkpoints::blocks::{BlockCache, WriteBatch};
 use crate::checkpoints::database::{Database, KEY_BYTES_MAX, NewestCheckpoint};
+use crate::checkpoints::fallback::FallbackWriter;
 use crate::checkpoints::meta::CheckpointMeta;
-use crate::checkpoints::{CheckpointStore, database, meta::META_KEY};
+use crate::checkpoints::{CheckpointStore, database};
 use crate::disk::StoreError;
 use crate::disk::double_buffered_file::DoubleBufferedFile;
 use crate::disk::syncer::{PlantedBug, Synced, Syncer};
@@ -115,6 +116,7 @@ pub(crate) fn spawn(mut writer: CheckpointWriter) -> std::io::Result<(Checkpoint
     let thread = std::thread::Builder::new().name("ledger".to_owned()).spawn(move || {
         let syncer = writer.checkpoints.syncer.clone();
         let run = || {
+            writer.fallback.rewrite_if_due(&writer.checkpoints);
             while let Some(command) = queue.blocking_recv() {
                 if matches!(command, CheckpointCommand::Close) {
                     return;
@@ -133,6 +135,7 @@ pub(crate) fn spawn(mut writer: CheckpointWriter) -> std::io::Result<(Checkpoint
 pub(crate) fn spawn_task(mut writer: CheckpointWriter) -> (CheckpointWriterHandle, tokio::task::JoinHandle<()>) {
     let (commands, mut queue) = mpsc::channel(QUEUED_COMMANDS);
     let task = tokio::spawn(async move {
+        writer.fallback.rewrite_if_due(&writer.checkpoints);
         while let Some(command) = queue.recv().await {
             if matches!(command, CheckpointCommand::Close) {
                 return;
@@ -173,18 +176,20 @@ pub(crate) struct CheckpointWriter {
     next_number: u64,
     spare: Spare,
     incoming: IncomingSnapshot,
+    fallback: FallbackWriter,
     /// See [`StoreOptions::compact_from_bytes`](crate::StoreOptions::compact_from_bytes).
     compact_from_bytes: u64,
 }
 
 impl CheckpointWriter {
-    /// A writer for the databases in `folder`. The open database is a copy of the database `origin`, which is the one
-    /// that `newest` names.
+    /// A writer for the databases in `folder`. The open database is a copy of the database `origin`, unless it was
+    /// rebuilt from the fallback snapshot.
     pub(crate) fn new(
         checkpoints: Arc<CheckpointStore>,
         folder: PathBuf,
         newest: DoubleBufferedFile,
-        origin: u64,
+        origin: Option<u64>,
+        fallback: FallbackWriter,
         compact_from_bytes: u64,
     ) -> Self {
         let next_number = checkpoints.lock().database.number + 1;
@@ -193,8 +198,9 @@ impl CheckpointWriter {
             folder,
             newest,
             next_number,
-            spare: Spare::Origin(origin),
+            spare: origin.map_or(Spare::Missing, Spare::Origin),
             incoming: IncomingSnapshot::default(),
+            fallback,
             compact_from_bytes,
         }
     }
@@ -287,12 +293,16 @@ impl CheckpointWriter {
                 present.sync_new(self.syncer())?;
                 self.set_newest(present.number, &meta)?;
                 let origin = Database::open(&self.folder, number)?;
+                if database::read_meta(&origin.kv)? != meta {
+                    return Err(StoreError::damaged("the database differs from the copy that was verified"));
+                }
                 origin.sync_new(self.syncer())?;
                 origin
             }
             Spare::Missing => {
                 let number = self.new_number();
-                let copy = Database::copy(&self.folder, present.number, number)?;
+                // Copying the files of an open database would rely on sled's recovery without checking the result.
+                let copy = present.compact_copy(&self.folder, number)?;
                 copy.sync_new(self.syncer())?;
                 copy
             }
@@ -321,7 +331,7 @@ impl CheckpointWriter {
         meta.membership = draft.membership;
         let batches = meta.space().write_batches(&database.kv, draft.changes.iter(), &mut meta)?;
         apply_batches(&database, &meta, &draft.changes, &batches)?;
-        database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
+        database.write_meta(&meta)?;
         database.sync(self.syncer())?;
         self.set_newest(database.number, &meta)?;
         let database = {
@@ -335,6 +345,7 @@ impl CheckpointWriter {
         self.spare = Spare::Outdated(database, draft.changes, batches);
         self.syncer().counters.checkpoints.fetch_add(1, Ordering::Relaxed);
         self.checkpoints.publish(&meta, draft.is_compared);
+        self.fallback.rewrite_if_due(&self.checkpoints);
         Ok(meta)
     }
 
@@ -368,8 +379,13 @@ impl CheckpointWriter {
     ) -> Result<(), StoreError> {
         let meta = CheckpointMeta { applied, membership, ..std::mem::take(&mut self.incoming.meta) };
         self.incoming.is_verified = false;
-        database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
+        let database = Arc::new(database);
+        database.write_meta(&meta)?;
         database.sync_new(self.syncer())?;
+        self.fallback.rewrite_now(database.clone(), meta.clone());
+        if self.syncer().has_failed() {
+            return Err(StoreError::Closed);
+        }
         self.set_newest(database.number, &meta)?;
         let before = {
             let mut state = self.checkpoints.lock();
@@ -377,7 +393,7 @@ impl CheckpointWriter {
             state.block_cache.clear();
             state.before_next = meta.next_index();
             state.meta = meta.clone();
-            std::mem::replace(&mut state.database, Arc::new(database))
+            std::mem::replace(&mut state.database, database)
         };
         before.discard(&self.folder)?;
         match std::mem::replace(&mut self.spare, Spare::Missing) {

@@ -18,7 +18,7 @@ pub struct Counters {
     pub mark_syncs: AtomicU64,
     /// Syncs of the vote state.
     pub vote_syncs: AtomicU64,
-    /// Syncs of the checkpoint databases, and of the file that names the newest one.
+    /// Syncs of the checkpoint databases, the file that names the newest one, and the fallback snapshot.
     pub ledger_syncs: AtomicU64,
     /// Acknowledged appends. Each one needs its own sync of the log before it.
     pub appends_acknowledged: AtomicU64,
@@ -30,6 +30,8 @@ pub struct Counters {
     pub checkpoints: AtomicU64,
     /// Databases that were replaced by a compact copy.
     pub compactions: AtomicU64,
+    /// Fallback snapshots written.
+    pub fallback_snapshots: AtomicU64,
     /// Total time of all syncs of the log, in µs.
     pub log_sync_us: AtomicU64,
     /// Votes granted to other nodes.
@@ -92,6 +94,8 @@ pub enum Synced {
     Checkpoint,
     /// The file that names the newest checkpoint.
     NewestCheckpoint,
+    /// The fallback snapshot.
+    Fallback,
 }
 
 /// A simulated disk under the store. It sets the duration of writes, sees each sync, and can make it fail.
@@ -216,7 +220,7 @@ impl Syncer {
             Synced::Log => &self.counters.log_syncs,
             Synced::LogMark => &self.counters.mark_syncs,
             Synced::Vote => &self.counters.vote_syncs,
-            Synced::Checkpoint | Synced::NewestCheckpoint => &self.counters.ledger_syncs,
+            Synced::Checkpoint | Synced::NewestCheckpoint | Synced::Fallback => &self.counters.ledger_syncs,
         }
     }
 

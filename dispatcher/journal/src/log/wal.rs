@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The log is a sequence of files. A file is only appended to, so that no write touches data that was synced before. It
-//! holds about 4 MiB. Its first record describes the entry before its first one. The file is removed when none of its
-//! entries is needed any more.
+//! holds about 4 MiB. Its first record describes the entry before its first one. The file is [retired](RetiredLog)
+//! when Raft no longer needs any of its entries.
 //!
 //! To truncate the log, a new file is begun after the last entry that remains. It makes all later entries of the older
 //! files void.
@@ -18,6 +18,7 @@
 
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::disk::StoreError;
+use crate::disk::retired_log::RetiredLog;
 use crate::disk::syncer::{Synced, Syncer, is_disk_full};
 use crate::log::frame;
 use crate::log::memory_index::{Append, EntryInfo, MemoryIndex, Predecessor};
@@ -28,6 +29,7 @@ use relais_protocol::codec;
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -112,6 +114,7 @@ pub(crate) struct Wal {
     syncer: Arc<Syncer>,
     frames: FrameReader,
     segments: VecDeque<Segment>,
+    retired: Arc<RetiredLog>,
     /// The newest file. `None` until there is an entry.
     file: Option<File>,
     /// The offset of the next record.
@@ -202,6 +205,7 @@ impl Wal {
             syncer,
             frames,
             segments: VecDeque::new(),
+            retired: Arc::new(RetiredLog::open(dir)?),
             file: None,
             end: 0,
             length: 0,
@@ -227,6 +231,22 @@ impl Wal {
     /// Returns a reader for single frames.
     pub(crate) fn frames(&self) -> FrameReader {
         self.frames.clone()
+    }
+
+    pub(crate) fn retired(&self) -> Arc<RetiredLog> {
+        self.retired.clone()
+    }
+
+    /// Returns whether the files, including the retired ones, contain all these entries.
+    pub(crate) fn has_all(&self, entries: Range<u64>) -> bool {
+        let live = self.segments.iter().map(|segment| segment.first..segment.next_index);
+        let mut reached = entries.start;
+        for file in self.retired.entries().into_iter().chain(live) {
+            if file.contains(&reached) {
+                reached = file.end;
+            }
+        }
+        reached >= entries.end
     }
 
     /// Reads the next file. Returns `false` if it has no valid content.
@@ -339,13 +359,13 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes the files that only have entries before `index`, except the newest file.
+    /// Retires the files that only have entries before `index`, except the newest file.
     pub(crate) fn remove_before(&mut self, index: u64) -> io::Result<()> {
         while self.segments.len() > 1
             && let Some(segment) = self.segments.pop_front_if(|segment| segment.next_index <= index)
         {
             self.frames.forget_file(segment.number);
-            fs::remove_file(path(&self.dir, segment.number))?;
+            self.retired.retire(&path(&self.dir, segment.number), segment.first..segment.next_index)?;
             for number in std::mem::take(&mut self.leftovers) {
                 fs::remove_file(path(&self.dir, number))?;
             }

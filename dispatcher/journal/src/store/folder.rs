@@ -21,6 +21,28 @@ pub fn put_aside(dir: &Path) -> io::Result<PathBuf> {
     move_aside(dir, "damaged")
 }
 
+/// Replaces the closed, [unused](is_unused) journal in `dir` by one that was moved aside. If this is interrupted, the next
+/// open completes it.
+///
+/// # Errors
+/// A directory cannot be renamed or deleted.
+pub fn put_back(aside: &Path, dir: &Path) -> io::Result<()> {
+    fs::rename(aside, next_folder(dir))?;
+    sync_dir(parent(dir))?;
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    replace(dir)
+}
+
+/// Returns whether the journal in `dir` is missing, or has never voted, followed a leader or stored an entry. No other node
+/// depends on such a journal.
+#[must_use]
+pub fn is_unused(dir: &Path) -> bool {
+    let is_new = || read_vote_state(dir).is_some_and(|state| state == VoteState::new(state.raft_id));
+    !next_folder(dir).exists() && (!dir.exists() || is_new())
+}
+
 fn move_aside(dir: &Path, why: &str) -> io::Result<PathBuf> {
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut number = 1;
@@ -99,7 +121,12 @@ pub(crate) fn create_with<T>(
 }
 
 /// Returns the raft id of the journal in `dir`, if it can be read.
-pub(crate) fn read_raft_id(dir: &Path) -> Option<RaftId> {
+#[must_use]
+pub fn read_raft_id(dir: &Path) -> Option<RaftId> {
+    read_vote_state(dir).map(|vote_state| RaftId(vote_state.raft_id))
+}
+
+fn read_vote_state(dir: &Path) -> Option<VoteState> {
     let (_, bytes) = DoubleBufferedFile::open(&dir.join("vote")).ok()?;
-    VoteState::decode(&bytes).ok().map(|vote_state| RaftId(vote_state.raft_id))
+    VoteState::decode(&bytes).ok()
 }

@@ -106,7 +106,7 @@ fn upgrade_checkpoints(dir: &Path, installed: u64) -> Result<CheckpointMeta, Sto
     copy(&dir.join("ledger"), &own)?;
     let database = Database::open(&folder, 1)?;
     let kv = &database.kv;
-    let mut meta: CheckpointMeta = disk::decode("the checkpoint's metadata", kv.read(META_KEY)?.as_deref())?;
+    let mut meta: CheckpointMeta = database::read_meta(kv)?;
     if let Some((encoded, changes)) = old_files::read_redo(&own)? {
         let redone: CheckpointMeta = disk::decode("the redo file's metadata", Some(&encoded))?;
         if redone.space_id == meta.space_id && redone.next_index() >= meta.next_index() {

@@ -82,6 +82,13 @@ pub(super) fn set(key: u64, value: &[u8]) -> Bytes {
     [&key.to_be_bytes()[..], value].concat().into()
 }
 
+/// Makes every sled database of a closed journal unreadable.
+pub(super) fn destroy_databases(journal: &Path) {
+    for database in std::fs::read_dir(journal.join("checkpoints")).unwrap() {
+        std::fs::write(database.unwrap().path().join("db"), "garbage").unwrap();
+    }
+}
+
 /// A running node.
 pub(super) struct Node {
     pub(super) id: RaftId,

@@ -3,14 +3,15 @@
 //! The test drives the store like openraft does. It appends, applies, truncates and purges entries, stores votes,
 //! writes checkpoints and installs snapshots. Before or after a random sync, which may also be one of the open, the
 //! power fails or the process is killed. The store is then opened again with what is left on the disk. It must have
-//! everything that it has acknowledged. Then the test continues with it.
+//! everything that it has acknowledged, even if all its sled databases are destroyed too. Then the test continues with it.
 //!
 //! Set `RELAIS_POWER_SEEDS=10000` to run this many seeds, and `RELAIS_POWER_SEED=7` to run a single one.
 
 mod cut_disk;
 mod model;
+mod quiet_life;
 
-use super::fixture::Rng;
+use super::fixture::{Rng, destroy_databases};
 use crate::*;
 use cut_disk::CutDisk;
 use model::{Model, OWN, OperationCounts, RunError};
@@ -26,10 +27,15 @@ const PLANTED_SEEDS: u64 = 300;
 /// The number of times that the store is opened with each seed.
 const RUNS: u64 = 8;
 
+/// Returns a directory in memory if possible, where syncs take no time.
+fn temporary_home() -> tempfile::TempDir {
+    let memory = Path::new("/dev/shm");
+    if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap()
+}
+
 /// Runs one store with one seed. The error says what it has lost.
 fn one_seed(seed: u64, planted: PlantedBug, counts: &OperationCounts) -> Result<(), String> {
-    let memory = Path::new("/dev/shm");
-    let home = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
+    let home = temporary_home();
     let (mut rng, mut model) = (Rng(seed), Model::default());
     let mut cache = None;
     for number in 1..=RUNS {
@@ -49,6 +55,7 @@ fn one_seed(seed: u64, planted: PlantedBug, counts: &OperationCounts) -> Result<
         // This also drops everything that still uses the store.
         drop(runtime);
         counts.compacted.fetch_add(counters.compactions.load(Ordering::Relaxed), Ordering::Relaxed);
+        counts.fallback_snapshots.fetch_add(counters.fallback_snapshots.load(Ordering::Relaxed), Ordering::Relaxed);
         let wrong = match ran {
             Err(RunError::Lost(why)) => Some(why),
             _ if was_over => None,
@@ -62,6 +69,10 @@ fn one_seed(seed: u64, planted: PlantedBug, counts: &OperationCounts) -> Result<
         let (left, lost) = disk.after().unwrap();
         cache = left;
         model.losses.push_str(&format!("the end of run {number}:\n{lost}\n"));
+        if rng.below(5) == 0 {
+            destroy_databases(&home.path().join("journal"));
+            model.losses.push_str("all databases were destroyed\n");
+        }
     }
     Ok(())
 }
@@ -113,13 +124,14 @@ fn acknowledged_data_survives_power_cuts() {
         lost.len(),
         lost[..lost.len().min(3)].join("\n")
     );
-    let OperationCounts { truncated, purged, installed, checkpoints, compacted, .. } = counts;
+    let OperationCounts { truncated, purged, installed, checkpoints, compacted, fallback_snapshots, .. } = counts;
     for (what, number) in [
         ("truncated", truncated),
         ("purged", purged),
         ("installed", installed),
         ("checkpoints", checkpoints),
         ("compacted", compacted),
+        ("fallback snapshots", fallback_snapshots),
     ] {
         assert!(all < 100 || number.into_inner() > 0, "{what}: never");
     }

@@ -162,10 +162,7 @@ fn print_plan(printer: Printer, damaged_dir: &Path, journal: &DamagedJournal, lo
 fn restore(dir: &mut DataDir, damaged_dir: &Path, report: &Report) -> io::Result<()> {
     // This comes first, because a journal with a lower number than the one in the file is refused.
     dir.update(|node| node.journal = report.id.journal()).map_err(io::Error::other)?;
-    let journal = dir.folders().journal();
-    remove_current(&journal)?;
-    fs::rename(damaged_dir, journal.join("current"))?;
-    File::open(journal)?.sync_all()
+    relais_journal::put_back(damaged_dir, &dir.folders().journal().join("current"))
 }
 
 /// Makes the node start a new cluster at its next start. The old identity is moved aside last, so that this can be

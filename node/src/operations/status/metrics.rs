@@ -210,6 +210,7 @@ impl Status {
             ("relais_journal_mark_syncs_total", "Syncs of the log's high-water mark.", &counters.mark_syncs),
             ("relais_journal_votes_granted_total", "Votes given to other nodes.", &counters.votes_granted),
             ("relais_journal_checkpoints_total", "Ledger checkpoints written.", &counters.checkpoints),
+            ("relais_journal_fallback_snapshots_total", "Fallback snapshots written.", &counters.fallback_snapshots),
         ] {
             page.counter(name, help, read(counter));
         }

@@ -1,5 +1,7 @@
 //! Opens the data directory and the journal's files.
 
+mod second_look;
+
 use crate::base::disk_reserve::DiskReserve;
 use crate::run::StartFailed;
 use crate::run::identity::{self, LoadedIdentity};
@@ -46,6 +48,7 @@ pub(super) async fn open(config: &StartConfig, clock: &Clock) -> Result<(Storage
         tracing::warn!(%error, "could not remove the working directories left over from before the restart");
     }
     let reserve = Arc::new(DiskReserve::new(dir.folders().path().to_owned(), config.min_free));
+    second_look::put_back_if_readable(&mut dir, identity.identity.node).await?;
     let store = open_store(&mut dir, identity.identity.node, &reserve).await?;
     reserve.maintain();
     Ok((Storage { dir, identity, reserve }, store))
@@ -78,6 +81,8 @@ async fn open_store(dir: &mut DataDir, node: NodeId, reserve: &Arc<DiskReserve>)
         );
         options.sync = sync_mode();
         options.await_space = Some(Arc::new(move |bytes| on_full_disk.await_space(bytes)));
+        let disk = reserve.clone();
+        options.has_space = Arc::new(move |bytes| disk.has_space(bytes));
         match relais_journal::open(options).await.map_err(|error| open_failed(&error))? {
             Opened::Clean(store) => {
                 tracing::info!(raft = %store.id(), last = store.last_index(), "the journal is open");

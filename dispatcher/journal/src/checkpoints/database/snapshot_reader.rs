@@ -1,4 +1,5 @@
-//! Reads a checkpoint page by page, to send it to a peer or to write a backup.
+//! Reads a checkpoint page by page, for a peer, a backup or the fallback snapshot. The last page is returned only if the
+//! rows match the checkpoint's count and hash.
 //!
 //! The reader returns the rows as they were when it was created. Rows that a later checkpoint changes in the meantime
 //! are kept in memory until the reader has passed them. For a backup, their size is limited: the next checkpoint waits
@@ -34,6 +35,8 @@ struct State {
     /// The original rows from `next_key` on that have changed since.
     preserved: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     preserved_bytes: usize,
+    /// The count and the hash of the rows that were read so far.
+    found: CheckpointMeta,
     is_done: bool,
     is_cancelled: bool,
 }
@@ -47,13 +50,19 @@ impl SnapshotReader {
     /// when it keeps more bytes of original rows. It must then read at the speed of a local disk.
     pub(crate) fn new(database: Arc<Database>, meta: CheckpointMeta, preserved_max: Option<usize>) -> Self {
         let (next_key, preserved) = (Vec::new(), BTreeMap::new());
-        let state = State { next_key, preserved, preserved_bytes: 0, is_done: false, is_cancelled: false };
+        let found = CheckpointMeta::default();
+        let state = State { next_key, preserved, preserved_bytes: 0, found, is_done: false, is_cancelled: false };
         Self { database, meta, preserved_max, state: Mutex::new(state) }
     }
 
     /// Returns the description of the checkpoint.
     pub(crate) fn meta(&self) -> &CheckpointMeta {
         &self.meta
+    }
+
+    /// Returns the size of the compressed rows in the database.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.database.kv.bytes().0
     }
 
     /// Keeps the original row of `key`, which is about to change. The caller must hold [`Database::lock_readers`].
@@ -97,6 +106,10 @@ impl SnapshotReader {
         let mut bytes = Vec::new();
         for (key, value) in page.rows.iter() {
             row_codec::push(&mut bytes, key, Some(value));
+            state.found.add(key, value);
+        }
+        if page.is_last {
+            self.meta.check_rows(&state.found)?;
         }
         if let Some(last) = page.rows.last_key() {
             state.next_key = [last, &[0]].concat();

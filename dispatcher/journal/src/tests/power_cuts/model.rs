@@ -54,6 +54,7 @@ pub(super) struct OperationCounts {
     pub(super) purged: AtomicU64,
     pub(super) installed: AtomicU64,
     pub(super) compacted: AtomicU64,
+    pub(super) fallback_snapshots: AtomicU64,
 }
 
 fn count(counter: &AtomicU64) {
