@@ -5,7 +5,7 @@
 //! needs no restart.
 
 use relais_protocol::time::UnixMs;
-use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::header::{AsHeaderName, HeaderMap, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Url};
 use rustls::pki_types::CertificateDer;
@@ -143,6 +143,12 @@ fn next_step(error: &CertificateError) -> Option<&'static str> {
         ),
         _ => None,
     }
+}
+
+/// Returns a header as text, or `None` if it is absent or isn't UTF-8. `HeaderValue::to_str` would accept only ASCII.
+#[must_use]
+pub fn header_text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
 /// Returns the wait in the header `Retry-After`, which has seconds or a date.

@@ -370,7 +370,7 @@ impl Client {
             http = http.header(AUTHORIZATION, token.0.clone());
         }
         if let Some(key) = &request.idempotency_key {
-            http = http.header("Idempotency-Key", key);
+            http = http.header("Idempotency-Key", key.as_bytes());
         }
         if let Some(preference) = request.preference {
             http = http.header("Prefer", preference);

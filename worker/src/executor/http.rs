@@ -11,7 +11,7 @@ mod result;
 use super::origin;
 use super::payload::{Body, HttpPayload, ResultForm};
 use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
-use crate::http_client::{HttpClient, error_text, url_text};
+use crate::http_client::{HttpClient, error_text, header_text, url_text};
 use crate::output::{Capture, Stream};
 use futures::future::{BoxFuture, FutureExt};
 use redirects::Answer;
@@ -130,7 +130,7 @@ async fn receive(
         }
     }
     if status.is_success() {
-        let encoding = response.headers().get(CONTENT_ENCODING).and_then(|value| value.to_str().ok());
+        let encoding = header_text(response.headers(), CONTENT_ENCODING);
         if !body.is_empty()
             && let Some(encoding) = encoding
             && result::is_compression(encoding)
@@ -140,7 +140,7 @@ async fn receive(
             ));
         }
 
-        let content_type = response.headers().get(reqwest::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let content_type = header_text(response.headers(), reqwest::header::CONTENT_TYPE);
         return match result_form.map(|form| result::of(&body, form, content_type.unwrap_or_default())).transpose() {
             Ok(result) => AttemptStatus { result, ..AttemptStatus::succeeded() },
             Err(why) => unusable(why),

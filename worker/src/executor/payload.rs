@@ -411,7 +411,8 @@ impl HttpPayload {
         let Ok(header) = HeaderName::from_bytes(name.as_bytes()) else {
             return invalid(pointer, "is not a valid HTTP header name");
         };
-        match HeaderValue::from_str(value) {
+        // `from_str` accepts only ASCII. Other text is sent as UTF-8.
+        match HeaderValue::from_bytes(value.as_bytes()) {
             Ok(value) => Ok((header, value)),
             Err(_) => invalid(pointer, "contains a character that is not allowed in an HTTP header"),
         }

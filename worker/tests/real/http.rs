@@ -63,6 +63,26 @@ async fn an_answer_of_2xx_succeeds() {
 }
 
 #[tokio::test]
+async fn header_values_are_sent_and_read_as_utf8() {
+    let response = answer("200 OK\r\nContent-Type: application/json; name=\"März\"", "7");
+    let (node, server) = (Node::start(), Server::start(response).await);
+    let payload = json!({"url": server.url, "headers": {"X-File-Name": "März 日本 🚆.csv"}, "result": true});
+    let ended = node.run(node.task("http", payload)).await;
+
+    assert_eq!((ended.error, ended.result.as_deref()), (None, Some("7")));
+    assert!(server.asked.lock()[0].contains("x-file-name: März 日本 🚆.csv\r\n"));
+}
+
+#[tokio::test]
+async fn a_header_value_with_a_line_break_is_rejected() {
+    let (node, server) = (Node::start(), Server::start(answer("200 OK", "")).await);
+    let ended = node.run(node.task("http", json!({"url": server.url, "headers": {"X-File-Name": "ä\r\nB: c"}}))).await;
+
+    assert!(ended.error.unwrap().1.contains("not allowed in an HTTP header"));
+    assert!(server.asked.lock().is_empty());
+}
+
+#[tokio::test]
 async fn an_answer_without_2xx_fails() {
     let (node, server) = (Node::start(), Server::start(answer("500 Internal Server Error", "oh")).await);
     let ended = node.run(node.task("http", json!({"url": format!("{}?token=secret", server.url)}))).await;

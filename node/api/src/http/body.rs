@@ -82,7 +82,8 @@ pub(crate) fn is_ndjson(headers: &HeaderMap, route: &Route) -> Result<bool, Prob
         }
         return Ok(false);
     };
-    let essence = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let content_type = String::from_utf8_lossy(value.as_bytes());
+    let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     if essence == "application/json" {
         return Ok(false);
     }

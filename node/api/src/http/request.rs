@@ -90,7 +90,7 @@ pub(crate) struct Signed {
 impl Signed {
     /// Reads the headers of Standard Webhooks, or else those of GitHub.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
-        let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
+        let text = |name: &str| String::from_utf8(headers.get(name)?.as_bytes().to_vec()).ok();
         let names = headers.keys().map(|name| name.as_str()).filter(|name| !Hook::PRIVATE_HEADERS.contains(name));
         let headers = names.filter_map(|name| Some((name.to_owned(), text(name)?))).collect();
 
@@ -225,4 +225,20 @@ pub(crate) struct Request {
     /// The `Last-Event-ID` header.
     pub(crate) last_event_id: Option<String>,
     pub(crate) caller: Caller,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::test::TestRequest;
+
+    #[test]
+    fn hooks_can_read_utf8_headers() {
+        let request = TestRequest::post()
+            .insert_header(("x-github-delivery", "1"))
+            .insert_header(("x-hub-signature-256", "sha256=00"))
+            .insert_header(("x-file-name", "März.csv".as_bytes()))
+            .to_http_request();
+        assert_eq!(Signed::of(request.headers()).unwrap().headers["x-file-name"], "März.csv");
+    }
 }

@@ -45,7 +45,7 @@ impl Api {
             Err(problem) => Err(problem),
         };
         let response = result.unwrap_or_else(|problem| Response::problem(&problem, target));
-        let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
+        let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
         let (whole, body) = match response.body.holding(response.reservation) {
             Body::Complete(bytes) => (true, stream::iter([Ok(bytes)]).boxed()),
             Body::Stream(stream) => (false, stream),

@@ -41,7 +41,7 @@ impl Post<'_> {
         let seconds = now.0 / 1_000;
         let client = client.get().await.map_err(|error| because(error_text(error)))?;
         let request = client.post(self.url).header(reqwest::header::CONTENT_TYPE, "application/json");
-        let mut request = request.header("webhook-id", self.id).header("webhook-timestamp", seconds);
+        let mut request = request.header("webhook-id", self.id.as_bytes()).header("webhook-timestamp", seconds);
         if let Some(key) = self.key {
             request = request.header("webhook-signature", key.sign(self.id, seconds, &body));
         }

@@ -4,7 +4,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::Webhook;
 use relais_spec::webhook_signature::SigningKey;
-use relais_worker::http_client::{error_text, retry_after_ms, url_text};
+use relais_worker::http_client::{error_text, header_text, retry_after_ms, url_text};
 use reqwest::header::LOCATION;
 use reqwest::{Response, StatusCode, Url};
 
@@ -88,8 +88,8 @@ impl Delivery {
 
     /// Returns what to do if the receiver has moved. Webhooks follow no redirects.
     fn redirect(&self, answer: &Response) -> String {
-        let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
-        match location.and_then(|location| answer.url().join(location.to_str().ok()?).ok()) {
+        let location = header_text(answer.headers(), LOCATION).filter(|_| answer.status().is_redirection());
+        match location.and_then(|location| answer.url().join(location).ok()) {
             None => String::new(),
             // The new address is as secret as the old one.
             Some(_) if self.webhook.fields.url_secret().is_some() => {

@@ -253,11 +253,12 @@ impl Web {
 
     async fn exchange(&self, request: &Request, url: &Url, is_own_host: bool, takes_gzip: bool) -> Result<Response> {
         let mut head = http::Request::builder().method(&request.method).uri(url.as_str());
+        // Values are passed as bytes, because the conversion from text accepts only ASCII.
         for (name, value) in &request.headers {
-            head = head.header(*name, value);
+            head = head.header(*name, value.as_bytes());
         }
         if is_own_host && let Auth::Http(Some(value)) = &self.auth {
-            head = head.header("authorization", value);
+            head = head.header("authorization", value.as_bytes());
         }
         if let Auth::Entra(login) = &self.auth {
             head = head.header("authorization", format!("Bearer {}", login.token(&self.client).await?));
@@ -394,9 +395,9 @@ fn malformed(error: impl std::fmt::Display) -> Error {
     Kind::Fatal.because(format!("the request is not valid: {error}; check the URL"))
 }
 
-/// Returns a header, or nothing if it is absent.
+/// Returns a header, or an empty string if it is absent or isn't UTF-8.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
-    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    headers.get(name).and_then(|value| str::from_utf8(value.as_bytes()).ok()).unwrap_or_default()
 }
 
 pub(super) fn http_time(text: &str) -> Option<UnixMs> {

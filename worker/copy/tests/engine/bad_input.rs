@@ -135,6 +135,18 @@ fn redirects_carry_no_credentials_to_another_server() {
 }
 
 #[test]
+fn a_redirect_to_a_non_ascii_path_is_followed() {
+    let port = web_server(|request, _| match request.head.starts_with("GET /M%C3%A4rz.csv ") {
+        true => answer("200 OK", "moved"),
+        false => answer("302 Found\r\nlocation: /März.csv", ""),
+    });
+    let site = End::new(json!({"type": "http", "endpoint": format!("http://127.0.0.1:{port}")})).at("a");
+    let target = Folder::new();
+    Copy::new(&site, &target.end()).run().ok();
+    assert_eq!(target.read("a"), "moved");
+}
+
+#[test]
 fn wrong_connections_say_what_to_do() {
     let folder = Folder::new();
     folder.end().test().ok();
