@@ -16,6 +16,7 @@ use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use webpki_root_certs::TLS_SERVER_ROOT_CERTS;
 
 /// How long it may take to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,10 +78,9 @@ impl HttpClient {
         if let Some(timeout) = self.timeout {
             builder = builder.timeout(timeout);
         }
-        for authority in usable(&read.certs) {
-            builder = builder.add_root_certificate(authority);
-        }
-        builder.build()
+        // The bundled roots keep HTTPS working on a machine that has no CA store.
+        let roots = usable(TLS_SERVER_ROOT_CERTS).chain(usable(&read.certs));
+        builder.tls_certs_only(roots).build()
     }
 }
 
@@ -165,6 +165,12 @@ pub fn retry_after_ms(headers: &HeaderMap, now: UnixMs) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_bundled_roots_are_usable() {
+        assert!(TLS_SERVER_ROOT_CERTS.len() > 50);
+        assert_eq!(usable(TLS_SERVER_ROOT_CERTS).count(), TLS_SERVER_ROOT_CERTS.len());
+    }
 
     #[test]
     fn retry_after_has_seconds_or_a_date() {

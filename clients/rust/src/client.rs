@@ -125,14 +125,14 @@ impl Client {
         #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let build = |http: reqwest::ClientBuilder| {
-            let mut http = http
+            let http = http
                 .connect_timeout(CONNECT_TIMEOUT)
                 .redirect(reqwest::redirect::Policy::none())
                 .user_agent(concat!("relais/", env!("CARGO_PKG_VERSION")))
                 .default_headers(trace_headers());
-            if addresses.iter().any(Address::is_encrypted) {
-                http = trust.apply(http);
-            }
+            // Plain HTTP needs no CA, so don't spend time reading the machine's store.
+            let uses_tls = addresses.iter().any(Address::is_encrypted);
+            let http = if uses_tls { trust.apply(http) } else { http.tls_certs_only([]) };
             http.build().map_err(|error| Error::Setup(error.to_string()))
         };
 

@@ -31,12 +31,11 @@ impl Trust {
     /// Makes a client verify the certificates of servers accordingly.
     pub(crate) fn apply(&self, client: ClientBuilder) -> ClientBuilder {
         match self {
-            Self::Machine => machine_authorities().fold(client, ClientBuilder::add_root_certificate),
+            Self::Machine => client.tls_certs_only(machine_authorities()),
             Self::Authority(authority) => {
-                let certificates = authority.0.iter().filter_map(|der| Certificate::from_der(der).ok());
-                certificates.fold(client.tls_built_in_root_certs(false), ClientBuilder::add_root_certificate)
+                client.tls_certs_only(authority.0.iter().filter_map(|der| Certificate::from_der(der).ok()))
             }
-            Self::Anyone => client.danger_accept_invalid_certs(true),
+            Self::Anyone => client.tls_danger_accept_invalid_certs(true),
         }
     }
 }
@@ -80,10 +79,12 @@ impl Authority {
     }
 }
 
-/// Returns the authorities in this machine's store. One that rustls refuses would make the whole client fail.
+/// Returns the bundled CAs and those in this machine's store. One that rustls refuses would make the whole client fail.
 fn machine_authorities() -> impl Iterator<Item = Certificate> {
     let stored = rustls_native_certs::load_native_certs().certs.into_iter();
-    stored
+    let bundled = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned();
+    bundled
+        .chain(stored)
         .filter(|der| RootCertStore::empty().add(der.clone()).is_ok())
         .filter_map(|der| Certificate::from_der(&der).ok())
 }

@@ -5,6 +5,22 @@ use serde_json::json;
 use std::net::{TcpListener, UdpSocket};
 
 #[test]
+fn the_client_works_without_a_ca_store() {
+    let node = FakeNode::new(|_, _| Reply::json(200, json!({"queues": []})));
+    let empty = tempfile::tempdir().unwrap();
+    let list = |address: String| -> Run {
+        let mut command = relais(&[]);
+        command.env("SSL_CERT_FILE", empty.path().join("missing.pem")).env("SSL_CERT_DIR", empty.path());
+        command.args(["queues", "--retry-for", "1s", "--addr", &address]).output().unwrap().into()
+    };
+    assert_eq!(list(node.address.to_string()).code, 0);
+
+    // The client gets as far as connecting, so it had no trouble setting up TLS.
+    let over_tls = list(format!("https://{CLOSED_ADDRESS}"));
+    assert!(over_tls.err.contains("no node reachable"), "{}", over_tls.err);
+}
+
+#[test]
 fn invalid_input_is_refused_with_the_next_step() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {

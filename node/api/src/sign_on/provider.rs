@@ -87,8 +87,7 @@ async fn http_client(api: &Api, settings: &Settings) -> Result<reqwest::Client, 
     if authorities.is_empty() {
         return Err(invalid());
     }
-    let builder = ClientBuilder::new().redirect(Policy::none()).tls_built_in_root_certs(false);
-    authorities.into_iter().fold(builder, ClientBuilder::add_root_certificate).build().map_err(|_| invalid())
+    ClientBuilder::new().redirect(Policy::none()).tls_certs_only(authorities).build().map_err(|_| invalid())
 }
 
 /// Returns a client with its secret. `None` if this node has no keys to open the secret.

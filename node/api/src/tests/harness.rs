@@ -76,7 +76,8 @@ impl TestServer {
         let (server, addr) = api.serve().unwrap();
         let handle = server.handle();
         actix_rt::spawn(server);
-        Self { node, api, url: format!("http://{addr}"), client: reqwest::Client::new(), handle }
+        let client = reqwest::Client::builder().tls_certs_only([]).build().unwrap();
+        Self { node, api, url: format!("http://{addr}"), client, handle }
     }
 
     /// Starts a server whose cluster has all features of this version.

@@ -114,7 +114,7 @@ pub(crate) async fn open(
     // The store is read for each attempt, so that a new authority needs no restart.
     let tls = tokio::task::spawn_blocking(|| trust::client_config(cluster_cas)).await.map_err(io::Error::from)?;
     let client = Client::builder()
-        .use_preconfigured_tls(tls.map_err(io::Error::other)?)
+        .tls_backend_preconfigured(tls.map_err(io::Error::other)?)
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("relais/", env!("CARGO_PKG_VERSION")))
         .build()

@@ -75,7 +75,7 @@ impl Server {
             AzureAuthorizer::new(&key, "tests").try_authorize(&mut request).unwrap();
         }
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let client = reqwest::Client::builder().no_proxy().build().unwrap();
+            let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
             let answer = client.execute(request.map(|_| "").try_into().unwrap()).await.ok()?;
             Some((answer.status().as_u16(), answer.text().await.ok()?))
         })

@@ -177,7 +177,8 @@ impl<'a> HealthWatch<'a> {
 
         let client =
             reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
-        let client = match client.build() {
+        // Health checks use plain HTTP, so they mustn't depend on the machine's CA store.
+        let client = match client.tls_certs_only([]).build() {
             Ok(client) => client,
             Err(error) => return format!("its health can't be checked: {error}"),
         };
