@@ -43,6 +43,10 @@ fn errors_have_the_position_of_the_invalid_job() {
         ("oops", "", "item 0 (counting from 0) is `oops`, not a job spec"),
         ("- kind: noop\n- [a]\n", "yaml", "item 1 (counting from 0) is a list, not a job spec"),
         ("kind: noop\nname: a: b\n", "yaml", "invalid YAML: mapping values are not allowed in this context at line 2"),
+        ("command: [echo, >out]\n", "yaml", "the value at line 1 column 17 begins with `>`, so it must be quoted"),
+        ("command: [ls, |, wc]\n", "yaml", "begins with `|`, so it must be quoted"),
+        ("name: 'a\u{1b}'\n", "yaml", "a control character at line 1 column 9; remove it"),
+        ("cron: @daily\n", "yaml", "begins with `@`, so it must be quoted"),
         ("kind: noop\nkind: exec\n", "yaml", "duplicate key `kind` at line 2"),
         ("kind: exec\nlabels: {a: !vault x}\n", "yaml", "the tag `!vault` is not supported"),
         ("a: &a\n  b: [*a]\n", "yaml", "an alias refers to a value that contains it at line 2"),
@@ -53,6 +57,13 @@ fn errors_have_the_position_of_the_invalid_job() {
         let error = Input::parse(text, extension).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
+}
+
+#[test]
+fn the_yaml_reader_accepts_every_json_string() {
+    let name = "a\u{1b}\u{7f}\u{85}\u{9f}\u{fffe}\u{ffff}ü";
+    let documents = yaml::read(&json!({"name": name}).to_string()).unwrap();
+    assert_eq!(documents[0].get("name").unwrap().as_text(), name);
 }
 
 #[test]

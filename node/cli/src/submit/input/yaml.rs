@@ -5,6 +5,8 @@
 
 use super::tree::{MAX_DEPTH, Node};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
@@ -60,16 +62,35 @@ struct Reader {
 /// If the text is not YAML, or has something that a job can't have. The message has the line.
 pub(crate) fn read(text: &str) -> Result<Vec<Rc<Node>>, String> {
     let mut reader = Reader::default();
-    for event in Parser::new_from_str(text) {
-        let (event, span) = event.map_err(|error: ScanError| {
-            format!("{} at line {} column {}", error.info(), error.marker().line(), error.marker().col() + 1)
-        })?;
+    for event in Parser::new_from_str(&escape_unprintable_json(text)) {
+        let (event, span) = event.map_err(|error| describe(&error))?;
         let line = span.start.line();
         reader.handle(event, line).map_err(|reason| format!("{reason} at line {line}"))?;
     }
     let is_empty = |node: &Node| matches!(node, Node::Plain { written, .. } if written.is_empty());
     reader.documents.retain(|document| !is_empty(document));
     Ok(reader.documents)
+}
+
+/// Stored definitions are JSON, whose strings can contain characters that the YAML parser only accepts as escapes.
+fn escape_unprintable_json(text: &str) -> Cow<'_, str> {
+    let is_unprintable = |c: char| matches!(c, '\u{7f}'..='\u{9f}' | '\u{fffe}' | '\u{ffff}');
+    if !text.contains(is_unprintable) || serde_json::from_str::<&RawValue>(text).is_err() {
+        return text.into();
+    }
+    text.chars().map(|c| if is_unprintable(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() }).collect()
+}
+
+fn describe(error: &ScanError) -> String {
+    let position = format!("at line {} column {}", error.marker().line(), error.marker().col() + 1);
+    // Shell redirections and pipes in a list, such as `[echo, >out]`, are the usual cause.
+    if let Some(first) = error.info().strip_prefix("unexpected character: `").and_then(|rest| rest.chars().next()) {
+        return format!("the value {position} begins with `{first}`, so it must be quoted");
+    }
+    if error.info() == "found unprintable character" {
+        return format!("there is a control character {position}; remove it, or write an escape such as \"\\u001b\"");
+    }
+    format!("{} {position}", error.info())
 }
 
 impl Reader {
