@@ -2,7 +2,7 @@
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{SpanRelativeTo, Timestamp, ToSpan, Zoned};
+use jiff::{SpanRelativeTo, Timestamp, ToSpan, ZonedDateTime};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -22,9 +22,10 @@ pub struct Mono(pub u64);
 impl UnixMs {
     /// Returns what the clocks of a time zone show. An unknown zone counts as UTC.
     #[must_use]
-    pub fn in_zone(self, zone: &str) -> jiff::Zoned {
+    pub fn in_zone(self, zone: &str) -> jiff::ZonedDateTime {
         let time = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        time.unwrap_or(jiff::Timestamp::MAX).to_zoned(jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
+        time.unwrap_or(jiff::Timestamp::MAX)
+            .to_zoned_datetime(jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
     }
 
     /// Returns the time for people, like `2026-12-31 02:30 Europe/Berlin`. Seconds are left out if there are none.
@@ -40,7 +41,7 @@ impl UnixMs {
     pub fn bounds_of_date(date: &str, zone: &str) -> Option<(Self, Self)> {
         let start =
             date.parse::<jiff::civil::Date>().ok().filter(|parsed| parsed.to_string() == date)?.in_tz(zone).ok()?;
-        let ms = |time: &jiff::Zoned| u64::try_from(time.timestamp().as_millisecond()).ok().map(Self);
+        let ms = |time: &jiff::ZonedDateTime| u64::try_from(time.timestamp().as_millisecond()).ok().map(Self);
         ms(&start).zip(ms(&start.end_of_day().ok()?))
     }
 
@@ -88,7 +89,7 @@ impl UnixMs {
 /// `2026-11-23 02:00:00 +0100`.
 fn instant(text: &str) -> Option<Timestamp> {
     let joined = || text.trim().replacen(" +", "+", 1).replacen(" -", "-", 1);
-    text.parse().or_else(|_| joined().parse()).ok().or_else(|| Some(text.parse::<Zoned>().ok()?.timestamp()))
+    text.parse().or_else(|_| joined().parse()).ok().or_else(|| Some(text.parse::<ZonedDateTime>().ok()?.timestamp()))
 }
 
 fn not_a_time(text: &str, example: &str) -> String {
@@ -145,7 +146,7 @@ pub fn parse_local(text: &str, zone: &TimeZone, now: UnixMs, day: Day) -> Result
         on_day(clock.parse().map_err(|_| wrong())?, zone, now, day).ok_or_else(wrong)?
     } else if let Some(date) = trimmed.parse::<Date>().ok().filter(|_| !trimmed.contains(':')) {
         // Where the clocks change at midnight, the day begins at 1:00.
-        let start = date.to_zoned(zone.clone()).map_err(|_| wrong())?;
+        let start = date.to_zoned_datetime(zone.clone()).map_err(|_| wrong())?;
         return UnixMs::since_1970(start.timestamp(), text);
     } else {
         trimmed.parse().map_err(|_| wrong())?
@@ -165,7 +166,7 @@ pub fn parse_local(text: &str, zone: &TimeZone, now: UnixMs, day: Day) -> Result
 /// Adds the date to a time of day.
 fn on_day(clock: Time, zone: &TimeZone, now: UnixMs, day: Day) -> Option<DateTime> {
     let now = Timestamp::from_millisecond(i64::try_from(now.0).ok()?).ok()?;
-    let today = now.to_zoned(zone.clone()).date();
+    let today = now.to_zoned_datetime(zone.clone()).date();
     let time = |days: i64| Some(today.checked_add(days.days()).ok()?.to_datetime(clock));
     let is_later = |local: &DateTime| zone.to_timestamp(*local).is_ok_and(|time| time > now);
     match day {

@@ -19,6 +19,7 @@
 //! forward. So this module searches for local times without a time zone, and converts them here.
 
 mod description;
+mod normalize;
 mod refusal;
 mod units;
 mod warnings;
@@ -28,7 +29,7 @@ use croner::parser::{CronParser, Seconds, Year};
 use description::Fields;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use relais_protocol::schedule::CRON_CHARS_MAX;
 use relais_protocol::time::UnixMs;
 
@@ -121,7 +122,7 @@ impl Cron {
     #[must_use]
     pub fn next_after(&self, time: UnixMs) -> Option<UnixMs> {
         let second = i64::try_from(time.0 / 1_000).ok()?;
-        let from = Timestamp::from_second(second).ok()?.to_zoned(self.zone.clone());
+        let from = Timestamp::from_second(second).ok()?.to_zoned_datetime(self.zone.clone());
         let next = if self.is_interval { self.next_of_interval(&from) } else { self.next_local_time(&from) };
         u64::try_from(next?.as_second()).ok().and_then(|second| second.checked_mul(1_000)).map(UnixMs)
     }
@@ -134,12 +135,12 @@ impl Cron {
             .collect()
     }
 
-    fn next_of_interval(&self, from: &Zoned) -> Option<Timestamp> {
+    fn next_of_interval(&self, from: &ZonedDateTime) -> Option<Timestamp> {
         let next = self.pattern.find_next_occurrence(from, false).ok()?.timestamp();
         (next > from.timestamp()).then_some(next)
     }
 
-    fn next_local_time(&self, from: &Zoned) -> Option<Timestamp> {
+    fn next_local_time(&self, from: &ZonedDateTime) -> Option<Timestamp> {
         let mut local = from.datetime();
         loop {
             local = self.pattern.find_next_occurrence(&local, false).ok()?;
@@ -194,8 +195,11 @@ fn parse_pattern(text: &str) -> Option<Pattern> {
     // The rule of cron (`DOM_STAR` and `DOW_STAR` in its source).
     let has_star = |field: &str| field.starts_with(['*', '?']);
     let both_days = matches!(fields.as_slice(), [_, _, .., day, _, weekday] if has_star(day) || has_star(weekday));
-    let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed).dom_and_dow(both_days).build();
-    parser.parse(text).ok()
+    parser(both_days).parse(&normalize::normalize(text, both_days)?).ok()
+}
+
+fn parser(both_days: bool) -> CronParser {
+    CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed).dom_and_dow(both_days).build()
 }
 
 /// Returns the six fields with numbers instead of names.

@@ -100,6 +100,9 @@ fn weekday_warnings(field: &str, has_question_mark: bool) -> Vec<String> {
              `MON-FRI` mean the same everywhere"
         ));
     }
+    if field.split(',').any(|item| item == "SUN-SUN") {
+        found.push("weekday `SUN-SUN` matches every day; for Sundays only, write `SUN`".to_owned());
+    }
     if field.split(',').any(|item| item == "L") {
         found.push("weekday `L` has no effect; for the last Friday of the month, write `FRIL`".to_owned());
     }

@@ -32,7 +32,7 @@ impl StartTime {
             return Ok(Self { text: if is_plain { text.to_owned() } else { time.rfc3339() }, understood: None });
         }
         let ms = i64::try_from(time.0).map_err(|_| format!("`{text}` is too far in the future"))?;
-        let local = Timestamp::from_millisecond(ms).map_err(|error| error.to_string())?.to_zoned(zone.clone());
+        let local = Timestamp::from_millisecond(ms).map_err(|error| error.to_string())?.to_zoned_datetime(zone.clone());
         let local = local.strftime("%Y-%m-%d %H:%M %Z");
         let understood = if time > now {
             format!("runs at {local}")

@@ -5,7 +5,7 @@
 use crate::names::unknown;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, Timestamp, Zoned};
+use jiff::{SignedDuration, Span, Timestamp, ZonedDateTime};
 use relais_protocol::time::UnixMs;
 
 const PERIODS: [&str; 7] = ["minute", "hour", "day", "week", "month", "quarter", "year"];
@@ -21,7 +21,7 @@ pub(crate) fn parse(text: &str, zone: &str) -> Result<UnixMs, String> {
 
 /// A time, or the first moment of a date.
 struct Moment {
-    local: Zoned,
+    local: ZonedDateTime,
     is_date: bool,
 }
 
@@ -29,14 +29,14 @@ impl Moment {
     fn parse(text: &str, time_zone: &str) -> Result<Self, String> {
         let zone = TimeZone::get(time_zone).unwrap_or(TimeZone::UTC);
         if let Ok(time) = text.parse::<Timestamp>() {
-            return Ok(Self { local: time.to_zoned(zone), is_date: false });
+            return Ok(Self { local: time.to_zoned_datetime(zone), is_date: false });
         }
 
         // Databases give times without an offset.
         let civil: DateTime = text.parse().map_err(|_| {
             format!("`{text:.60}` is neither a date like 2026-12-31 nor a time like 2026-12-31T02:30:00Z")
         })?;
-        let local = civil.to_zoned(zone).map_err(|_| OUT_OF_RANGE)?;
+        let local = civil.to_zoned_datetime(zone).map_err(|_| OUT_OF_RANGE)?;
         Ok(Self { local, is_date: !text.contains(['T', 't', ' ']) })
     }
 
@@ -91,7 +91,7 @@ impl Amount {
         }
     }
 
-    fn after(&self, start: &Zoned) -> Result<Zoned, jiff::Error> {
+    fn after(&self, start: &ZonedDateTime) -> Result<ZonedDateTime, jiff::Error> {
         let of_calendar = Span::new().try_months(self.months)?.try_days(self.days)?;
         start.checked_add(of_calendar)?.checked_add(SignedDuration::from_secs(self.seconds.unwrap_or(0)))
     }
@@ -129,7 +129,7 @@ pub(crate) fn format(value: &str, pattern: &str, time_zone: &str) -> Result<Stri
 pub(crate) fn start_of(value: &str, period: &str, time_zone: &str) -> Result<String, String> {
     let Moment { local, is_date } = Moment::parse(value, time_zone)?;
     let date = local.date();
-    let midnight = |date: Date| date.to_zoned(local.time_zone().clone());
+    let midnight = |date: Date| date.to_zoned_datetime(local.time_zone().clone());
     // To set the clock instead would lose which of two repeated hours is meant.
     let back = |minutes: i8| {
         let seconds = i64::from(minutes) * 60 + i64::from(local.second());

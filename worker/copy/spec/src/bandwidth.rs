@@ -43,7 +43,7 @@ impl Timetable {
     #[must_use]
     pub fn limit_at(&self, time: UnixMs) -> Option<u64> {
         let time = Timestamp::from_millisecond(time.0.try_into().ok()?).ok()?;
-        let time = time.to_zoned(self.zone.clone().unwrap_or(TimeZone::UTC)).time();
+        let time = time.to_zoned_datetime(self.zone.clone().unwrap_or(TimeZone::UTC)).time();
         let matches = |(from, to)| if from < to { from <= time && time < to } else { from <= time || time < to };
         self.entries.iter().find(|entry| entry.hours.is_none_or(matches)).map(|entry| entry.limit)
     }

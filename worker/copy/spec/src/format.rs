@@ -241,7 +241,7 @@ fn compression(field: &Field, kind: FileType, path: &str) -> Parsed<Compression>
 }
 
 fn date(pattern: &str) -> Result<String, String> {
-    let sample = jiff::Timestamp::constant(1_798_761_599, 0).to_zoned(jiff::tz::TimeZone::UTC);
+    let sample = jiff::Timestamp::constant(1_798_761_599, 0).to_zoned_datetime(jiff::tz::TimeZone::UTC);
     let read = jiff::fmt::strtime::format(pattern, &sample)
         .and_then(|text| jiff::fmt::strtime::parse(pattern, text))
         .and_then(|parts| parts.to_date());

@@ -1,7 +1,7 @@
 //! Tests of what cron expressions mean, and of what users are told about them. The expected times come from a matcher
 //! that follows the source of cron (`entry.c` and `cron.c` of cronie).
 
-use super::{Cron, CronError, CronParser, Seconds, UnixMs, Year, at};
+use super::{Cron, CronError, UnixMs, at};
 use jiff::civil::{DateTime, date};
 use proptest::prelude::*;
 use relais_protocol::schedule::CRON_CHARS_MAX;
@@ -103,22 +103,66 @@ proptest! {
         prop_assert_eq!(times(&text, &format!("2027-01-{start:02}T12:00:00Z"), expected.len()), expected, "`{}`", text);
     }
 
-    /// Version 0.1.0 parsed expressions like this. It also fires them in a cluster with both versions.
     #[test]
-    fn what_version_0_1_0_accepted_stays_valid(
+    fn the_stored_form_of_a_valid_expression_has_the_same_meaning(
         text in "([0-9]{1,2}|[*?]|[*]/[0-9]{1,2}|[0-9],|[0-9],[0-9]|[0-9]-[0-9]|MON|jan|[1-5]L|L|LW|9W|MON#2|[+]FRI| ){5,11}",
         spaced in "([0-9]{1,2}|[*?]|[*]/[0-9]{1,2}|1,|,|1,2|0-5|L)( ([0-9]|[*?]|[*]/[0-9]{1,2}|1,|,2|MON|jan|[1-5]L|L|LW|9W|MON#2|[+]FRI)){4,5}",
     ) {
-        let released = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed).build();
         for text in [text, spaced] {
-            let Ok(cron) = Cron::parse(&text, "UTC") else {
-                prop_assert!(released.parse(&text).is_err(), "`{}`", text);
-                continue;
-            };
-            prop_assert!(released.parse(cron.text()).is_ok(), "`{}` is stored as `{}`", text, cron.text());
+            let Ok(cron) = Cron::parse(&text, "UTC") else { continue };
+            prop_assert_eq!(&Cron::parse(cron.text(), "UTC").unwrap().pattern, &cron.pattern, "`{}`", text);
             prop_assert!(!cron.description().is_empty());
             prop_assert!(cron.warnings().iter().all(|warning| !warning.is_empty()));
         }
+    }
+}
+
+/// Released versions accept each expression on the left, and run it at the times of the one on the right.
+#[test]
+fn lenient_expressions_keep_their_meaning() {
+    for (lenient, strict) in [
+        ("0 0 * * SUN-SUN", "0 0 * * *"),
+        ("0 0 * * sat-sun", "0 0 * * 0,6"),
+        ("0 0 5, * *", "0 0 5 * *"),
+        (",0,,30 0 * * *", "0,30 0 * * *"),
+        ("0 0 * * jan", "0 0 * * 1"),
+        ("mon 0 * fri *", "1 0 * 5 *"),
+        ("0 0 * JANFEB *", "0 0 * 12 *"),
+        ("0 0 * * SUN6", "0 0 * * 6"),
+        ("0 0 * * */FRI", "0 0 * * 0,5"),
+        ("0 0 * * 5#2L", "0 0 * * 5#L"),
+        ("0 0 * * 5LL", "0 0 * * 5#L"),
+        ("0 0 * * 1-2#3L", "0 0 * * 1#L,2#L"),
+        ("0 0 15W5 * *", "0 0 15W * *"),
+        ("0 0 L,LW * *", "0 0 LW * *"),
+        ("0 0 * * 1,L", "0 0 * * 1"),
+        ("0 9 1 * L", "0 9 1 * *"),
+        ("0 0 0 , * 1", "0 0 * * 1"),
+        ("0 0 0 ,*/2 * 1", "0 0 1-31/2 * 1"),
+    ] {
+        let start = "2027-01-01T00:00:00Z";
+        assert_eq!(times(lenient, start, 12), times(strict, start, 12), "`{lenient}`");
+    }
+    for never in ["0 0 * * L", "0 0 1 * +", "0 , * * *", "0 0 , * ,"] {
+        assert_eq!(Cron::parse(never, "UTC").unwrap().description(), "never", "`{never}`");
+    }
+}
+
+/// A node that runs 0.9.0 must be able to read every expression that this version stores.
+#[test]
+fn expressions_that_released_versions_reject_are_invalid() {
+    for text in [
+        "*,5 * * * *",
+        "0 0 1,* * *",
+        "0 0 ?,1 * *",
+        "0 0 * * *,MON",
+        "0 0 * * 5-6L",
+        "0 0 * * 1-5/2L",
+        "0 0 * * 5#2-3L",
+        "0 0 15WX * *",
+        "61 0 * * L",
+    ] {
+        assert!(Cron::parse(text, "UTC").is_err(), "`{text}`");
     }
 }
 
@@ -189,6 +233,7 @@ fn expressions_that_are_easily_misread_have_a_warning() {
         ("0 9 * MON *", "`MON` does not belong in the month field, so the field is interpreted as 1"),
         ("0 9 * * JAN", "`JAN` does not belong in the weekday field"),
         ("0 9 * 1JAN *", "`1JAN` does not belong"),
+        ("0 9 * * sun-sun", "matches every day"),
         ("0 9 1 * L", "write `FRIL`"),
         ("0 0 30 2 *", "would never run"),
         ("0 0 31 4,6,9,11 *", "would never run"),
