@@ -1,5 +1,5 @@
 //! Reports the problems that no journal entry reveals: overdue backups, absent and unfit nodes, broken channels, late downstream
-//! workflows, and missing workers and files.
+//! workflows, unreadable schedules, and missing workers and files.
 //!
 //! It also calls the `heartbeat_url`, so that an external monitor notices when the cluster can't report anything.
 
@@ -23,6 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BACKUP_GRACE_MS: u64 = 600_000;
 /// After a restart of the whole cluster, the other nodes get this long to start before they count as absent, in ms.
 const STARTUP_MS: u64 = 15_000;
+/// Parsing every schedule is too much work for each tick.
+const SCHEDULE_REVIEW_MS: u64 = 30_000;
 const HEARTBEAT_MS: u64 = 60_000;
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(15);
 
@@ -32,6 +34,7 @@ struct Watch {
     http: Arc<HttpClient>,
     term_started_at: Mono,
     overdue_since: Option<Mono>,
+    schedules_reviewed_at: Option<Mono>,
     /// The last heartbeat, and where it went.
     heartbeat: Option<(Mono, String)>,
     workers: MissingWorkers,
@@ -48,6 +51,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
         client,
         http,
         overdue_since: None,
+        schedules_reviewed_at: None,
         heartbeat: None,
         workers: MissingWorkers::default(),
         files: MissingFiles::default(),
@@ -98,10 +102,20 @@ impl Watch {
         }
         records.extend(self.node.ledger.read().review_channels(self.node.clock.unix()));
         records.extend(self.periods.check(&|| self.node.ledger.read(), self.node.clock.unix()));
+        records.extend(self.review_schedules());
         if !records.is_empty() {
             // If this fails, the next check finds the same.
             drop(self.node.commit_here(records).await);
         }
+    }
+
+    fn review_schedules(&mut self) -> Vec<Record> {
+        let now = self.node.clock.mono();
+        if self.schedules_reviewed_at.is_some_and(|at| now.since(at) < SCHEDULE_REVIEW_MS) {
+            return Vec::new();
+        }
+        self.schedules_reviewed_at = Some(now);
+        self.node.ledger.read().review_schedules()
     }
 
     fn send_heartbeat(&mut self) {

@@ -26,6 +26,7 @@ mod silenced_nodes;
 mod silences;
 mod sources;
 mod timing;
+mod unreadable_schedules;
 mod upgrade;
 mod work;
 

@@ -55,6 +55,30 @@ impl Fixture {
 }
 
 #[test]
+fn an_unreadable_schedule_has_an_alert_until_it_is_corrected() {
+    let mut fixture = Fixture::with_channel();
+    let finance = AlertRule { to: Some(vec!["finance".into()]), late_ms: None };
+    fixture.schedule(Overlap::Allow, |schedule| {
+        schedule.cron = "0 0 * * someday".into();
+        schedule.fields.set(field::Alert(finance));
+    });
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has failed"]);
+
+    let alert = fixture.ledger.alerts().next().unwrap();
+    assert_eq!(alert.to, ["finance"]);
+    assert!(alert.alert.cause.text.contains("`0 0 * * someday` is not a valid cron expression"));
+    assert_eq!(fixture.ledger.review_schedules(), []);
+
+    fixture.schedule(Overlap::Allow, |_| {});
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has recovered"]);
+
+    fixture.schedule(Overlap::Allow, |schedule| schedule.time_zone = "Mars/Olympus".into());
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has failed"]);
+    fixture.apply(Record::ScheduleRemoved(name("s")));
+    assert!(fixture.ledger.alerts().all(|state| !state.is_open()));
+}
+
+#[test]
 fn a_missed_run_is_reported_and_only_its_own_success_is_a_recovery() {
     let mut fixture = Fixture::with_channel();
     let time = fixture.miss(1);
