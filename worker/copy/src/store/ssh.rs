@@ -1,7 +1,5 @@
 //! Starts an SFTP session with the system's `ssh`, which gets no configuration, key or agent of the machine.
 
-mod text_handles;
-
 use super::Settings;
 use crate::error::{Error, Kind, Result};
 use relais_copy_spec::Sftp;
@@ -91,7 +89,7 @@ pub(super) async fn connect(server: &Sftp, settings: &Settings) -> Result<Sessio
         let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
         String::from_utf8_lossy(&text).into_owned()
     });
-    let sftp = RawSftpSession::new(text_handles::between(stdout, stdin));
+    let sftp = RawSftpSession::new(tokio::io::join(stdout, stdin));
     sftp.set_timeout(settings.timeout.as_secs());
     let version = tokio::select! {
         version = sftp.init() => version,
