@@ -49,11 +49,10 @@ fn the_same_job_in_every_format_is_the_same_request() {
     let yaml = "kind: exec\nlabels: {v: 1.10}\npayload:\n  command: [echo, é]\n";
     let toml = "kind = 'exec'\nlabels.v = 1.10\n[payload]\ncommand = ['echo', 'é']\n";
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-    let files: [(&str, Vec<u8>); 7] = [
+    let files: [(&str, Vec<u8>); 6] = [
         ("a.json", json.into()),
         ("b.json", [b"\xEF\xBB\xBF", json.as_bytes()].concat()),
         ("c.json", [b"\xFF\xFE".to_vec(), utf16(json)].concat()),
-        ("d.json", format!("// a job\n{}", json.replace("]}}", "],},}")).into()),
         ("e.yaml", yaml.into()),
         ("f.yml", [b"\xFF\xFE".to_vec(), utf16(&yaml.replace('\n', "\r\n"))].concat()),
         ("g.toml", toml.into()),

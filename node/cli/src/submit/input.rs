@@ -3,7 +3,6 @@
 //! The whole input is parsed before anything is sent, so that a syntax error in the last line submits no jobs. The
 //! fields of each job are checked by the server.
 
-mod comments;
 pub(crate) mod pitfalls;
 mod toml;
 pub(crate) mod tree;
@@ -80,13 +79,7 @@ impl Input {
         let (name, documents) = match Format::of(text, extension) {
             Format::Yaml => ("YAML", yaml::read(text)),
             Format::Toml => ("TOML", toml::read(text)),
-            Format::Json => {
-                let plain = comments::remove(text);
-                let values = json_values(&plain).map_err(|error_without| {
-                    invalid("JSON", if plain == text { error.to_string() } else { error_without.to_string() })
-                })?;
-                return Self::from_json(&plain, &values);
-            }
+            Format::Json => return Err(invalid("JSON", format!("{error}{}", comment_hint(text, &error)))),
         };
         Self::from_documents(&documents.map_err(|reason| invalid(name, reason))?)
     }
@@ -140,8 +133,8 @@ impl Format {
             "toml" => return Self::Toml,
             _ => {}
         }
-        let plain = comments::remove(text);
-        let line = plain.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
+        let mut lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+        let line = lines.find(|line| !line.is_empty() && !line.starts_with("//")).unwrap_or_default();
         let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "-_. \"'[]".contains(c));
         if line.starts_with('[') && line.ends_with(']') && is_name(line) {
             return Self::Toml;
@@ -150,6 +143,15 @@ impl Format {
             return Self::Json;
         }
         if line.split_once('=').is_some_and(|(key, _)| is_name(key)) { Self::Toml } else { Self::Yaml }
+    }
+}
+
+/// Returns advice if the JSON parser stopped at a comment.
+fn comment_hint(text: &str, error: &serde_json::Error) -> &'static str {
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    match line.as_bytes().get(error.column().saturating_sub(1)) {
+        Some(b'/' | b'#') => "; JSON can't contain comments, so remove them or use YAML",
+        _ => "",
     }
 }
 

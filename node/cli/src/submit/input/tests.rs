@@ -26,7 +26,6 @@ fn objects_arrays_and_lines_are_accepted() {
     assert_eq!(many("{\"a\":1}\r\n\r\n{\"b\":2}\r\n"), ["{\"a\":1}", "{\"b\":2}"]);
     assert_eq!(many("[{\"a\":1}, {\"b\":2}]"), ["{\"a\":1}", "{\"b\":2}"]);
     assert_eq!(many("[{\"a\":1}]").len(), 1);
-    assert_eq!(many("// all\n[{\"a\":1}, # one\n{\"b\":2},]\n"), ["{\"a\":1}", "{\"b\":2}"]);
 }
 
 #[test]
@@ -37,7 +36,10 @@ fn errors_have_the_position_of_the_invalid_job() {
         ("---\n", "yaml", "no job found"),
         ("{\"a\":1}\n{\"b\":\n", "", "invalid JSON: EOF while parsing"),
         ("{\"a\":1}\n{oops}\n", "", "line 2"),
-        ("{\"a\":1, // x\n\"b\": oops}\n", "json", "invalid JSON: expected value at line 2 column 6"),
+        ("{\"a\":1,\n\"b\": oops}\n", "json", "invalid JSON: expected value at line 2 column 6"),
+        ("{\"a\":1, // x\n\"b\": 2}\n", "json", "line 1 column 9; JSON can't contain comments"),
+        ("// all\n[{\"a\":1}]\n", "", "line 1 column 1; JSON can't contain comments"),
+        ("[{\"a\":1},]\n", "json", "invalid JSON: trailing comma"),
         ("{\"a\":1}\n17\n", "", "item 1 (counting from 0) is `17`, not a job spec"),
         ("[{\"a\":1}, \"x\"]", "", "item 1 (counting from 0) is `\"x\"`, not a job spec"),
         ("oops", "", "item 0 (counting from 0) is `oops`, not a job spec"),
