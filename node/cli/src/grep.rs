@@ -36,7 +36,7 @@ pub(crate) struct Grep {
     #[arg(short, long)]
     ignore_case: bool,
     /// Treat the pattern as plain text, not as a regular expression
-    #[arg(short = 'F', long, alias = "fixed-strings")]
+    #[arg(short = 'F', long)]
     fixed: bool,
     /// Print only the ids of matching jobs
     #[arg(short = 'l', long)]

@@ -41,7 +41,7 @@ pub(crate) struct Login {
     #[arg(value_name = "HOST:PORT", value_delimiter = ',',  value_parser = encrypted_address)]
     addr: Vec<Address>,
     /// The name of the context [default: the address's host name]
-    #[arg(long, value_name = "NAME", alias = "name", value_parser = context_name)]
+    #[arg(long, value_name = "NAME", value_parser = context_name)]
     context: Option<String>,
     /// Trust the CA certificate in this file (PEM), from `relais cluster ca`
     #[arg(long, value_name = "FILE")]

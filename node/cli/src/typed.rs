@@ -62,6 +62,7 @@ pub(crate) fn translate(tree: &Command, mut words: Vec<OsString>) -> Result<Vec<
     }
 
     let mut words = replace_alias(words)?;
+    check_verb(tree, &words)?;
     add_missing_list(tree, &mut words);
     if !context.is_empty() {
         words.splice(2..2, context);
@@ -100,6 +101,16 @@ fn meant_plural(tree: &Command, words: &[OsString]) -> Option<&'static str> {
     // A workflow can have the name of a verb, and `run NAME` is the usual way to start it.
     let fits_shortcut = plural == "runs" && tree.clone().try_get_matches_from(words).is_ok();
     (!fits_shortcut).then_some(plural)
+}
+
+/// Suggests the right verb where spelling is no guide, as for `schedules run`.
+fn check_verb(tree: &Command, words: &[OsString]) -> Result<(), Failure> {
+    let word = |at: usize| words.get(at).and_then(|word| word.to_str()).unwrap_or_default();
+    let (noun, typed) = (word(1), word(2));
+    match tree.find_subcommand(noun).and_then(|command| verbs::meant_verb(command, typed)) {
+        Some(verb) => Err(Failure::Usage(format!("there is no command `{noun} {typed}`; use `relais {noun} {verb}`"))),
+        None => Ok(()),
+    }
 }
 
 /// A noun without a verb lists, so `alerts --queue etl` means `alerts list --queue etl`.
@@ -150,6 +161,19 @@ mod tests {
         let text =
             |words: Vec<OsString>| words[1..].iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
         translate(&tree(), words).map(text).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn a_guessed_verb_gets_a_hint() {
+        for (line, hint) in [
+            ("schedules run nightly", "`relais schedules trigger`"),
+            ("schedule start nightly", "`relais schedule trigger`"),
+            ("workflows start orders", "`relais workflows run`"),
+            ("runs continue last", "`relais runs retry`"),
+        ] {
+            assert!(translated(line).unwrap_err().contains(hint), "{line}");
+        }
+        assert!(translated("jobs start last").is_ok());
     }
 
     #[test]

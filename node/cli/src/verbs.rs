@@ -23,14 +23,21 @@ pub(crate) const NOUNS: [&str; 15] = [
 ];
 
 /// The other spellings of each verb.
-const SYNONYMS: [(&str, &[&str]); 6] = [
+const SYNONYMS: [(&str, &[&str]); 4] = [
     ("list", &["ls"]),
     ("show", &["get", "describe", "inspect"]),
     ("delete", &["rm", "remove"]),
-    ("retry", &["continue"]),
-    ("trigger", &["run", "start"]),
     ("revoke", &["delete", "rm", "remove"]),
 ];
+
+/// Words that people may guess for a verb, each with the real verb. They only lead to a hint.
+const GUESSES: [(&str, &str); 4] = [("continue", "retry"), ("run", "trigger"), ("start", "trigger"), ("start", "run")];
+
+/// Returns the verb that the user probably means, if `noun` has no verb called `word`.
+pub(crate) fn meant_verb(noun: &Command, word: &str) -> Option<&'static str> {
+    let has_verb = |verb: &str| noun.find_subcommand(verb).is_some();
+    GUESSES.into_iter().find(|(guess, verb)| *guess == word && !has_verb(word) && has_verb(verb)).map(|(_, verb)| verb)
+}
 
 pub(crate) fn singular(noun: &'static str) -> &'static str {
     noun.strip_suffix('s').unwrap_or(noun)

@@ -47,7 +47,6 @@ enum Command {
     /// Show a workflow with its parameters and recent runs
     #[command(after_help = "Example:\n  relais workflows show orders")]
     Show(Name),
-    #[command(alias = "start")]
     Run(Box<run::Run>),
     Backfill(backfill::Backfill),
     /// Print a workflow's definition as YAML
