@@ -406,11 +406,8 @@ fn may_use_proxy(address: &Address) -> bool {
 /// Returns the maximum age of a response's data, if that is old.
 fn outdated_ms(response: &reqwest::Response) -> Option<u64> {
     let headers = response.headers();
-    let age_ms = headers.get("relais-staleness-ms")?.to_str().ok()?.parse().ok()?;
-
-    // Version 0.6.0 sends only the age. A local read has an age even if all is well.
-    let is_local = response.url().query_pairs().any(|(name, value)| name == "consistency" && value == "local");
-    (headers.contains_key("relais-outdated") || !is_local).then_some(age_ms)
+    let age = headers.get("relais-staleness-ms").filter(|_| headers.contains_key("relais-outdated"))?;
+    age.to_str().ok()?.parse().ok()
 }
 
 /// Returns whether a response has events, and not the page of a proxy or of another service.

@@ -148,7 +148,6 @@ impl Command {
                     crate::unknown_names::warn(client, &[kind], Some(name)).await?;
                 }
 
-                // A node of 0.6.0 refuses all parameters, so the plain list has none.
                 let mut query: Vec<String> = key.iter().map(|key| format!("target={key}")).collect();
                 query.extend(dismissed.then(|| "dismissed=true".to_owned()));
                 let path = format!("/v1/alerts?{}", query.join("&"));

@@ -158,11 +158,8 @@ async fn status(printer: Printer, client: &Client) -> Result<(), Failure> {
     for warning in &cluster.warnings {
         table.field("warning", warning);
     }
-    // Version 0.1.0 says nothing of upgrades.
-    if let Some(upgrade) =
-        Some(&cluster.upgrade).filter(|upgrade| !upgrade.finished && !upgrade.oldest_version.is_empty())
-    {
-        table.field("upgrade", &upgrade::describe(upgrade));
+    if !cluster.upgrade.finished {
+        table.field("upgrade", &upgrade::describe(&cluster.upgrade));
     }
     table.field("mode", &cluster.mode);
     table.field("dispatcher", cluster.dispatcher.as_deref().unwrap_or("none"));

@@ -95,7 +95,7 @@ struct Set {
 }
 
 impl Set {
-    async fn body(&self, client: &Client) -> Result<Value, Failure> {
+    fn body(&self) -> Value {
         let secrets = self.secret.iter().map(|(field, name)| (field.clone(), json!({ "secret": name })));
         let mut body: Value = self.settings.iter().cloned().chain(secrets).collect();
         body["type"] = json!(self.kind);
@@ -105,18 +105,7 @@ impl Set {
         if self.reset_scope || !self.queue.is_empty() {
             body["queues"] = json!(self.queue);
         }
-        // A node of version 0.5.0 would open the connection to all.
-        let before: Value = match client.send(&Request::get(format!("/v1/connections/{}", self.name.name))).await {
-            Ok(response) => response.json()?,
-            Err(relais_client::Error::Refused(problem)) if problem.status == 404 => return Ok(body),
-            Err(error) => return Err(error.into()),
-        };
-        for field in ["queues", "nodes"] {
-            if body.get(field).is_none() {
-                body[field] = before[field].clone();
-            }
-        }
-        Ok(body)
+        body
     }
 }
 
@@ -127,7 +116,7 @@ impl Connections {
             Command::List => definitions::list(printer, &client, Connection).await?,
             Command::Show(Name { name }) => definitions::show(printer, &client, Connection, &name).await?,
             Command::Set(set) => {
-                definitions::set(printer, &client, Connection, &set.name.name, &set.body(&client).await?).await?;
+                definitions::set(printer, &client, Connection, &set.name.name, &set.body()).await?;
             }
             Command::Delete { names } => definitions::delete(printer, &client, Connection, &names).await?,
             Command::Test { name, queue } => return test(printer, &client, &name.name, queue).await,

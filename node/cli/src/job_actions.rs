@@ -3,7 +3,7 @@
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::continue_run::{self, Consent, Review};
-use crate::jobs::filter::{EXACT_NAME, Filter};
+use crate::jobs::filter::Filter;
 use crate::jobs::job_ref::{JobRef, Owner, read_step};
 use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::{delete, group, wait};
@@ -358,8 +358,7 @@ impl BulkSelection {
         }
     }
 
-    /// Sends the request. An old node does not know the filter by exact name and refuses it. Then nothing is changed:
-    /// its own filter by name also finds longer names.
+    /// Sends the request. Names must match exactly, so that jobs with longer names are left alone.
     async fn send(&self, client: &Client, action: &str, body: String, dry_run: bool) -> Result<Response, Failure> {
         let mut query = Query::default();
         self.filter.append_exact(&mut query);
@@ -371,16 +370,7 @@ impl BulkSelection {
                 query.append_pair(name, "true");
             }
         }
-        let result = client.send(&Request::post(query.path(&format!("/v1/jobs:{action}")), body)).await;
-        result.map_err(|error| match error.into() {
-            Failure::Refused(problem) if problem.status == 400 && problem.to_string().contains(EXACT_NAME) => {
-                Failure::Local(format!(
-                    "this node can't select jobs by exact name ({problem}); nothing was changed; pass job ids instead, or \
-                     upgrade the node"
-                ))
-            }
-            failure => failure,
-        })
+        Ok(client.send(&Request::post(query.path(&format!("/v1/jobs:{action}")), body)).await?)
     }
 
     /// Posts `/v1/jobs:action` for all selected jobs. At a terminal, asks before.

@@ -194,9 +194,7 @@ impl Login {
     /// Lets the user sign in, or give an API token.
     async fn ask(&self, printer: Printer, trust: &Trust) -> Result<String, Failure> {
         let client = self.client(None, trust)?;
-        // Version 0.6.0 does not know this question.
-        let offer = client.send(&Request::get("/v1/login")).await.and_then(|response| response.json());
-        let offer: types::LoginOffer = offer.unwrap_or_default();
+        let offer: types::LoginOffer = client.send(&Request::get("/v1/login")).await?.json()?;
         if self.sign_on || self.browser || self.device {
             return self.sign_in(&client, &offer).await;
         }

@@ -210,7 +210,6 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
                     json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true })
                 }
             };
-            // Nodes of earlier versions reject these fields, so they are only sent when needed.
             if wanted.reserved {
                 body["reserved"] = true.into();
             }

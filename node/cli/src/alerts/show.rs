@@ -20,12 +20,7 @@ pub(crate) fn headline(alert: &Alert) -> String {
 /// Returns a line for each open alert of a workflow or a schedule.
 pub(crate) async fn lines_about(client: &Client, kind: &str, name: &str) -> Result<Vec<String>, Failure> {
     let request = Request::get(format!("/v1/alerts?target={kind}/{name}&limit={NAMED_MAX}"));
-    let page: AlertPage = match client.send(&request).await.map_err(Failure::from) {
-        Ok(response) => response.json()?,
-        // A node of 0.6.0 has no such filter.
-        Err(Failure::Refused(problem)) if problem.status < 500 => return Ok(Vec::new()),
-        Err(failure) => return Err(failure),
-    };
+    let page: AlertPage = client.send(&request).await?.json()?;
 
     let mut lines: Vec<String> = page.alerts.iter().map(|alert| format!("{} {}", alert.id, headline(alert))).collect();
     if left_out(&page) > 0 {

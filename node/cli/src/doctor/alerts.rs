@@ -17,8 +17,8 @@ pub(super) fn subject_of(alert: &Alert) -> String {
 
 /// Returns one warning for each group, with its newest alert.
 pub(super) fn findings(alerts: &[Alert]) -> Vec<Finding> {
-    // The status of the cluster tells its own trouble. The alerts of a node of 0.6.0 have no group.
-    let is_of_work = |alert: &&Alert| !["node", "backup"].contains(&alert.subject.as_str()) && !alert.group.is_empty();
+    // The status of the cluster tells its own trouble.
+    let is_of_work = |alert: &&Alert| !["node", "backup"].contains(&alert.subject.as_str());
     let newest: BTreeMap<&String, &Alert> =
         alerts.iter().filter(is_of_work).map(|alert| (&alert.group, alert)).collect();
 

@@ -102,7 +102,7 @@ impl Filter {
         self.append_with_name(query, "name");
     }
 
-    /// Like [`Filter::append`], but only the whole name matches. Old nodes refuse that.
+    /// Like [`Filter::append`], but only the whole name matches.
     pub(crate) fn append_exact(&self, query: &mut Query) {
         self.append_with_name(query, EXACT_NAME);
     }

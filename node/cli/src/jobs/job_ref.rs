@@ -171,12 +171,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             Err(error) => return Err(error.into()),
         }
     }
-    let own = match latest_job(client, "submitted_by=@me").await {
-        // Old nodes can't select the jobs of a user.
-        Err(Failure::Refused(problem)) if problem.status == 400 => None,
-        result => result?,
-    };
-    let job = match own {
+    let job = match latest_job(client, "submitted_by=@me").await? {
         Some(job) => job,
         None => {
             let newest = latest_job(client, "").await?.ok_or_else(|| {

@@ -270,7 +270,7 @@ pub(crate) fn summary(run: &str, name: &str, step: &RunStep, now: Option<UnixMs>
 
     let mut text = step.state.clone();
     if step.started_at.is_some() && (step.finished_at.is_some() || now.is_some()) {
-        // Nodes of 0.6.0 tell no duration.
+        // A run without a summary reports no durations.
         let whole = || elapsed(step.started_at.as_deref(), step.finished_at.as_deref(), now);
         text += &format!(" ({})", step.duration_ms.map_or_else(whole, |ms| format_ms(ms, true)));
     }

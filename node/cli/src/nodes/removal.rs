@@ -4,7 +4,6 @@ use super::{path, post_action};
 use crate::failure::{Failure, one_line};
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
-use relais_protocol::feature::{Feature, rules_of};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -20,14 +19,7 @@ pub(crate) async fn drain_and_wait(printer: Printer, client: &Client, name: &str
 pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration>) -> Result<Response, Failure> {
     let Some(deadline) = deadline else { return post_action(client, name, "drain").await };
     let body = serde_json::json!({ "deadline": format!("{}ms", deadline.as_millis()) });
-    let response = client.send(&Request::post(format!("{}:drain", path(name)?), body.to_string())).await?;
-    // Earlier versions ignore the body.
-    match response.json::<types::Node>()?.version.as_str() {
-        version if Feature::Services.is_in(rules_of(version)) => Ok(response),
-        version => Err(Failure::Local(format!(
-            "{name} was drained, but the deadline was ignored because version {version} doesn't support drain deadlines"
-        ))),
-    }
+    Ok(client.send(&Request::post(format!("{}:drain", path(name)?), body.to_string())).await?)
 }
 
 pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &str) -> Result<Response, Failure> {

@@ -187,7 +187,6 @@ async fn last_ended(client: &Client, service: &Service) -> Result<BTreeMap<u64, 
 
     let mut last = BTreeMap::new();
     for job in ended.into_iter().filter(|job| job.attempt > 0) {
-        // A node of 0.6.0 does not say which instance a job was.
         last.entry(job.instance.unwrap_or(1)).or_insert(Source { job: job.id, node: job.node });
     }
     Ok(last)

@@ -151,7 +151,7 @@ impl List {
     }
 }
 
-/// Returns for how long the steps of a run have executed. Nodes of 0.6.0 tell only when it was created and has ended.
+/// Returns for how long the steps of a run have executed. A run without a summary only reports when it began and ended.
 fn took(run: &WorkflowRun, now: Option<UnixMs>) -> String {
     if run.waited_ms.is_none() {
         return elapsed(Some(&run.created_at), run.finished_at.as_deref(), now);

@@ -74,10 +74,7 @@ impl TrialOptions {
         let mut options = values.clone();
         options["environment"] = json!(self.env);
         options["step"] = json!(self.step);
-        // A node of an earlier version would reject the field.
-        if self.move_cursors {
-            options["move_cursors"] = json!(true);
-        }
+        options["move_cursors"] = json!(self.move_cursors);
         if let Some(run) = &self.continues {
             options["continues"] = json!(run.resolve(client).await?);
         }
