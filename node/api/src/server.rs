@@ -121,7 +121,8 @@ async fn handle(
     if identified_at.elapsed() > auth::long_requests::CHECK_INTERVAL {
         auth::identify(api, peer, token, route).await?;
     }
-    let body = large_work::compute(body.len(), move || body::checked(body, route)).await?;
+    let charset = body::charset(headers);
+    let body = large_work::compute(body.len(), move || body::checked(body, charset.as_deref(), route)).await?;
     let request = Request {
         method: http.method().as_str().to_owned(),
         target: http.uri().path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string),

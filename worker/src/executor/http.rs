@@ -143,7 +143,7 @@ async fn receive(
         let content_type = header_text(response.headers(), reqwest::header::CONTENT_TYPE);
         return match result_form.map(|form| result::of(&body, form, content_type.unwrap_or_default())).transpose() {
             Ok(result) => AttemptStatus { result, ..AttemptStatus::succeeded() },
-            Err(why) => unusable(why),
+            Err(why) => unusable(&why),
         };
     }
     let via = redirected_to.map(|url| format!(" after a redirect to {}", url_text(&url)));

@@ -6,7 +6,7 @@ use actix_web::http::header::{self, HeaderMap};
 use actix_web::web::Payload;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use relais_protocol::text::{InvalidText, decode};
+use relais_protocol::text::{charset_of, decode_with_charset};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,9 +156,15 @@ pub(crate) async fn read(
     Ok((first.unwrap_or_else(|| whole.freeze()), permit))
 }
 
+/// Returns the charset that a request declares for its body.
+pub(crate) fn charset(headers: &HeaderMap) -> Option<String> {
+    let content_type = String::from_utf8_lossy(headers.get(header::CONTENT_TYPE)?.as_bytes());
+    charset_of(&content_type).map(str::to_owned)
+}
+
 /// Returns the body as the handler of `route` may parse it.
-pub(crate) fn checked(body: Bytes, route: &Route) -> Result<Bytes, Problem> {
-    let body = decoded(body)?;
+pub(crate) fn checked(body: Bytes, charset: Option<&str>, route: &Route) -> Result<Bytes, Problem> {
+    let body = decoded(body, charset)?;
     // The jobs of a batch are parsed one by one.
     if !route.is_batch {
         check_width(&body)?;
@@ -166,24 +172,24 @@ pub(crate) fn checked(body: Bytes, route: &Route) -> Result<Bytes, Problem> {
     Ok(body)
 }
 
-/// Removes a byte order mark and converts UTF-16 to UTF-8, whatever charset the content type names. Other bodies are
-/// returned as they are; a byte that is not UTF-8 is an error of the JSON around it.
+/// Converts a body to UTF-8 without a byte order mark. Malformed UTF-8 is left to the handler, because it must fail only
+/// one line of a batch.
 ///
 /// # Errors
-/// If the body is compressed, or begins like UTF-16 but is damaged.
-pub(crate) fn decoded(body: Bytes) -> Result<Bytes, Problem> {
+/// If the body is compressed, or malformed in another encoding.
+fn decoded(body: Bytes, charset: Option<&str>) -> Result<Bytes, Problem> {
     // JSON text in plain UTF-8 begins with two bytes of ASCII, so that it is neither read nor copied here.
-    if !matches!(body[..], [0 | 0x80.., ..] | [_, 0 | 0x80.., ..]) {
+    if charset.is_none() && !matches!(body[..], [0 | 0x80.., ..] | [_, 0 | 0x80.., ..]) {
         return Ok(body);
     }
     if GZIP_AND_ZSTD.iter().any(|magic| body.starts_with(magic)) {
         let detail = "the request body is compressed, but must be plain text";
         return Err(Problem::new(ProblemKind::UnsupportedMediaType, detail));
     }
-    match decode(&body) {
+    match decode_with_charset(&body, charset) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into()),
-        Err(InvalidText::NotUtf8 { .. }) => Ok(body),
+        Err(error) if error.is_malformed_utf8() => Ok(body),
         Err(broken) => Err(Problem::new(ProblemKind::Malformed, format!("can't read the request body: {broken}"))),
     }
 }
@@ -243,24 +249,25 @@ mod tests {
             [b"\xEF\xBB\xBF", text.as_bytes()].concat(),
             [b"\xFF\xFE".to_vec(), units(u16::to_le_bytes)].concat(),
             [b"\xFE\xFF".to_vec(), units(u16::to_be_bytes)].concat(),
-            units(u16::to_le_bytes),
-            units(u16::to_be_bytes),
         ];
         for body in bodies {
-            assert_eq!(decoded(body.clone().into()).expect("text"), text, "{body:x?}");
+            assert_eq!(decoded(body.clone().into(), None).expect("text"), text, "{body:x?}");
         }
-        assert!(decoded(Bytes::from_static(b"\xFF\xFE{")).is_err());
-        assert_eq!(decoded(Bytes::new()).expect("empty"), "");
-        let zipped = decoded(Bytes::from_static(b"\x1F\x8B\x08")).expect_err("compressed");
+        assert_eq!(decoded(units(u16::to_le_bytes).into(), Some("utf-16le")).expect("text"), text);
+        assert_eq!(decoded(units(u16::to_be_bytes).into(), Some("utf-16be")).expect("text"), text);
+        assert!(decoded(units(u16::to_le_bytes).into(), None).is_err());
+        assert!(decoded(Bytes::from_static(b"\xFF\xFE{"), None).is_err());
+        assert_eq!(decoded(Bytes::new(), None).expect("empty"), "");
+        let zipped = decoded(Bytes::from_static(b"\x1F\x8B\x08"), None).expect_err("compressed");
         assert_eq!(zipped.status(), 415);
     }
 
     #[test]
     fn plain_bodies_are_not_copied() {
         let plain = Bytes::from_static(b"{\"name\": \"f\xFCr\"}");
-        assert_eq!(decoded(plain.clone()).expect("unchanged").as_ptr(), plain.as_ptr());
+        assert_eq!(decoded(plain.clone(), None).expect("unchanged").as_ptr(), plain.as_ptr());
         let marked = Bytes::from_static(b"\xEF\xBB\xBF{}");
-        assert_eq!(decoded(marked.clone()).expect("text").as_ptr(), marked[3..].as_ptr());
+        assert_eq!(decoded(marked.clone(), None).expect("text").as_ptr(), marked[3..].as_ptr());
     }
 
     #[test]

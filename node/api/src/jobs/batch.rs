@@ -187,8 +187,6 @@ fn array(body: &[u8], jobs_max: usize) -> Result<Vec<&[u8]>, Problem> {
 
 fn lines(body: &[u8], jobs_max: usize) -> Result<Vec<&[u8]>, Problem> {
     let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.iter().all(u8::is_ascii_whitespace));
-    // Joined files can have a byte order mark in any line.
-    let lines = lines.map(|line| line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line));
     let lines: Vec<&[u8]> = lines.take(jobs_max + 1).collect();
     if lines.len() > jobs_max { Err(too_many(jobs_max)) } else { Ok(lines) }
 }

@@ -78,7 +78,7 @@ async fn check_input(request: Request) -> Result<Request, Problem> {
     }
 
     let (bytes, route) = (request.body.clone(), request.route);
-    let body = large_work::compute(bytes.len(), move || body::checked(bytes, route)).await?;
+    let body = large_work::compute(bytes.len(), move || body::checked(bytes, None, route)).await?;
     Ok(Request { body, ..request })
 }
 

@@ -21,6 +21,8 @@ async fn bodies_in_every_unicode_encoding_are_accepted() {
         ("application/json", marked(job)),
         ("application/json; charset=utf-8", marked(job)),
         ("application/json; charset=utf-16", utf16(job)),
+        ("application/json; charset=utf-16le", utf16(job)[2..].to_vec()),
+        ("application/json; charset=iso-8859-1", job.chars().map(|c| u8::try_from(c).unwrap()).collect()),
     ] {
         let response = send("/v1/jobs", content_type, body).await;
         assert_eq!((response.status, &response.json()["name"]), (201, &json!("für")), "{content_type}");
@@ -31,7 +33,6 @@ async fn bodies_in_every_unicode_encoding_are_accepted() {
         ("application/json", marked(&lines)),
         ("application/x-ndjson; charset=utf-16le", utf16(&lines)),
         ("application/json", utf16(&format!("[{job},{job}]"))),
-        ("application/x-ndjson", [marked(job), b"\n".to_vec(), marked(job)].concat()),
     ] {
         let results = send("/v1/jobs:batch", content_type, body).await.json()["results"].clone();
         let statuses: Vec<&Value> = results.as_array().unwrap().iter().map(|one| &one["status"]).collect();

@@ -338,11 +338,11 @@ fn read_stdin_file(path: &Path) -> Result<String, Failure> {
     }
     match String::from_utf8(bytes) {
         Ok(text) => Ok(text),
-        Err(error) => relais_protocol::text::decode(error.as_bytes()).map(Cow::into_owned).map_err(|_| {
-            Failure::Usage(
-                "the input for --stdin is not text; upload it with --file and have the job read that instead"
-                    .to_owned(),
-            )
+        Err(error) => relais_protocol::text::decode(error.as_bytes()).map(Cow::into_owned).map_err(|invalid| {
+            Failure::Usage(format!(
+                "the input for --stdin is not text ({}); upload it with --file and have the job read that instead",
+                invalid.cause()
+            ))
         }),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::executor::payload::ResultForm;
 use relais_protocol::lease::RESULT_BYTES_MAX;
+use relais_protocol::text::{charset_of, decode_with_charset};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -21,13 +22,13 @@ pub(super) fn is_compression(encoding: &str) -> bool {
 }
 
 /// Returns the result as JSON text, or the rest of a sentence that begins with "its answer".
-pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<String, &'static str> {
+pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<String, String> {
     const TOO_LONG: &str = "is larger than the 64 KiB limit for a result";
     if body.len() > RESULT_BYTES_MAX {
-        return Err(TOO_LONG);
+        return Err(TOO_LONG.to_owned());
     }
-    let text = str::from_utf8(body).map_err(|_| "is not UTF-8 text")?;
-    let text = text.trim_start_matches('\u{feff}');
+    let decoded = decode_with_charset(body, charset_of(content_type));
+    let text = &*decoded.map_err(|error| format!("is not valid text ({})", error.cause()))?;
 
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let claims_json = media_type.ends_with("/json") || media_type.ends_with("+json");
@@ -40,18 +41,25 @@ pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<St
         ResultForm::Detected => claims_json || is_json && text.trim_start().starts_with(['{', '[']),
     };
     if wants_json && !is_json {
-        return Err("is not JSON; set `result: text` to accept plain text");
+        return Err("is not JSON; set `result: text` to accept plain text".to_owned());
     }
 
     // A parsed number could lose digits. Outside of strings, a line break means nothing in JSON.
     let result = if wants_json { text.trim().replace(['\n', '\r'], "") } else { Value::from(text).to_string() };
-    if result.len() > RESULT_BYTES_MAX { Err(TOO_LONG) } else { Ok(result) }
+    if result.len() > RESULT_BYTES_MAX { Err(TOO_LONG.to_owned()) } else { Ok(result) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use ResultForm::{Detected, Json, Text};
+
+    #[test]
+    fn a_response_is_read_in_its_charset() {
+        assert_eq!(of(b"f\xFCr", Text, "text/plain; charset=ISO-8859-1").unwrap(), r#""für""#);
+        assert_eq!(of(b"\xFF\xFE[\0]\0", Detected, "").unwrap(), "[]");
+        assert!(of(b"f\xFCr", Text, "text/plain").unwrap_err().contains("0xFC at column 2"));
+    }
 
     #[test]
     fn an_answer_is_json_or_text_and_is_never_cut() {
