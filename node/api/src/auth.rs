@@ -170,8 +170,7 @@ async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, 
         read::refresh(api, false).await;
         return Ok(local_token_status(api, hash));
     }
-    let hex: String = hash.iter().flatten().map(|byte| format!("{byte:02x}")).collect();
-    let body = api.backend.remote_token_status(hex).await?;
+    let body = api.backend.remote_token_status(hash.map(hex::encode).unwrap_or_default()).await?;
     serde_json::from_slice(&body).map_err(|error| {
         Problem::new(ProblemKind::NotReady, format!("another node sent an invalid token status: {error}"))
     })

@@ -122,10 +122,5 @@ impl Api {
 
 /// Parses 32 bytes in hex.
 pub(crate) fn parse_hash(hex: &[u8]) -> Option<[u8; 32]> {
-    let text = std::str::from_utf8(hex).ok().filter(|text| text.len() == 64 && text.is_ascii())?;
-    let mut hash = [0; 32];
-    for (index, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[index * 2..index * 2 + 2], 16).ok()?;
-    }
-    Some(hash)
+    hex::FromHex::from_hex(hex).ok()
 }

@@ -51,7 +51,7 @@ impl Backup {
         let passphrase = passphrase(&self.passphrase_file)?;
         check_target(&self.file)?;
         let key = TransferKey::generate().map_err(|error| Failure::Local(error.to_string()))?;
-        let public_key: String = key.public().iter().map(|byte| format!("{byte:02x}")).collect();
+        let public_key = hex::encode(key.public());
         let request =
             Request::download("/v1/backup", json!({ "public_key": public_key }).to_string(), RESPONSE_TIMEOUT);
         let mut response = client.download(&request).await?;

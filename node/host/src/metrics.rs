@@ -215,7 +215,7 @@ pub fn machine_id() -> String {
 
 fn hash_id(id: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("relais machine {id}").as_bytes());
-    digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest.as_ref()[..8])
 }
 
 fn read_metric<T>(

@@ -92,8 +92,7 @@ impl Profile {
 
 /// Returns the id of a person's record. A subject can be long, so the name is its hash.
 pub(crate) fn record_id(subject: &str) -> DocumentId {
-    let hex: String = super::hash_of(subject).iter().map(|byte| format!("{byte:02x}")).collect();
-    DocumentKind::Person.named(&hex)
+    DocumentKind::Person.named(&hex::encode(super::hash_of(subject)))
 }
 
 /// The policy, and the text that it was parsed from.

@@ -138,7 +138,7 @@ impl ApiToken {
     /// If the system returns no random numbers.
     pub fn create() -> Result<Self, IdentityError> {
         let secret: [u8; API_SECRET] = secret_bytes()?;
-        Ok(Self(format!("{API_PREFIX}{}", hex(&secret))))
+        Ok(Self(format!("{API_PREFIX}{}", hex::encode(secret))))
     }
 
     /// Returns the text of the token: a secret, to be shown only once.
@@ -170,7 +170,7 @@ impl PartialEq for SecretHash {
 
 impl fmt::Display for SecretHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -190,8 +190,4 @@ impl fmt::Debug for ApiToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ApiToken(secret)")
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

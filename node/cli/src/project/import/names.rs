@@ -92,7 +92,7 @@ fn hash_of(entry: &Entry, shown: &Value) -> String {
     let variables: Vec<_> = entry.variables.iter().filter(|(name, _)| !passwords::is_name(name)).collect();
     let work = json!([entry.cron, shown["user"], shown["command"], entry.input, variables]);
     let hash = digest(&SHA256, redacted(&work.to_string()).as_bytes());
-    hash.as_ref()[..HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash.as_ref()[..HASH_BYTES])
 }
 
 /// Says whether a line with `flock` is named after its lock file.
