@@ -1,13 +1,12 @@
 //! Shows how a value changes. Of a long value it shows the parts that differ.
 
 use serde_json::Value;
+use similar::{Algorithm, DiffTag, capture_diff_slices};
 
 /// So many characters of a value or a line are shown.
 const CHARS_MAX: usize = 200;
 /// A text that is cut begins so many characters before its first difference.
 const LEAD_CHARS: usize = 40;
-/// After a difference, the next equal line is sought within so many lines.
-const SOUGHT_LINES_MAX: usize = 200;
 /// So many changed lines of one value are shown.
 const LINES_MAX: usize = 400;
 
@@ -56,18 +55,19 @@ fn excerpt(text: &str, other: &str) -> String {
 /// Returns the removed and the added lines, with their numbers.
 fn changed_lines(old: &[String], new: &[String]) -> Vec<String> {
     let mut shown = Vec::new();
-    let mut old_at = 0;
-    let mut new_at = 0;
-    while old_at <= old.len() && shown.len() <= LINES_MAX {
-        let (removed, added) = before_equal_line(&old[old_at..], &new[new_at..]);
+    for change in capture_diff_slices(Algorithm::Myers, old, new) {
+        let (tag, old_range, new_range) = change.as_tag_tuple();
+        if tag == DiffTag::Equal {
+            continue;
+        }
+        let (old_at, new_at) = (old_range.start, new_range.start);
+        let (removed, added) = (&old[old_range], &new[new_range]);
         for (sign, start, own, others) in [('-', old_at, removed, added), ('+', new_at, added, removed)] {
             for (at, line) in own.iter().enumerate() {
                 let other = others.get(at).map_or("", String::as_str);
                 shown.push(format!("  {:>4} {sign} {}", start + at + 1, excerpt(line, other)));
             }
         }
-        old_at += removed.len() + 1;
-        new_at += added.len() + 1;
     }
 
     if shown.len() > LINES_MAX {
@@ -75,18 +75,6 @@ fn changed_lines(old: &[String], new: &[String]) -> Vec<String> {
         shown.push("    … and more lines".to_owned());
     }
     shown
-}
-
-/// Returns the lines of each side before the nearest line that both have, or else all lines.
-fn before_equal_line<'a>(old: &'a [String], new: &'a [String]) -> (&'a [String], &'a [String]) {
-    for distance in 0..SOUGHT_LINES_MAX {
-        for (removed, line) in old.iter().enumerate().take(distance + 1) {
-            if new.get(distance - removed) == Some(line) {
-                return (&old[..removed], &new[..distance - removed]);
-            }
-        }
-    }
-    (old, new)
 }
 
 #[cfg(test)]
