@@ -86,7 +86,7 @@ async function jobsWith(text: string, signal: AbortSignal): Promise<Hit[]> {
 async function alertWith(id: string, signal: AbortSignal): Promise<Hit[]> {
   if (!/^[\da-f]{16}$/.test(id)) return [];
   const alert = await requestJson<Alert>(`v1/alerts/${id}`, { signal });
-  return [{ kind: "alert", name: alert.local_summary ?? alert.summary, href: hrefOfAlert(alert) }];
+  return [{ kind: "alert", name: alert.local_summary, href: hrefOfAlert(alert) }];
 }
 
 /** Asks the node for the kinds of objects of which there can be very many. */

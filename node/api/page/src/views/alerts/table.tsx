@@ -149,7 +149,7 @@ function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: bo
               <button
                 type="button"
                 aria-label={`Dismiss: ${alert.summary}`}
-                onClick={() => dismiss(alert.local_summary ?? alert.summary, [alert.id], onChange)}
+                onClick={() => dismiss(alert.local_summary, [alert.id], onChange)}
               >
                 Dismiss
               </button>

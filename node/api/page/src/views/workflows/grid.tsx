@@ -6,7 +6,7 @@ import type { RunSummary, Workflow } from "../../api/types";
 import { plural, span } from "../../format";
 import { Empty, ErrorMessage, Loading, MARKED, Panel, toneOf } from "../../parts/widgets";
 import { median, tiny } from "./durations";
-import { hrefOfSummary, monthOf, paramsText, timeOf, useHistory } from "./history";
+import { hrefOfSummary, monthOf, paramsText, useHistory } from "./history";
 import { Pager } from "./pager";
 import { signOf, stateOf, stepNames, stepOf } from "./steps";
 import { durationsOf, samplesOf, TrendLine } from "./trends";
@@ -96,8 +96,8 @@ function Table({
   showsDurations: boolean;
 }) {
   if (runs.length === 0) return <Empty title="No runs yet" />;
-  const times = runs.map((run) => timeOf(run).slice(0, 16));
-  const zones = [...new Set(runs.map((run) => timeOf(run).split(" ").at(-1)))];
+  const times = runs.map((run) => run.local_time.slice(0, 16));
+  const zones = [...new Set(runs.map((run) => run.local_time.split(" ").at(-1)))];
   const sharesDays = new Set(times.map((time) => time.slice(0, 10))).size < runs.length;
   const longest = Math.max(1, ...runs.map((run) => run.duration_ms ?? 0));
 

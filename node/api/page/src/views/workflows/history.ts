@@ -86,11 +86,6 @@ export class Clock {
   }
 }
 
-/** The time of a run as the command line and alerts show it. During an upgrade, a node of 0.7.0 tells only the time in UTC. */
-export function timeOf(run: { time: string; local_time?: string }): string {
-  return run.local_time ?? `${run.time.slice(0, 19).replace("T", " ")} UTC`;
-}
-
 /** `2026-12-31` as `Dec`. */
 export function monthOf(date: string): string {
   return new Date(date).toLocaleString("en-US", { month: "short", timeZone: "UTC" });

@@ -12,7 +12,7 @@ import { may } from "../../rights";
 import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun, setInQuery, where } from "../../router";
 import { Graph } from "./graph";
 import { continueRun } from "./continue";
-import { paramsText, timeOf } from "./history";
+import { paramsText } from "./history";
 import { Source } from "./source";
 import { StartButton } from "./start";
 import { StepPanel } from "./step";
@@ -122,7 +122,7 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
     <div class="job-head">
       <div>
         <p class="job-title">
-          <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {timeOf(run)}
+          <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {run.local_time}
         </p>
         <p class="note">
           {[

@@ -9,7 +9,7 @@ import { Badge, DataTable, Empty, ErrorMessage, Loading, Prose, StateBadge } fro
 import { may } from "../../rights";
 import { hrefOf, setInQuery, where } from "../../router";
 import { continueMany } from "./continue_many";
-import { DAY_MS, hrefOfSummary, paramsText, timeOf, useHistory } from "./history";
+import { DAY_MS, hrefOfSummary, paramsText, useHistory } from "./history";
 import { Pager } from "./pager";
 
 const POLL_MS = 5_000;
@@ -178,16 +178,16 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
                     <input
                       type="checkbox"
                       checked={ids.includes(run.id)}
-                      aria-label={`Select the run for ${timeOf(run)}`}
+                      aria-label={`Select the run for ${run.local_time}`}
                       onChange={() => toggle(run.id)}
                     />
                   )}
                 </td>
                 <th scope="row">
-                  <a href={hrefOfSummary(run)}>{namesWorkflow ? run.workflow : timeOf(run)}</a>
+                  <a href={hrefOfSummary(run)}>{namesWorkflow ? run.workflow : run.local_time}</a>
                   {run.trial && <Badge word="trial" tone="calm" />}
                   <small>
-                    {namesWorkflow ? timeOf(run) : shortId(run.id)}
+                    {namesWorkflow ? run.local_time : shortId(run.id)}
                     {run.backfill && ", backfill"}
                   </small>
                 </th>

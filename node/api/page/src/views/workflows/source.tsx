@@ -11,7 +11,7 @@ import { Code } from "../../parts/code";
 import { ErrorMessage, Loading, Panel } from "../../parts/widgets";
 import { mayReadFiles } from "../../rights";
 import { setInQuery, where } from "../../router";
-import { timeOf, useHistory } from "./history";
+import { useHistory } from "./history";
 import { filesOf, readFile, type StoredFile } from "./source_files";
 import { yamlOfWorkflow } from "./yaml";
 
@@ -96,7 +96,7 @@ export function Versions({ workflow }: { workflow: Workflow }) {
   const chosen = where.value.query.get("version") ?? workflow.version;
   const versions = new Map([[workflow.version, "newest"]]);
   for (const run of runs) {
-    if (run.stored && !versions.has(run.version)) versions.set(run.version, `until ${timeOf(run).slice(0, 10)}`);
+    if (run.stored && !versions.has(run.version)) versions.set(run.version, `until ${run.local_time.slice(0, 10)}`);
   }
   if (!versions.has(chosen)) versions.set(chosen, "older");
 

@@ -5,7 +5,7 @@ import { moment, plural, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { Badge, ErrorMessage, Loading, Panel, Prose, StateBadge } from "../../parts/widgets";
 import { hrefOfWorkflow, where } from "../../router";
-import { hrefOfTab, justAfter, paramsText, readHistory, timeOf } from "./history";
+import { hrefOfTab, justAfter, paramsText, readHistory } from "./history";
 import { stateOf } from "./steps";
 
 /** A summary never changes. */
@@ -43,7 +43,7 @@ export function Summary({ id }: { id: string }) {
       <div class="job-head">
         <div>
           <p class="job-title">
-            <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {timeOf(run)}
+            <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {run.local_time}
           </p>
           <p class="mono muted">{run.id}</p>
           <p class="note">{facts.filter(Boolean).join(" · ")}</p>

@@ -35,8 +35,7 @@ export function Timeline({
     Date.parse(from),
     Math.max(Date.parse(from), to === null ? end : Date.parse(to)),
   ];
-  // During an upgrade, a node of 0.6.0 may answer, which tells no executions.
-  const workOf = (step: RunStep) => (step.executions ?? []).map((one) => spanOf(one.started_at, one.finished_at));
+  const workOf = (step: RunStep) => step.executions.map((one) => spanOf(one.started_at, one.finished_at));
 
   const work = steps.flatMap(([, step]) => workOf(step));
   const whole: Span = [Date.parse(run.created_at), work.reduce((last, [, to]) => Math.max(last, to), end)];
