@@ -36,15 +36,11 @@ async function beginningOf(response: Response): Promise<{ bytes: Uint8Array; isC
   }
 }
 
-/** Spreadsheets on Windows save text as UTF-16 or in Windows-1252. A cut may have split the last character. */
+/** Without a byte order mark, text is UTF-8, and U+FFFD marks each malformed byte. A cut may have split the last character. */
 function decode(bytes: Uint8Array, isCut: boolean): string {
   if (bytes[0] === 0xff && bytes[1] === 0xfe) return new TextDecoder("utf-16le").decode(bytes);
   if (bytes[0] === 0xfe && bytes[1] === 0xff) return new TextDecoder("utf-16be").decode(bytes);
-  try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: isCut });
-  } catch {
-    return new TextDecoder("windows-1252").decode(bytes);
-  }
+  return new TextDecoder("utf-8").decode(bytes, { stream: isCut });
 }
 
 /** A `blob:` address would have the page's origin. In a tab of its own, an SVG file could then run its scripts as the page. */
