@@ -6,7 +6,7 @@ use actix_web::http::header::{self, HeaderMap};
 use actix_web::web::Payload;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use relais_protocol::text::{charset_of, decode_with_charset};
+use relais_protocol::text::{InvalidText, charset_of, decode, decode_with_charset};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,8 +190,20 @@ fn decoded(body: Bytes, charset: Option<&str>) -> Result<Bytes, Problem> {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into()),
         Err(error) if error.is_malformed_utf8() => Ok(body),
-        Err(broken) => Err(Problem::new(ProblemKind::Malformed, format!("can't read the request body: {broken}"))),
+        Err(error) => Err(unreadable(error)),
     }
+}
+
+/// Returns a body as text, for handlers that edit JSON without parsing its strings.
+///
+/// # Errors
+/// If it isn't valid UTF-8.
+pub(crate) fn as_text(body: &[u8]) -> Result<Cow<'_, str>, Problem> {
+    decode(body).map_err(unreadable)
+}
+
+fn unreadable(error: InvalidText) -> Problem {
+    Problem::new(ProblemKind::Malformed, format!("can't read the request body: {error}"))
 }
 
 /// Refuses JSON with so many values that it could fill the memory once it is parsed. Only files make a valid body large,

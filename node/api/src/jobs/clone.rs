@@ -4,6 +4,7 @@
 //!   the job as the API shows it ─► the changes ─► its hidden values ─► the checks of every submit
 //! ```
 
+use crate::http::body::as_text;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
@@ -27,7 +28,7 @@ use std::collections::BTreeMap;
 /// Answers like `POST /v1/jobs`.
 pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerResult {
     json::read_optional::<BTreeMap<String, IgnoredAny>>(&request.body)?;
-    let changes = if request.body.is_empty() { "{}".into() } else { String::from_utf8_lossy(&request.body) };
+    let changes = if request.body.is_empty() { "{}".into() } else { as_text(&request.body)? };
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     match job.role() {

@@ -8,6 +8,7 @@
 use super::view::SettingsView;
 use super::{parse_name, result};
 use crate::commit::{check_feature, only_outcome, wait_until_applied};
+use crate::http::body::as_text;
 use crate::http::problem::{FieldError, Problem};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
@@ -49,7 +50,7 @@ async fn stored(api: &Api, name: &str) -> Result<Option<Schedule>, Problem> {
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
     let body = request.caller.with_default_queue(&request.body, default_queue::in_schedule);
-    store(api, request, name, &String::from_utf8_lossy(&body), stored(api, name).await?).await
+    store(api, request, name, &as_text(&body)?, stored(api, name).await?).await
 }
 
 /// `PATCH /v1/schedules/{name}`.
@@ -59,7 +60,7 @@ pub(crate) async fn change(api: &Api, request: &Request, name: &str) -> HandlerR
     // Changes to an outdated schedule would undo those since.
     freshness.require_current()?;
     let before = stored(api, name).await?.ok_or_else(|| Problem::no_such_schedule(name))?;
-    let text = String::from_utf8_lossy(&request.body);
+    let text = as_text(&request.body)?;
     let mut changes = members::of(&text).unwrap_or_default();
     for (given, other) in [("cron", "every"), ("every", "cron")] {
         if find(&changes, given).is_some() {

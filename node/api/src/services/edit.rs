@@ -2,6 +2,7 @@
 
 use super::view::definition;
 use crate::commit::{only_outcome, wait_until_applied};
+use crate::http::body::as_text;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
@@ -169,7 +170,7 @@ pub(crate) async fn check(
 pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let fields = json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
     let body = request.caller.with_default_queue(&request.body, default_queue::in_service);
-    let mut body = String::from_utf8_lossy(&body).into_owned();
+    let mut body = as_text(&body)?.into_owned();
     if READ_ONLY.iter().any(|field| fields.contains_key(*field)) {
         let mut given = members::of(&body).unwrap_or_default();
         given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
@@ -186,7 +187,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     // Changes to an outdated service would undo those since.
     freshness.require_current()?;
 
-    let text = String::from_utf8_lossy(&request.body);
+    let text = as_text(&request.body)?;
     let mut changes = members::of(&text).unwrap_or_default();
     changes.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
 

@@ -57,6 +57,22 @@ async fn text_in_an_old_code_page_is_refused_with_its_cause() {
     assert!(problem["detail"].as_str().unwrap().contains("Windows-1252"), "{problem}");
 }
 
+#[actix_web::test]
+async fn malformed_text_is_never_stored_in_a_definition() {
+    let server = TestServer::with_slots(0);
+    for (path, body) in [
+        (
+            "/v1/schedules/s",
+            &b"{\"cron\":\"@daily\",\"job\":{\"kind\":\"noop\",\"payload\":{},\"name\":\"f\xFCr\"}}"[..],
+        ),
+        ("/v1/services/s", b"{\"command\":[\"echo\",\"f\xFCr\"]}"),
+    ] {
+        let request = server.request("PUT", path).header("content-type", "application/json").body(body);
+        let problem = server.send(request).await.problem(400);
+        assert!(problem["detail"].as_str().unwrap().contains("0xFC at column"), "{problem}");
+    }
+}
+
 /// The pointers of the warnings in a response.
 fn warned(response: &Value) -> Vec<&str> {
     let warnings = response["warnings"].as_array().map(Vec::as_slice).unwrap_or_default();
