@@ -144,6 +144,18 @@ fn intact_journals_that_were_moved_aside_are_put_back() {
 }
 
 #[test]
+fn a_single_node_accepts_a_journal_that_was_put_back_by_hand() {
+    let mut cluster = Cluster::start(1, Options::default());
+    let ids = [waiting_job(&cluster)];
+    move_intact_journals_aside(&mut cluster);
+    let journal = cluster.nodes[0].journal();
+    replace_directory(&journal.join("current.damaged-1"), &journal.join("current"));
+
+    cluster.nodes[0].start();
+    assert_has_jobs(&cluster, &ids);
+}
+
+#[test]
 fn a_journal_is_not_put_back_over_one_that_has_been_used() {
     let mut cluster = Cluster::start(3, Options::default());
     write_checkpoints(&cluster);
