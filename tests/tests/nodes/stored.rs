@@ -6,7 +6,10 @@ mod carry_on;
 mod celery_tasks;
 mod cursors;
 mod deploys;
+mod free_text;
 mod history;
+mod missing_work;
+mod ownership;
 mod pipelines;
 mod queue_admins;
 mod receiver;
@@ -23,7 +26,7 @@ use super::backup;
 use super::released::difference;
 use receiver::Receiver;
 use relais_host::clock::{Clock, TEST_SKEW_ENV};
-use relais_protocol::feature::{Feature, rules_of};
+use relais_protocol::feature::rules_of;
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::look_for;
 use relais_tests::cluster::{Cluster, Options};
@@ -62,8 +65,9 @@ impl Archive {
         self.folder.path().join(name)
     }
 
-    fn has(&self, feature: Feature) -> bool {
-        feature.is_in(self.rules)
+    /// Returns whether this release or a later one wrote it.
+    fn is_at_least(&self, version: &str) -> bool {
+        self.rules >= rules_of(version)
     }
 
     /// Writes a new file below the root of the connection `disk`.
@@ -172,7 +176,8 @@ impl Opened {
         let is_of_0_6_0 = self.archive.rules == rules_of("0.6.0");
         for (target, shown) in answers {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
-            let shown = &if is_restored_alert { with_unknown_outcomes(shown) } else { shown.clone() };
+            let lacks_prefix = is_restored_alert && !self.archive.is_at_least("0.9.0");
+            let shown = &if lacks_prefix { with_unknown_outcomes(shown) } else { shown.clone() };
             let shown = &wording::reworded(shown);
             let mut found = None;
             look_for(LIMIT, || {
@@ -201,7 +206,7 @@ impl Opened {
     }
 }
 
-/// Rewords the alerts about the at-most-once jobs that a restore fails. Released versions didn't call their outcome unknown.
+/// Rewords the alerts about the at-most-once jobs that a restore fails. Before 0.9.0, their outcome wasn't called unknown.
 fn with_unknown_outcomes(shown: &Value) -> Value {
     let lost = "its attempt was lost, and `on_lost` is `fail`";
     serde_json::from_str(&shown.to_string().replace(lost, &format!("outcome unknown: {lost}"))).expect("JSON")
@@ -258,4 +263,14 @@ fn the_data_directory_of_0_8_0_opens_whole_and_its_work_ends() {
 #[test]
 fn the_backup_of_0_8_0_is_restored_whole_and_its_work_ends() {
     check_backup("0.8.0");
+}
+
+#[test]
+fn the_data_directory_of_0_9_0_opens_whole_and_its_work_ends() {
+    check_data_directory("0.9.0");
+}
+
+#[test]
+fn the_backup_of_0_9_0_is_restored_whole_and_its_work_ends() {
+    check_backup("0.9.0");
 }

@@ -1,28 +1,30 @@
 //! Ends the work that `objects.py` has left half done, and then that of the subjects which later versions have added.
 
 use super::Opened;
-use relais_protocol::feature::Feature;
 use serde_json::json;
 
 impl Opened {
     pub(super) fn carry_on(&mut self) {
         self.unpause();
         self.end_the_work_of_0_6_0();
-        if self.archive.has(Feature::Cursors) {
+        if self.archive.is_at_least("0.9.0") {
+            self.end_the_work_of_0_9_0();
+        }
+        if self.archive.is_at_least("0.8.0") {
             self.end_the_work_of_0_8_0();
         }
-        if self.archive.has(Feature::Pipelines) {
+        if self.archive.is_at_least("0.7.0") {
             self.end_the_work_of_0_7_0();
         }
         // The dispatcher waits `reassign_after` for lost workers, so the parts above run in the meantime.
-        if self.archive.has(Feature::Cursors) {
+        if self.archive.is_at_least("0.8.0") {
             self.end_the_work_of_lost_workers();
         }
         // This part ends with a jump of the clock, so it comes last.
-        if self.archive.has(Feature::Pipelines) {
+        if self.archive.is_at_least("0.7.0") {
             self.end_timers();
         }
-        if self.archive.has(Feature::EphemeralNodes) {
+        if self.archive.is_at_least("0.8.0") {
             self.await_the_removal_of_ephemeral_nodes();
         }
     }
@@ -31,7 +33,7 @@ impl Opened {
         // The receiver and the folder of the released program are gone, so they are replaced before anything starts.
         self.call("PUT", "/v1/secrets/receiver", &json!({"value": self.receiver.url}));
         self.call("PUT", "/v1/connections/disk", &json!({"type": "file", "path": self.archive.path("files")}));
-        if self.archive.has(Feature::Pipelines) {
+        if self.archive.is_at_least("0.7.0") {
             let database = json!({"type": "sqlite", "path": self.archive.path("files/shop.db"), "sql": true});
             let pager = json!({"type": "pagerduty", "routing_key": {"secret": "pager-key"}, "url": self.receiver.url});
             self.call("PUT", "/v1/connections/shop", &database);
@@ -39,6 +41,13 @@ impl Opened {
         }
 
         self.call("PATCH", "/v1/cluster/settings", &json!({"paused": false}));
+    }
+
+    fn end_the_work_of_0_9_0(&self) {
+        self.finish_work_with_free_text();
+        self.repeat_failed_call();
+        self.advance_cursors_of_two_queues();
+        self.withhold_artifact_with_rotated_secret();
     }
 
     fn end_the_work_of_0_8_0(&self) {

@@ -28,8 +28,11 @@ import alerts
 import celery_tasks
 import cursors
 import deploys
+import free_text
 import history
+import missing_work
 import objects
+import ownership
 import pipelines
 import queue_admins
 import step_data
@@ -56,10 +59,14 @@ MACHINE_UTS_NAMESPACE = 0xEFFFFFFE
 
 def targets(node: Node, ids: dict[str, str]) -> list[str]:
     """Returns the requests that together show all stored objects."""
-    found = [*OTHER_TARGETS, f"/v1/groups/{ids['group']}", f"/v1/jobs/{ids['failed']}/logs"]
+    found = [*OTHER_TARGETS, f"/v1/groups/{ids['group']}"]
+    found += [f"/v1/jobs/{ids[name]}/logs" for name in ["failed", "printed_text"]]
     for kind, member in LISTS.items():
         query = {"jobs": "?limit=500", "runs": "?limit=200", "alerts": "?limit=200"}.get(kind, "")
-        found += [f"/v1/{kind}/{item[member]}" for item in node.get(f"/v1/{kind}{query}")[kind]]
+        for item in node.get(f"/v1/{kind}{query}")[kind]:
+            # A cursor's name is only unique within its queue.
+            owner = f"?queue={item['queue']}" if kind == "cursors" else ""
+            found.append(f"/v1/{kind}/{item[member]}{owner}")
     found += [f"{target}/firings" for target in found if target.startswith("/v1/schedules/")]
     found += [f"{target}/deploys" for target in found if target.startswith("/v1/services/")]
     found += [f"{target}/source" for target in found if target.startswith("/v1/workflows/")]
@@ -120,7 +127,9 @@ def forget_machine(data: Path) -> None:
 
 def create_and_pause(node: Node, url: str) -> tuple[objects.Ids, dict[str, str]]:
     """Returns the ids of the open work, and the tokens, when nothing changes any more."""
-    ids, tokens = objects.create_all(node, url)
+    tokens = objects.create_cluster(node, url)
+    missing_work.miss_runs(node)
+    ids = objects.create_all(node, url)
     ids |= history.create_all(node)
     ids |= pipelines.create_all(node)
     ids |= alerts.create_all(node, url)
@@ -135,6 +144,10 @@ def create_and_pause(node: Node, url: str) -> tuple[objects.Ids, dict[str, str]]
     team_ids, team_tokens = queue_admins.create_all(node, url)
     ids |= team_ids
     tokens |= team_tokens
+
+    ids |= free_text.create_all(node, url)
+    ids |= missing_work.create_all(node)
+    ids |= ownership.create_all(node)
     # The workers join last, so that the work above stays on the first node.
     ids |= workers.create_all(node)
 

@@ -233,14 +233,19 @@ def create_services(node: Node) -> None:
     until("its stop", lambda: len(running(node, "exec")) == 3)
 
 
-def create_all(node: Node, url: str) -> tuple[Ids, dict[str, str]]:
-    """Returns the ids of the open work, and the tokens, by their names. `url` is that of a receiver."""
+def create_cluster(node: Node, url: str) -> dict[str, str]:
+    """Creates the nodes and definitions, and returns the tokens by name. `url` is the receiver's."""
     tokens = create_tokens(node)
     create_history(node)
     create_worker_only_node(node)
     create_definitions(node, url)
+    return tokens
+
+
+def create_all(node: Node, url: str) -> Ids:
+    """Returns the ids of the open work by name."""
     create_schedules(node)
     ids = create_ended_jobs(node, url) | create_open_jobs(node) | create_runs(node)
     create_unused_file(node)
     create_services(node)
-    return ids, tokens
+    return ids

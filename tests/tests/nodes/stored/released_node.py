@@ -70,13 +70,15 @@ class Node:
         for node in cls.started:
             node.kill()
 
-    def request(self, method: str, target: str, body: Any = None, key: str = "") -> tuple[int, Any]:
+    def request(self, method: str, target: str, body: Any = None, key: str = "", prefer: str = "") -> tuple[int, Any]:
         """Returns the status, 0 without an answer, and the JSON or else the text of the answer."""
         headers = {"Content-Type": "application/json"}
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
         if key:
             headers["Idempotency-Key"] = key
+        if prefer:
+            headers["Prefer"] = prefer
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{self.http}{target}", data, headers, method=method)
 
@@ -93,8 +95,8 @@ class Node:
         except ValueError:
             return answer.status, text
 
-    def call(self, method: str, target: str, body: Any = None, key: str = "") -> Any:
-        status, answer = self.request(method, target, body, key)
+    def call(self, method: str, target: str, body: Any = None, key: str = "", prefer: str = "") -> Any:
+        status, answer = self.request(method, target, body, key, prefer)
         if not 200 <= status < 300:
             raise RuntimeError(f"{method} {target}: {status} {answer}")
         return answer
@@ -119,7 +121,7 @@ class Receiver(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
         self.bodies.append(json.loads(body))
-        self.send_response(204 if self.path == "/takes" else 503)
+        self.send_response(204 if self.path.startswith("/takes") else 503)
         self.end_headers()
 
     def log_message(self, *_: Any) -> None:

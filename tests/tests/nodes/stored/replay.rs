@@ -41,6 +41,12 @@ async fn the_entries_of_0_8_0_give_the_rows_that_it_has_stored() {
     assert_replays("0.8.0", TABLES_OF_0_8_0).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_entries_of_0_9_0_give_the_rows_that_it_has_stored() {
+    // 0.9.0 added no tables.
+    assert_replays("0.9.0", TABLES_OF_0_8_0).await;
+}
+
 async fn assert_replays(version: &str, expected_tables: &str) {
     let archive = Archive::of(version);
     let journal = Inspection::of(&archive.path("data/journal/current"), &archive.path("copy")).await.unwrap();

@@ -1,13 +1,12 @@
-"""Leaves grown leases, failure streaks, retries that wait for another node, and ephemeral nodes. `workers.rs` ends that work.
+"""Leaves failure streaks, retries that wait for another node, and ephemeral nodes. `workers.rs` ends that work.
 
-    n4  runs two old attempts; it is on probation for one queue, and suspended for another
+    n4  runs two attempts; it is on probation for one queue, and suspended for another
     n5  is ephemeral and unfit
-    n6  is ephemeral, and was lost with an old attempt
+    n6  is ephemeral, and was lost with an attempt
 
 None of them returns when the archive is opened.
 """
 
-import time
 from typing import Any
 
 from objects import Ids, await_state, submit
@@ -15,8 +14,6 @@ from pipelines import start
 from released_node import ROOT, Node, until
 
 POOL = {"pool": "mixed"}
-# A lease grows to a twentieth of its attempt's age, and the first step is stored after about 70 seconds.
-GROWTH_SECONDS = 80
 
 
 def join(node: Node, name: str, kind: str, *more: str) -> Node:
@@ -106,7 +103,6 @@ def create_all(node: Node) -> Ids:
     ids["long_on_n1"] = start_long_job(node, {"labels": {"node": "n1"}, "resources": {"gpu": 1}})
     ids["once_on_n4"] = start_long_job(node, {"labels": {"node": "n4"}}, retry={"on_lost": "fail"})
     ids["once_on_n6"] = start_long_job(node, {"labels": {"node": "n6"}}, retry={"on_lost": "fail"})
-    grown_at = time.monotonic() + GROWTH_SECONDS
 
     ids["patch"] = continue_on_remaining_nodes(node)
     miss_drained_node(node)
@@ -114,7 +110,6 @@ def create_all(node: Node) -> Ids:
     suspend_n4(node)
     ids["waiting_retry"] = fail_on_n4(node, "doubtful", max_attempts=2)[0]
 
-    time.sleep(max(0, grown_at - time.monotonic()))
     vanishing.kill()
     await_state(node, ids["once_on_n6"], "failed")
     await_alert(node, "n4")

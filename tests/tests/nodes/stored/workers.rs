@@ -44,8 +44,13 @@ impl Opened {
 
     /// This takes an hour on the cluster's clock.
     pub(super) fn await_the_removal_of_ephemeral_nodes(&self) {
+        let reserved = self.archive.is_at_least("0.9.0").then_some("n7");
+        let permanent: Vec<&str> = ["n1", "n3", "n4"].into_iter().chain(reserved).collect();
         self.await_answer("the removal of the ephemeral nodes", "/v1/nodes", |list| {
-            list["nodes"].as_array().expect("nodes").iter().map(|node| &node["name"]).eq(["n1", "n3", "n4"])
+            let nodes = list["nodes"].as_array().expect("nodes");
+            let mut names: Vec<&str> = nodes.iter().filter_map(|node| node["name"].as_str()).collect();
+            names.sort_unstable();
+            names == permanent
         });
     }
 }

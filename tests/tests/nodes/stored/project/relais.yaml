@@ -1,4 +1,5 @@
 project: pins
+queues: []
 vars: {regions: [test]}
 environments:
   prod:
