@@ -1,4 +1,4 @@
-"""A cluster of 0.8.0 with open runs, a service and old workers upgrades under load, goes back, and upgrades again."""
+"""A cluster of 0.9.0 with open runs, a service and old workers upgrades under load, goes back, and upgrades again."""
 
 import json
 import os
@@ -9,9 +9,9 @@ import sys
 import pytest
 from conftest import HERE, Cluster, is_alive, until
 
-RELEASE = "0.8.0"
+RELEASE = "0.9.0"
 # The workers of each release must keep working, however old their library is.
-LIBRARY_COMMITS = {"0.6.0": "f0495e71", "0.7.0": "b913efa2", RELEASE: "da2abace"}
+LIBRARY_COMMITS = {"0.6.0": "f0495e71", "0.7.0": "b913efa2", "0.8.0": "da2abace", RELEASE: "a218fad7"}
 
 PROJECT = """
 workflow: held

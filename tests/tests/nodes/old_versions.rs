@@ -11,7 +11,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[ignore = "needs the released programs"]
 fn an_old_node_is_refused_at_a_join() {
     let cluster = Cluster::start(1, Options::default());
-    for (number, version) in [(1, "0.1.0"), (2, "0.5.0"), (3, "0.6.0"), (4, "0.7.0"), (5, LAST_RELEASE)] {
+    for (number, version) in [(1, "0.1.0"), (2, "0.5.0"), (3, "0.6.0"), (4, "0.7.0"), (5, "0.8.0"), (6, LAST_RELEASE)] {
         let mut old = cluster.plan(number);
         old.program = Some(released(version));
         old.start();
@@ -31,12 +31,12 @@ fn an_old_version_is_refused_at_a_restart() {
     node.program = Some(released(LAST_RELEASE));
     node.start();
     assert!(!node.reap(LIMIT).success());
-    assert!(node.log().contains("use the newer version again"), "{}", node.log());
+    assert!(node.log().contains("go back to the newer version"), "{}", node.log());
 
     // A node that was off while the upgrade was finished has no such mark in its data directory.
     let file = node.data_dir.join("node.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-    state["format"] = json!(4);
+    state["format"] = json!(5);
     std::fs::write(&file, state.to_string()).unwrap();
     std::fs::remove_dir_all(node.journal().join("current")).unwrap();
     node.start();
@@ -50,7 +50,7 @@ fn an_old_version_is_refused_at_a_restart() {
 fn a_waiting_job_keeps_the_meaning_that_it_was_accepted_with() {
     let payload = json!({"env": {"PASSWORD": {"secret": "db"}}});
     let opened = json!({"env": {"PASSWORD": "the value"}});
-    for version in ["0.1.0", "0.5.0", "0.6.0", "0.7.0", LAST_RELEASE] {
+    for version in ["0.1.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", LAST_RELEASE] {
         let expected = if version == "0.1.0" { &payload } else { &opened };
         let mut cluster = Cluster::start(1, Options { programs: vec![(0, released(version))], ..Options::default() });
         let set =

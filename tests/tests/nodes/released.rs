@@ -106,6 +106,12 @@ fn data_of_0_7_0_opens() {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn data_of_0_8_0_opens() {
+    data_opens("0.8.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn data_of_the_last_release_opens() {
     data_opens(LAST_RELEASE);
 }
@@ -203,6 +209,12 @@ fn work_of_0_6_0_continues_after_the_upgrade_and_after_a_restore() {
 #[ignore = "needs the released programs"]
 fn work_of_0_7_0_continues_after_the_upgrade_and_after_a_restore() {
     work_continues("0.7.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn work_of_0_8_0_continues_after_the_upgrade_and_after_a_restore() {
+    work_continues("0.8.0");
 }
 
 #[test]

@@ -337,15 +337,19 @@ fn no_message_gives_a_worker_only_node_more_than_its_jobs() {
     Scene::of(with_worker()).assert_is_powerless();
 }
 
-#[test]
-#[ignore = "needs the released programs"]
-fn a_worker_of_the_last_release_keeps_working_and_loses_its_authority_after_the_upgrade() {
-    let programs = [0, 1].map(|number| (number, released(LAST_RELEASE))).into();
+fn with_worker_of(version: &str) -> Cluster {
+    let programs = [0, 1].map(|number| (number, released(version))).into();
     let mut cluster = Cluster::start(1, Options { programs, ..Options::default() });
     let worker = plan_worker(&cluster);
     add(&mut cluster, worker);
     require_tokens(&mut cluster);
+    cluster
+}
 
+#[test]
+#[ignore = "needs the released programs"]
+fn a_worker_of_the_last_release_keeps_working_during_the_upgrade() {
+    let mut cluster = with_worker_of(LAST_RELEASE);
     for number in [0, 1] {
         cluster.nodes[number].stop(Duration::from_secs(60));
         cluster.nodes[number].program = None;
@@ -356,12 +360,23 @@ fn a_worker_of_the_last_release_keeps_working_and_loses_its_authority_after_the_
         );
         assert_eq!(status_at_worker(&cluster, "GET", "/v1/tokens", &Value::Null), 200);
     }
-    cluster.until("the upgrade to finish", |cluster| {
-        cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", "")?;
-        cluster.nodes[0].read("/v1/cluster").filter(|status| status["upgrade"]["finished"] == true)
-    });
+    Scene::of(cluster).assert_is_powerless();
+}
 
-    // Its certificate is from the last release, so only the ledger says that it is worker-only.
+#[test]
+#[ignore = "needs the released programs"]
+fn a_worker_that_joined_under_0_8_0_loses_its_authority() {
+    let mut cluster = with_worker_of("0.8.0");
+    for node in cluster.nodes.iter_mut().rev() {
+        node.stop(Duration::from_secs(60));
+    }
+    for node in &mut cluster.nodes {
+        node.program = None;
+        node.start();
+    }
+    assert_eq!(status_at_worker(&cluster, "GET", "/v1/tokens", &Value::Null), 200);
+
+    // Its certificate is from 0.8.0, so only the ledger says that it is worker-only.
     let scene = Scene::of(cluster);
     scene.cluster.until("the voter to notice", |_| (scene.call(&Call::Actors).0 == Rejected).then_some(()));
     scene.assert_is_powerless();

@@ -61,7 +61,7 @@ fn no_command_has_a_second_name_for_a_common_verb() {
 }
 
 /// Each line contains a command, a colon, and the flags in its help. A later release lists only what it added.
-const RELEASED_COMMANDS: [&str; 2] = [include_str!("0.7.0.txt"), include_str!("0.8.0.txt")];
+const RELEASED_COMMANDS: [&str; 3] = [include_str!("0.7.0.txt"), include_str!("0.8.0.txt"), include_str!("0.9.0.txt")];
 
 #[test]
 fn each_released_command_and_flag_is_understood() {

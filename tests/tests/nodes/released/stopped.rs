@@ -58,6 +58,12 @@ fn a_cluster_of_0_7_0_is_upgraded() {
     is_upgraded_without_its_third_node("0.7.0");
 }
 
+#[test]
+#[ignore = "needs the released programs"]
+fn a_cluster_of_0_8_0_is_upgraded() {
+    is_upgraded_without_its_third_node("0.8.0");
+}
+
 fn is_upgraded_without_its_third_node(version: &str) {
     let mut cluster = start(version, Options::default());
     cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &json!({}));
@@ -101,14 +107,20 @@ fn a_cluster_in_the_middle_of_the_upgrade_to_0_7_0_is_upgraded() {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn a_cluster_in_the_middle_of_the_upgrade_to_0_8_0_is_upgraded() {
+    is_upgraded_during_an_earlier_upgrade("0.7.0", "0.8.0", 2);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn a_cluster_in_the_middle_of_the_upgrade_to_the_last_release_is_upgraded() {
-    is_upgraded_during_an_earlier_upgrade("0.7.0", LAST_RELEASE, 2);
+    is_upgraded_during_an_earlier_upgrade("0.8.0", LAST_RELEASE, 2);
 }
 
 #[test]
 #[ignore = "needs the released programs"]
 fn a_cluster_of_the_last_release_that_can_still_go_back_is_upgraded() {
-    is_upgraded_during_an_earlier_upgrade("0.7.0", LAST_RELEASE, 3);
+    is_upgraded_during_an_earlier_upgrade("0.8.0", LAST_RELEASE, 3);
 }
 
 fn is_upgraded_during_an_earlier_upgrade(from: &str, to: &str, replaced_nodes: usize) {
@@ -141,8 +153,8 @@ fn is_upgraded_during_an_earlier_upgrade(from: &str, to: &str, replaced_nodes: u
 
 #[test]
 #[ignore = "needs the released programs"]
-fn the_command_refuses_to_upgrade_a_cluster_that_can_go_back_to_0_7_0() {
-    let mut cluster = Cluster::start(1, Options { programs: vec![(0, released("0.7.0"))], ..Options::default() });
+fn the_command_refuses_to_upgrade_a_cluster_that_can_go_back_to_0_8_0() {
+    let mut cluster = Cluster::start(1, Options { programs: vec![(0, released("0.8.0"))], ..Options::default() });
     // The command would replace the program of the node, so the node gets a copy.
     let installed = cluster.folder().join("relais");
     let copied = std::process::Command::new("cp").arg(released(LAST_RELEASE)).arg(&installed).status();
@@ -152,6 +164,6 @@ fn the_command_refuses_to_upgrade_a_cluster_that_can_go_back_to_0_7_0() {
 
     let refused = cluster.nodes[0].relais(&["cluster", "upgrade", "--binary", &program().display().to_string()]);
     let error = String::from_utf8_lossy(&refused.stderr);
-    assert!(error.contains("the upgrade from version 0.7.0 is not finished"), "{refused:?}");
+    assert!(error.contains("the upgrade from version 0.8.0 is not finished"), "{refused:?}");
     await_online(&cluster, LAST_RELEASE, 1);
 }

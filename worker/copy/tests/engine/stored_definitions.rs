@@ -54,7 +54,7 @@ fn jobs_of_a_run(node: &Node) -> Value {
 #[ignore = "needs sqlite3 and the released programs"]
 fn a_stored_workflow_creates_the_same_jobs_after_an_upgrade() {
     // Earlier releases have no workflows.
-    for version in ["0.6.0", "0.7.0", "0.8.0"] {
+    for version in ["0.6.0", "0.7.0", "0.8.0", "0.9.0"] {
         let released =
             Path::new(&std::env::var("RELAIS_RELEASED").expect("RELAIS_RELEASED")).join(version).join("relais");
         let (mut node, database, share) = (Node::start_program(released, "--name one"), sqlite(), Folder::new());

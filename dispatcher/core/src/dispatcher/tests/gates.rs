@@ -77,8 +77,8 @@ struct Known {
     overlaps: u32,
 }
 
-const LAST_RELEASE: Known = Known { records: 72, fields: 105, document_kinds: 12, roles: 6, overlaps: 4 };
-const RELEASE_BEFORE_LAST: Known = Known { records: 65, fields: 78, document_kinds: 11, roles: 6, overlaps: 4 };
+const LAST_RELEASE: Known = Known { records: 72, fields: 118, document_kinds: 12, roles: 6, overlaps: 4 };
+const RELEASE_BEFORE_LAST: Known = Known { records: 72, fields: 105, document_kinds: 12, roles: 6, overlaps: 4 };
 
 /// Returns each record that a release lacks, and a record with each field and each value that it lacks.
 fn new_records(known: &Known) -> Vec<Record> {
@@ -118,11 +118,10 @@ fn new_records(known: &Known) -> Vec<Record> {
 #[test]
 fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.8.0").is_some());
+    assert!(fixture.lease_of_version("0.9.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let records = new_records(&LAST_RELEASE);
-    assert!(!records.is_empty());
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;
@@ -133,7 +132,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         );
     }
     assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
-    assert!(fixture.lease_of_version("0.8.0").is_some(), "the cluster can still go back");
+    assert!(fixture.lease_of_version("0.9.0").is_some(), "the cluster can still go back");
 
     fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
     fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
@@ -141,24 +140,24 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
 
     // Only an entry with the new rules shuts the last release out.
     fixture.rejection_of(Record::Tick);
-    assert_eq!(fixture.lease_of_version("0.8.0"), None, "a node that is too old gets no jobs");
+    assert_eq!(fixture.lease_of_version("0.9.0"), None, "a node that is too old gets no jobs");
 }
 
 #[test]
 fn records_of_the_last_release_are_accepted_before_older_nodes_report_their_new_version() {
     let token = serde_json::json!({"id": 1, "name": "join", "role": "Join", "hash": vec![9; 32], "created_at": 1});
     let join = serde_json::json!({"name": "n2", "secret_hash": vec![9; 32], "key_hash": vec![2; 32]});
-    let facts = NodeFacts { name: "n2".into(), version: "0.7.0".into(), ..NodeFacts::default() };
+    let facts = NodeFacts { name: "n2".into(), version: "0.8.0".into(), ..NodeFacts::default() };
 
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.8.0").is_some());
+    assert!(fixture.lease_of_version("0.9.0").is_some());
     fixture.rejection_of(Record::TokenCreated(serde_json::from_value(token).unwrap()));
     fixture.rejection_of(Record::Join(serde_json::from_value(join).unwrap()));
     fixture.rejection_of(Record::NodeUp { node: NodeId(2), incarnation: Incarnation(1), facts: Box::new(facts) });
-    assert_eq!(fixture.ledger.node(NodeId(2)).unwrap().facts.version, "0.7.0");
+    assert_eq!(fixture.ledger.node(NodeId(2)).unwrap().facts.version, "0.8.0");
 
     let records = new_records(&RELEASE_BEFORE_LAST);
-    let of_last_release = |record: &Record| record.feature().is_some_and(|feature| feature.rules() == 8);
+    let of_last_release = |record: &Record| record.feature().is_some_and(|feature| feature.rules() == 9);
     let records: Vec<Record> = records.into_iter().filter(of_last_release).collect();
     assert!(!records.is_empty());
     for record in records {

@@ -67,10 +67,10 @@ fn entries_use_the_newest_rules_that_all_nodes_support() {
         rules
     };
     assert_eq!(rules(&mut fixture), RULES);
-    let facts = NodeFacts { name: "n1".into(), slots: 1, version: "0.8.0".into(), ..NodeFacts::default() };
+    let facts = NodeFacts { name: "n1".into(), slots: 1, version: "0.9.0".into(), ..NodeFacts::default() };
     let up = Record::NodeUp { node: NodeId(1), incarnation: Incarnation(1), facts: Box::new(facts) };
     fixture.input(Input::Propose(Ticket(2), vec![up]));
-    assert_eq!(rules(&mut fixture), rules_of("0.8.0"));
+    assert_eq!(rules(&mut fixture), rules_of("0.9.0"));
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn a_new_job_is_reassigned_before_an_old_one_on_the_same_node() {
 #[test]
 fn an_unfinished_upgrade_does_not_shorten_the_wait_for_an_old_job() {
     let mut fixture = with_job_aged(HOUR_MS);
-    fixture.change_setting("upgrade_rules", "8");
+    fixture.change_setting("upgrade_rules", "9");
     assert_eq!(silence_until_loss_ms(&mut fixture), 121_000);
 }
 
@@ -178,12 +178,11 @@ fn an_instance_moves_quickly_only_if_that_restores_its_service() {
 }
 
 #[test]
-fn a_lease_that_the_last_release_has_grown_is_renewed_and_waited_for() {
+fn a_lease_grown_by_0_8_0_is_waited_for() {
     let mut fixture = with_job_aged(0);
-    fixture.change_setting("upgrade_rules", "8");
     let lease = GrownLease { job: JOB, fence: fixture.fence(), ms: 60_000 };
     fixture.input(Input::Propose(Ticket(9), vec![Record::LeasesGrown(vec![lease])]));
-    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::TakenWithLeases { grown, .. } if grown == [lease]));
+    heartbeat(&mut fixture, SILENT);
 
     fixture.input(Input::Gone(SILENT));
     assert_eq!(silence_until_loss_ms(&mut fixture), 61_000);

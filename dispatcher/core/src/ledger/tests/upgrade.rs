@@ -18,7 +18,7 @@ fn run_version_on(fixture: &mut Fixture, node: u32, version: &str) {
 fn upgraded() -> Fixture {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.ledger.begin_upgrade(), None);
-    run_version(&mut fixture, "0.8.0");
+    run_version(&mut fixture, "0.9.0");
     fixture.apply(fixture.ledger.begin_upgrade().unwrap());
     assert_eq!(fixture.ledger.finish_upgrade(), None);
     run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
@@ -36,11 +36,11 @@ fn rules_at(fixture: &mut Fixture, now: u64) -> u16 {
 #[test]
 fn an_upgrade_finishes_after_an_hour_without_old_nodes() {
     let mut fixture = upgraded();
-    assert_eq!(rules_at(&mut fixture, HOUR), 8);
-    run_version(&mut fixture, "0.8.0");
-    assert_eq!((rules_at(&mut fixture, 2 * HOUR), fixture.ledger.upgrade_finishes_at()), (8, None));
+    assert_eq!(rules_at(&mut fixture, HOUR), 9);
+    run_version(&mut fixture, "0.9.0");
+    assert_eq!((rules_at(&mut fixture, 2 * HOUR), fixture.ledger.upgrade_finishes_at()), (9, None));
     run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
-    assert_eq!([3 * HOUR, 4 * HOUR - 1].map(|now| rules_at(&mut fixture, now)), [8, 8]);
+    assert_eq!([3 * HOUR, 4 * HOUR - 1].map(|now| rules_at(&mut fixture, now)), [9, 9]);
     assert_eq!(fixture.ledger.upgrade_finishes_at(), Some(UnixMs(4 * HOUR)));
     assert!(fixture.ledger.check_rules(RULES, UnixMs(0)).unwrap_err().contains("--finish"));
     assert_eq!(rules_at(&mut fixture, 4 * HOUR), RULES);
@@ -58,17 +58,17 @@ fn a_late_step_does_not_undo_the_end_of_an_upgrade() {
 
 #[test]
 fn a_cluster_that_was_stopped_during_an_earlier_upgrade_uses_the_rules_of_the_last_release() {
-    for too_old in ["0.1.0", "0.5.0", "0.6.0", "0.7.0"] {
+    for too_old in ["0.1.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"] {
         let mut fixture = removed_nodes::with_n2();
         run_version_on(&mut fixture, 2, too_old);
-        run_version(&mut fixture, "0.8.0");
-        fixture.apply(Record::Setting { key: "upgrade_rules".into(), value: "7".into() });
-        assert_eq!(fixture.ledger.rules(), 8, "no node has reported its new version yet");
-        assert_eq!(fixture.ledger.check_rules(8, UnixMs(0)), Ok(()));
+        run_version(&mut fixture, "0.9.0");
+        fixture.apply(Record::Setting { key: "upgrade_rules".into(), value: "8".into() });
+        assert_eq!(fixture.ledger.rules(), 9, "no node has reported its new version yet");
+        assert_eq!(fixture.ledger.check_rules(9, UnixMs(0)), Ok(()));
 
         fixture.apply(fixture.ledger.begin_upgrade().unwrap());
         assert_eq!(fixture.ledger.begin_upgrade(), None);
         run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
-        assert_eq!(fixture.ledger.rules(), 8);
+        assert_eq!(fixture.ledger.rules(), 9);
     }
 }

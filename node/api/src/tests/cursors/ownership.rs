@@ -5,12 +5,8 @@ use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::record::Record;
 
 async fn with_databases() -> TestServer {
-    with_databases_on(env!("CARGO_PKG_VERSION")).await
-}
-
-async fn with_databases_on(version: &str) -> TestServer {
     let server = TestServer::with_slots(4);
-    server.node.set_version(version);
+    server.node.set_version(env!("CARGO_PKG_VERSION"));
     for name in ["erp", "web"] {
         let database = json!({"type": "sqlite", "path": format!("/srv/{name}.db")});
         send(&server, "PUT", &format!("connections/{name}"), database).await;
@@ -125,13 +121,4 @@ async fn the_same_copy_in_a_new_workflow_and_another_queue_asks_where_to_begin()
     send(&server, "POST", "cursors/orders:set?queue=night", json!({"value": 90})).await;
     assert_eq!(load(&server, "orders", "101").await, at("90"));
     assert_eq!(server.get("/v1/cursors/orders?queue=etl").await.json()["value"], "100");
-}
-
-#[actix_web::test]
-async fn a_name_stays_unique_while_the_cluster_can_roll_back() {
-    let server = with_databases_on("0.8.0").await;
-    deploy(&server, "etl-orders", "etl", "erp").await;
-    deploy(&server, "shop-orders", "shop", "web").await;
-    load(&server, "etl-orders", "100").await.unwrap();
-    assert!(load(&server, "shop-orders", "7").await.unwrap_err().contains("finish upgrading the cluster"));
 }

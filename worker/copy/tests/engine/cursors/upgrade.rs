@@ -115,14 +115,6 @@ fn a_load_that_0_8_0_left_half_finished_completes_after_the_upgrade() {
         let run = failed["id"].as_str().unwrap();
 
         pipeline.nodes[0].upgrade();
-        let mut named_merge = pipeline.definition.clone();
-        named_merge["steps"]["pull"]["copy"]["cursor"]["commit"] = json!({"after": "merge"});
-        pipeline.nodes[0].home.write("named.yaml", &named_merge.to_string(), THEN);
-        assert!(
-            pipeline.said("apply named.yaml").contains("upgrade"),
-            "a node of 0.8.0 couldn't read it after a rollback"
-        );
-
         if is_disturbed {
             finish_upgrade(&pipeline);
             pipeline.ended(&pipeline.start("south"));
