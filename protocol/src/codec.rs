@@ -84,10 +84,10 @@ pub(crate) fn layout() -> u8 {
     LAYOUT.get()
 }
 
-/// Notes that the value that this thread encodes has a field of this feature, in a struct that has one from this layout on.
-pub(crate) fn note_field(feature: Feature, layout: u8) {
+/// Notes that the value that this thread encodes has an added field, with the feature and the layout that the field needs.
+pub(crate) fn note_field(feature: Option<Feature>, layout: u8) {
     let known = NEEDED.get();
-    NEEDED.set(Needs { feature: Feature::newer(known.feature, Some(feature)), layout: known.layout.max(layout) });
+    NEEDED.set(Needs { feature: Feature::newer(known.feature, feature), layout: known.layout.max(layout) });
 }
 
 /// Runs one pass of serde in a layout. Also returns the needs of the fields that it has met.

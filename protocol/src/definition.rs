@@ -4,8 +4,7 @@
 
 use crate::fields::field;
 use crate::schedule::{DefinitionKind, Schedule};
-use crate::service::{Probe, Service};
-use crate::spec::OnDisconnect;
+use crate::service::Service;
 use crate::step::Version;
 use crate::watch::Watch;
 
@@ -86,19 +85,6 @@ impl Schedule {
             Definition::Workflow { .. } => DefinitionKind::Workflow,
             Definition::Service(_) => DefinitionKind::Service,
         }
-    }
-
-    /// Returns the pointer of a field of this service that needs [`Feature::Deploys`](crate::feature::Feature::Deploys).
-    #[must_use]
-    pub fn field_that_needs_deploys(&self) -> Option<&'static str> {
-        let service = self.definition().service()?;
-        if service.health.as_ref().is_some_and(|health| health.probe == Probe::Notify) {
-            return Some("/health/notify");
-        }
-        if self.job.options().on_disconnect == OnDisconnect::Continue {
-            return Some("/on_disconnect");
-        }
-        self.fields.healthy_for().map(|_| "/healthy_for")
     }
 
     /// Makes it this service.

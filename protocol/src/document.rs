@@ -78,16 +78,22 @@ impl DocumentKind {
         }
     }
 
-    /// Returns the feature that a node must know to read it.
+    /// Returns the feature that a node needs to read it, or `None` if the previous release can read it.
     #[must_use]
-    pub fn feature(self) -> Feature {
+    pub fn feature(self) -> Option<Feature> {
         match self {
-            Self::Secret | Self::Connection => Feature::Documents,
-            Self::State | Self::CopyMark => Feature::OwnDocuments,
-            Self::Channel | Self::Incident | Self::Message => Feature::Alerts,
-            Self::Alert | Self::AlertPace | Self::Silence => Feature::AlertsByWork,
-            Self::KeptStore => Feature::Pipelines,
-            Self::Person => Feature::People,
+            Self::Secret
+            | Self::Connection
+            | Self::State
+            | Self::CopyMark
+            | Self::Channel
+            | Self::Incident
+            | Self::Message
+            | Self::Alert
+            | Self::AlertPace
+            | Self::Silence
+            | Self::KeptStore
+            | Self::Person => None,
         }
     }
 

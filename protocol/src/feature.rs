@@ -10,6 +10,9 @@ pub const RULES: u16 = 10;
 pub const OLDEST_PEER_RULES: u16 = 9;
 
 /// Something that an earlier version can't read, or does in another way.
+///
+/// A feature that only holds back new data can be deleted once [`OLDEST_PEER_RULES`] includes it. A feature that changes how an
+/// entry is applied stays for good, because old entries are still replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// An entry moves a limited number of jobs whose time has come, and the next entry continues.
@@ -18,28 +21,12 @@ pub enum Feature {
     ClockCorrection,
     /// The number of an attempt counts all attempts of its job.
     AllAttemptsNumbered,
-    /// Jobs have files.
-    Files,
-    /// Nodes can be removed.
-    NodeRemoval,
-    /// There is an audit trail.
-    AuditTrail,
-    /// Tokens can be limited to queues.
-    LimitedTokens,
-    /// There are secrets, sealed values, connections and copy jobs.
-    Documents,
-    /// Jobs have checkpoints.
-    JobCheckpoints,
     /// Placement passes over a whole class of jobs that fit nowhere.
     PlacementByClass,
     /// Values can have [added fields](crate::fields).
     AddedFields,
     /// A merge keeps the change that is later by the clock, and lists its conflicts.
     MergeByTime,
-    /// A checkpoint that contains a secret is stored sealed.
-    SealedCheckpoints,
-    /// A secret can stand for a URL.
-    SecretUrls,
     /// The cluster keeps its own state and the marks of copies in documents.
     OwnDocuments,
     /// The state of a job that has waited is a row of its own.
@@ -54,28 +41,12 @@ pub enum Feature {
     NodesKeptFree,
     /// A lost attempt says whether its node has stopped, has restarted or was silent.
     LossReasons,
-    /// There are workflows, projects and the role `run`.
-    Workflows,
-    /// There are services, counted resources, images, health commands of nodes, and deadlines for drains.
-    Services,
     /// External jobs can be tasks, have output, and end with a delay. The dispatcher lists their workers.
     Tasks,
-    /// A queue can be deleted.
-    DeletedQueues,
     /// A history that began with a takeover keeps its odd or even epochs after the merge.
     EpochsKeepTheirSide,
-    /// A node can be worker-only: it never votes, and gets neither the journal nor the cluster's keys.
-    WorkerOnlyNodes,
-    /// Nodes tell each other their addresses and their links, and leases grow with the round trips.
-    NetworkReports,
-    /// Workflows have `shell`, `overlap`, `without_approval`, `recursive`, the condition `ran`, and webhooks with `if` and headers.
-    WorkflowOptions,
-    /// A container can have mounts and a size of `/dev/shm`, and can run the command of its image.
-    ContainerOptions,
     /// A rejection has its own type of error, a purge leaves instances and scans alone, and the marks of copies hold nothing else.
     JobRoles,
-    /// A step notes the executions that it builds on, and does not count if a merge replaces one of them.
-    StepBases,
     /// A continued run obeys `overlap`, a backfill keeps its width after a cancel, and the runs of a deleted workflow are
     /// cancelled or still alert.
     OrderedRuns,
@@ -86,55 +57,24 @@ pub enum Feature {
     /// The dispatcher chooses what retention deletes. A run is deleted with its steps and leaves a summary, a step can be marked
     /// as done, and nodes search their output.
     History,
-    /// Workflows call, follow and wait for each other. They have variables, dates, SQL, messages, incremental copies and large
-    /// kept files.
-    Pipelines,
     /// Tokens have grants, and people sign on. Queues have users and fair shares, and jobs can be debounced.
     Teams,
-    /// One record ends many leases.
-    JointLeaseEnds,
     /// A failure that an external worker reports at the timeout of its attempt counts as that timeout.
     ReportedTimeouts,
-    /// The dispatcher keeps the leases of a request with an idempotency key for its repetition.
-    RepeatedLeaseRequests,
     /// A retry waits for a node on which its job has not failed. Nodes can be suspended for a queue, and unfit ones have alerts.
     Fitness,
-    /// The lease of an attempt grows with its age.
-    GrownLeases,
     /// In a merge, successes and open work beat failures, and the state of a run or a group follows from its merged parts.
     MergeKeepsWork,
-    /// The token of a request and the times of a backfill are checked again where they are committed.
-    ChecksAtCommit,
-    /// The receipt of a commit in a database belongs to the step of a run.
-    StepReceipts,
     /// Nodes can be ephemeral, and the nodes that are lost together share one message.
     EphemeralNodes,
     /// An instance leaves the load balancer before it stops, and waits for the other instances to be ready.
     StopSequence,
     /// A job for every node has an outcome and an alert for each matching node.
     NodeOutcomes,
-    /// An attempt records its CPU time and its peak memory.
-    Usage,
-    /// Incremental copies have named cursors, which can move with their run, and a lookback.
-    Cursors,
     /// Followers and waits tell runs apart by period and parameters, and can be shifted and late.
     FollowedWork,
-    /// A schedule can move a skipped date to a working day.
-    MovedDates,
-    /// Connections and SQL have a time zone.
-    SqlTimeZones,
-    /// Connections can have the type `mssql`.
-    SqlServer,
-    /// Loads read Excel workbooks.
-    Workbooks,
     /// A job can name its files by the hash of their list.
     FileSets,
-    /// A trial has its own children, and can go on from another run.
-    Trials,
-    /// Steps can take lists as parameters, read errors, choose tables, keep files when they fail, and list or delete files.
-    StepData,
-    /// The failure that an external worker reports can have a result.
-    FailureResults,
     /// The role `admin` can be limited to queues, and the audit trail names the queues of a change.
     QueueAdmins,
     /// A run that waits for another team's workflow stays its own team's, and a new workflow inherits nothing from other queues.
@@ -143,12 +83,8 @@ pub enum Feature {
     KeyScopes,
     /// Each share has its own alerts, and the jobs of a debounce key are one piece of work.
     WorkByKey,
-    /// Each person who signs in has one record, and a token names its creator.
-    People,
     /// Idempotency keys are stored as hashes, in the order of their jobs. Their lifetime is a setting.
     HashedKeys,
-    /// A waiting job can be started at once, or get another priority.
-    JobChanges,
     /// A node that goes offline keeps its attempts until the dispatcher reassigns them one by one. After a failover, a node gets
     /// jobs only once it has reported to the new dispatcher.
     PausedAttempts,
@@ -161,16 +97,8 @@ pub enum Feature {
     /// Alerts cover missed runs, every late run, each call of a task, absent nodes and broken channels. A reinstalled node keeps
     /// its overrides, and a scheduled job may take no slot.
     MissingWork,
-    /// A run locks the tables that it loads, and a cursor can move after a named step.
-    TableLocks,
     /// Other nodes no longer trust a worker-only node, and its join token can limit the work that it receives.
     UntrustedWorkers,
-    /// Several queues can have a cursor with the same name, and artifacts are marked if they contain a secret.
-    Ownership,
-    /// Short output is stored whole in its job's row, with its streams and times.
-    InlineOutput,
-    /// The names of steps can contain hyphens.
-    HyphenatedSteps,
     /// Stored reasons and alert details use clearer wording.
     RewordedReasons,
 }
@@ -180,20 +108,9 @@ impl Feature {
     #[must_use]
     pub const fn rules(self) -> u16 {
         match self {
-            Self::LimitedEntries
-            | Self::ClockCorrection
-            | Self::AllAttemptsNumbered
-            | Self::Files
-            | Self::NodeRemoval
-            | Self::AuditTrail
-            | Self::LimitedTokens
-            | Self::Documents
-            | Self::JobCheckpoints
-            | Self::PlacementByClass => 5,
+            Self::LimitedEntries | Self::ClockCorrection | Self::AllAttemptsNumbered | Self::PlacementByClass => 5,
             Self::AddedFields
             | Self::MergeByTime
-            | Self::SealedCheckpoints
-            | Self::SecretUrls
             | Self::OwnDocuments
             | Self::StateRows
             | Self::ScheduleRuns
@@ -201,61 +118,27 @@ impl Feature {
             | Self::GroupParents
             | Self::NodesKeptFree
             | Self::LossReasons
-            | Self::Workflows
-            | Self::Services
             | Self::Tasks
-            | Self::DeletedQueues
             | Self::EpochsKeepTheirSide => 6,
-            Self::WorkerOnlyNodes
-            | Self::NetworkReports
-            | Self::WorkflowOptions
-            | Self::ContainerOptions
-            | Self::JobRoles
-            | Self::StepBases
-            | Self::OrderedRuns
-            | Self::Deploys
-            | Self::AlertsByWork
-            | Self::History
-            | Self::Pipelines
-            | Self::Teams
-            | Self::JointLeaseEnds => 7,
+            Self::JobRoles | Self::OrderedRuns | Self::Deploys | Self::AlertsByWork | Self::History | Self::Teams => 7,
             Self::ReportedTimeouts
-            | Self::RepeatedLeaseRequests
             | Self::Fitness
-            | Self::GrownLeases
             | Self::MergeKeepsWork
-            | Self::ChecksAtCommit
-            | Self::StepReceipts
             | Self::EphemeralNodes
             | Self::StopSequence
             | Self::NodeOutcomes
-            | Self::Usage
-            | Self::Cursors
             | Self::FollowedWork
-            | Self::MovedDates
-            | Self::SqlTimeZones
-            | Self::SqlServer
-            | Self::Workbooks
             | Self::FileSets
-            | Self::Trials
-            | Self::StepData
-            | Self::FailureResults
             | Self::QueueAdmins
             | Self::TeamsApart
             | Self::KeyScopes
             | Self::WorkByKey
-            | Self::People
-            | Self::HashedKeys
-            | Self::JobChanges => 8,
+            | Self::HashedKeys => 8,
             Self::PausedAttempts
             | Self::BoundedDelays
             | Self::AtMostOnce
             | Self::MissingWork
-            | Self::TableLocks
             | Self::UntrustedWorkers
-            | Self::Ownership
-            | Self::InlineOutput
-            | Self::HyphenatedSteps
             | Self::RewordedReasons => 9,
         }
     }

@@ -12,7 +12,6 @@ mod owner;
 pub use owner::Owner;
 
 use crate::codec;
-use crate::feature::Feature;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::marker::PhantomData;
 use std::mem::discriminant;
@@ -158,7 +157,7 @@ impl<H: Holder> Serialize for Fields<H> {
     }
 }
 
-/// A field of another struct is kept, though nothing can read it: version 0.6.0 sends all fields of a job in its orders.
+/// A field of another struct is kept, though nothing can read it, so that the value keeps its encoding.
 impl<'de, H: Holder> Deserialize<'de> for Fields<H> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self(read_added(H::LAYOUT, deserializer)?, PhantomData))
@@ -182,14 +181,14 @@ fn read_added<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(layout: 
 /// For `#[serde(with)]` on a member that version 0.6.0 has added to a struct that must stay `Copy`. It is absent while it
 /// has its default value. Later versions can't use this, because such a member has no tag.
 pub(crate) mod untagged {
-    use super::{Deserialize, Deserializer, Feature, Serialize, Serializer, codec};
+    use super::{Deserialize, Deserializer, Serialize, Serializer, codec};
 
     pub(crate) fn serialize<S: Serializer, T: Serialize + Default + PartialEq>(
         value: &T,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         if *value != T::default() {
-            codec::note_field(Feature::AddedFields, 1);
+            codec::note_field(None, 1);
         }
         super::write_added(value, 1, serializer)
     }
@@ -257,7 +256,6 @@ mod tests {
             assert_ne!(bytes[0] & !0x80, FORMAT, "earlier versions refuse this version byte");
             assert_eq!(decode_packed::<Vec<Row>>(FORMAT, &bytes, 1 << 20).as_ref(), Ok(&rows));
         }
-        assert_eq!(codec::feature_of(&rows).map(Feature::rules), Some(6));
         assert_eq!(serde_json::from_value::<Row>(serde_json::to_value(&rows[7]).unwrap()).unwrap(), rows[7]);
     }
 

@@ -117,13 +117,6 @@ pub struct LeaseEnd {
     pub how: LeaseOutcome,
 }
 
-impl LeaseEnd {
-    /// Returns whether it needs [`Feature::FailureResults`](crate::feature::Feature::FailureResults).
-    pub(crate) fn has_result_of_failure(&self) -> bool {
-        matches!(self.how, LeaseOutcome::FailedWithResult(..))
-    }
-}
-
 /// What the end of an external attempt can have beside its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndDetails {

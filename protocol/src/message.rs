@@ -227,8 +227,6 @@ pub enum Order {
 
 /// The data that a worker needs to run one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// `old_form` implements the two traits around the derived functions.
-#[serde(remote = "Self")]
 pub struct StartOrder {
     /// The job.
     pub job: JobId,
@@ -309,7 +307,7 @@ pub enum ReportAnswer {
     NotDispatcher(Option<NodeId>),
     /// The journal does not respond at the moment. Try again.
     Busy,
-    /// Like `Taken`, for the heartbeat of a worker whose attempts have grown leases.
+    /// Like `Taken`, with grown leases. No dispatcher sends it any more, but its encoding is pinned.
     TakenWithLeases {
         /// As in `Taken`.
         dispatcher_term: DispatcherTerm,
@@ -322,19 +320,6 @@ pub enum ReportAnswer {
         /// The grown leases, which count from `sent_at`, too.
         grown: Vec<GrownLease>,
     },
-}
-
-impl ReportAnswer {
-    /// Adds grown leases to `Taken`. Without any, the answer stays one that version 0.7.0 can read.
-    #[must_use]
-    pub fn with_leases(self, grown: Vec<GrownLease>) -> Self {
-        match self {
-            Self::Taken { dispatcher_term, lease_ms, settled, stop } if !grown.is_empty() => {
-                Self::TakenWithLeases { dispatcher_term, lease_ms, settled, stop, grown }
-            }
-            other => other,
-        }
-    }
 }
 
 /// [`Call::Propose`] with borrowed records, for sending.

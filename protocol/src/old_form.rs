@@ -2,17 +2,12 @@
 //!
 //! ```text
 //! files          {"files":[…],"command":…}
-//! limits         {"limits":{…},"command":…}                        only in orders
 //! sealed values  {"env": {"A": "relais-sealed:…", "B": 0}}         in place of the first one
 //! webhook        the secret "relais-sealed:…" or "relais-secret:NAME"
-//! a copy's task  the `stdin` of an `exec` payload                  only in the input of an attempt
 //! ```
 //!
 //! Decoding moves the data into fields, so no other module meets this form. In a job it also sets [`field::OldForm`], and a
 //! job with that field is encoded in the old form again. So stored rows keep their bytes, which replicas compare.
-//!
-//! Orders and inputs in this form are only read. Version 0.6.0 sends such an order for a job in the old form, and such an
-//! input just after its start, while it does not know the versions of the other nodes.
 //!
 //! `records` has the old form of documents and tokens.
 
@@ -20,24 +15,19 @@ mod records;
 
 pub use records::{copy_mark_name, document_in_setting, scan_list, service_fence_mark};
 
-use crate::fields::{FieldOf, Fields, Holder, field, of};
+use crate::fields::{Fields, field, of};
 use crate::file::{JobFile, list_bytes};
 use crate::kind::JobKind;
-use crate::limits::Limits;
-use crate::message::{AttemptInput, StartOrder};
 use crate::redaction::{private_values, replaced};
-use crate::secret::{Plaintext, SEALED_PREFIX, SEALED_VALUE};
+use crate::secret::{SEALED_PREFIX, SEALED_VALUE};
 use crate::spec::JobSpec;
 use crate::webhook::Webhook;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value;
 
-const COPY: &str = JobKind::Copy.name();
-/// The only kind whose payload can begin with these members. Clients can't submit them: `exec` has no such fields.
+/// The only kind whose payload can begin with `files`. Clients can't submit that, because `exec` has no such field.
 const EXEC: &str = JobKind::Exec.name();
 const FILES: &str = "{\"files\":";
-const LIMITS: &str = "{\"limits\":";
 /// How the secret of a webhook begins if it is a named secret.
 const NAMED_PREFIX: &str = "relais-secret:";
 
@@ -68,34 +58,15 @@ fn take_sealed(payload: &mut String) -> Option<String> {
     Some(sealed)
 }
 
-/// Moves the limits and the files at the beginning of a payload into fields. Returns whether there were any.
-fn read_files_and_limits(payload: &mut String, fields: &mut Fields<impl Holder>) -> bool {
-    let limits = take_first::<Limits>(payload, LIMITS);
-    let files = take_first::<Vec<JobFile>>(payload, FILES);
-    let has_any = limits.is_some() || files.is_some();
-
-    if let Some(limits) = limits {
-        fields.set_hidden(field::Limits(limits));
-    }
-    if let Some(files) = files {
-        fields.set_hidden(field::Files(files));
-    }
-    has_any
-}
-
 /// Moves the data in a payload into fields. Returns whether there was any.
-fn read_payload<H: Holder>(kind: &str, payload: &mut String, fields: &mut Fields<H>) -> bool
-where
-    field::Sealed: FieldOf<H>,
-{
-    let had_members = kind == EXEC && read_files_and_limits(payload, fields);
-    if fields.sealed().is_none()
-        && let Some(sealed) = take_sealed(payload)
-    {
-        fields.set(field::Sealed(sealed));
-        return true;
-    }
-    had_members
+fn read_payload(kind: &str, payload: &mut String, fields: &mut Fields<of::JobSpec>) -> bool {
+    let files = if kind == EXEC { take_first::<Vec<JobFile>>(payload, FILES) } else { None };
+    let sealed = if fields.sealed().is_none() { take_sealed(payload) } else { None };
+    let has_any = files.is_some() || sealed.is_some();
+
+    fields.extend(files.map(field::Files));
+    fields.extend(sealed.map(field::Sealed));
+    has_any
 }
 
 /// Moves fields into a payload.
@@ -184,36 +155,6 @@ impl<'de> Deserialize<'de> for JobSpec {
             spec.fields.set(field::OldForm(()));
         }
         Ok(spec)
-    }
-}
-
-impl Serialize for StartOrder {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, to)
-    }
-}
-
-impl<'de> Deserialize<'de> for StartOrder {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut order = Self::deserialize(from)?;
-        read_payload(&order.kind, &mut order.payload, &mut order.fields);
-        Ok(order)
-    }
-}
-
-impl AttemptInput {
-    /// Returns the input of a job of this kind in today's form, whichever form it has.
-    #[must_use]
-    pub fn in_new_form(mut self, kind: &str) -> Self {
-        if let Some(Plaintext(payload)) = self.payload.as_mut().filter(|_| [EXEC, COPY].contains(&kind)) {
-            let is_old = read_files_and_limits(payload, &mut self.fields);
-            // The old input of a copy always has limits.
-            if kind == COPY && is_old {
-                let exec: Value = serde_json::from_str(payload).unwrap_or_default();
-                exec["stdin"].as_str().unwrap_or_default().clone_into(payload);
-            }
-        }
-        self
     }
 }
 

@@ -15,18 +15,17 @@ use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
 use crate::job::{AttemptOutcome, JobError};
 use crate::job_checkpoint::JobCheckpoint;
-use crate::kind::JobKind;
 use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
-use crate::queue::{Purged, QueueChange, QueueCommand};
-use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
+use crate::queue::{Purged, QueueChange};
+use crate::schedule::{DueSchedule, ScheduleName, ScheduleSet};
 use crate::spec::JobSpec;
 use crate::state::StateName;
 use crate::time::UnixMs;
-use crate::token::{Grant, LimitedToken, Token, TokenRole};
+use crate::token::{LimitedToken, Token};
 use crate::webhook::DeliveryResult;
-use crate::workflow::{Answer, RunChange, RunRecord};
+use crate::workflow::{Answer, RunRecord};
 use serde::{Deserialize, Serialize};
 
 pub use crate::submit::Submit;
@@ -376,110 +375,88 @@ impl Record {
         matches!(self, Self::Guard(..))
     }
 
-    /// Returns the newest feature that a replica must know to apply it; `None` if every version can.
+    /// Returns the newest feature that a replica needs to apply it, or `None` if the previous release can apply it.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
+        // There is no wildcard arm, so that a new variant doesn't compile until it is given a feature.
         let of_variant = match self {
-            Self::LeaseEnd(end) | Self::LeaseEndWith(end, _) if end.has_result_of_failure() => {
-                Some(Feature::FailureResults)
-            }
-            Self::LeaseEnds(ends) if ends.iter().any(LeaseEnd::has_result_of_failure) => Some(Feature::FailureResults),
-            Self::Queue(change) if change.act == QueueCommand::PauseByQueueAdmin => Some(Feature::QueueAdmins),
-            Self::TokenCreated(token) if token.grants().iter().any(Grant::is_queue_admin) => Some(Feature::QueueAdmins),
+            Self::DocumentChanged(change) => change.id.kind.feature(),
+            Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
+                MergeRow::Document(row) => Feature::newer(newest, row.id.kind.feature()),
+                _ => newest,
+            }),
             Self::Tick
             | Self::Bootstrap { .. }
             | Self::Promote { .. }
-            | Self::Submit(_)
-            | Self::Finish(_)
+            | Self::Submit(..)
+            | Self::Finish(..)
             | Self::Cancel { .. }
             | Self::Retry { .. }
             | Self::Delete { .. }
-            | Self::Join(_)
+            | Self::Join(..)
             | Self::NodeUp { .. }
             | Self::NodeStateChanged { .. }
             | Self::Drain { .. }
+            | Self::TokenCreated(..)
             | Self::TokenRevoked { .. }
             | Self::Setting { .. }
-            | Self::Failover(_)
+            | Self::Failover(..)
             | Self::HashRows
-            | Self::Takeover(_)
-            | Self::FailoverReported(_)
+            | Self::Takeover(..)
+            | Self::FailoverReported(..)
             | Self::Forget { .. }
-            | Self::Queue(_)
-            | Self::ScheduleRemoved(_)
+            | Self::Queue(..)
+            | Self::ScheduleSet(..)
+            | Self::ScheduleRemoved(..)
             | Self::SchedulePaused { .. }
             | Self::ScheduleTriggered { .. }
-            | Self::ScheduleFired(_)
+            | Self::ScheduleFired(..)
             | Self::ScheduleMissed(..)
-            | Self::Delivered(_)
-            | Self::NodeSet(_)
-            | Self::Lease(_)
-            | Self::LeaseEnd(_)
-            | Self::SubmitGroup(_)
-            | Self::CancelGroup { .. } => None,
-            Self::AlertCondition(
-                _,
-                crate::alert_state::WorkKind::Drain | crate::alert_state::WorkKind::MissedRuns,
-                _,
-            ) => Some(Feature::MissingWork),
-            Self::AlertCondition(subject, ..) if matches!(**subject, crate::alert::Subject::Channel(_)) => {
-                Some(Feature::MissingWork)
-            }
-            Self::ScheduleSet(set) if set.schedule.takes_no_slot() => Some(Feature::MissingWork),
-            Self::AlertCondition(_, crate::alert_state::WorkKind::Fitness, _) => Some(Feature::Fitness),
-            Self::AlertCondition(_, crate::alert_state::WorkKind::OnNode, _) => Some(Feature::NodeOutcomes),
-            Self::AlertCondition(_, crate::alert_state::WorkKind::Follower, _) | Self::WorkRedone(..) => {
-                Some(Feature::FollowedWork)
-            }
-            Self::AlertsDismissed { .. } | Self::Silenced(_) | Self::AlertCondition(..) => Some(Feature::AlertsByWork),
-            Self::InstanceProven(..) | Self::ServiceRolledBack(..) => Some(Feature::Deploys),
-            Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),
-            Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
-            Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
-            Self::TokenCreated(token) if token.role == TokenRole::Work => Some(Feature::Teams),
-            Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),
-            Self::Run(record) if matches!(record.change, RunChange::Contest(_)) => Some(Feature::StepBases),
-            Self::Run(record) if matches!(record.change, RunChange::Discard(..)) => Some(Feature::MergeKeepsWork),
-            Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
-            Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
-            Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
-            Self::LeaseEnds(_) => Some(Feature::JointLeaseEnds),
-            Self::LeasesGrown(_) | Self::LeasesExpired(_) => Some(Feature::GrownLeases),
-            Self::Guard(..) => Some(Feature::ChecksAtCommit),
-            Self::Cleanup(_) => Some(Feature::History),
-            Self::Wait(_, change) if matches!(**change, crate::workflow::WaitChange::StartTrial(_)) => {
-                Some(Feature::Trials)
-            }
-            Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
-            Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
-            Self::StartNow(_) | Self::PrioritySet(..) => Some(Feature::JobChanges),
-            Self::JoinEphemeral(_) => Some(Feature::EphemeralNodes),
-            Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
-            Self::FilePiece(_) => Some(Feature::Files),
-            Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
-            Self::AuditEntry(_) => Some(Feature::AuditTrail),
-            Self::LimitedTokenCreated(_) => Some(Feature::LimitedTokens),
-            Self::DocumentChanged(change) => Some(change.id.kind.feature()),
-            Self::DocumentUsed(..) | Self::SecretResealed(_) => Some(Feature::Documents),
-            Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
-                MergeRow::Document(row) => Feature::newer(newest, Some(row.id.kind.feature())),
-                MergeRow::HashedKey(..) => Feature::newer(newest, Some(Feature::HashedKeys)),
-                MergeRow::RunProgress(..) => Feature::newer(newest, Some(Feature::MergeKeepsWork)),
-                MergeRow::DeletedJob(_) | MergeRow::RunSummary(_) => Feature::newer(newest, Some(Feature::History)),
-                _ => newest,
-            }),
-            Self::JobCheckpoint(_) | Self::JobResumed(..) | Self::RetryFromStart { .. } => {
-                Some(Feature::JobCheckpoints)
-            }
+            | Self::Delivered(..)
+            | Self::NodeSet(..)
+            | Self::Lease(..)
+            | Self::LeaseEnd(..)
+            | Self::SubmitGroup(..)
+            | Self::CancelGroup { .. }
+            | Self::CorrectClock { .. }
+            | Self::FilePiece(..)
+            | Self::NodeRemoved(..)
+            | Self::AuditEntry(..)
+            | Self::LimitedTokenCreated(..)
+            | Self::DocumentUsed(..)
+            | Self::SecretResealed(..)
+            | Self::JobCheckpoint(..)
+            | Self::JobResumed(..)
+            | Self::RetryFromStart { .. }
+            | Self::BackupOverdue(..)
+            | Self::MajorityWasLost(..)
+            | Self::Run(..)
+            | Self::Approval(..)
+            | Self::FilesKept(..)
+            | Self::ServiceRestarted(..)
+            | Self::InstanceHealthy(..)
+            | Self::DrainWithin(..)
+            | Self::LeaseOutputAt(..)
+            | Self::LeaseEndWith(..)
+            | Self::JoinWorkerOnly(..)
+            | Self::InstanceProven(..)
+            | Self::ServiceRolledBack(..)
+            | Self::AlertsDismissed { .. }
+            | Self::Silenced(..)
+            | Self::AlertCondition(..)
+            | Self::Cleanup(..)
+            | Self::Wait(..)
+            | Self::RunFollowed { .. }
+            | Self::LeaseEnds(..)
+            | Self::LeasesGrown(..)
+            | Self::LeasesExpired(..)
+            | Self::Guard(..)
+            | Self::JoinEphemeral(..)
+            | Self::WorkRedone(..)
+            | Self::StartNow(..)
+            | Self::PrioritySet(..) => None,
         };
-
-        // An earlier version would refuse this kind while it applies the record.
-        let has_message =
-            self.new_job().is_some_and(|job| job.with_follow_up().any(|job| job.kind() == JobKind::Message));
-        let of_kind = has_message.then_some(Feature::Pipelines);
-        let has_set = self.new_job().is_some_and(|job| job.file_sets().next().is_some());
-        let of_job = Feature::newer(of_kind, has_set.then_some(Feature::FileSets));
-        Feature::newer(Feature::newer(of_variant, of_job), codec::feature_of(self))
+        Feature::newer(of_variant, codec::feature_of(self))
     }
 
     /// Returns the spec of the jobs that this record submits, now or at the times of a schedule.

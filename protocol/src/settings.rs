@@ -416,14 +416,8 @@ impl Settings {
     /// Returns the feature that a setting needs, if the last release does not know the setting.
     #[must_use]
     pub fn feature_of(key: &str) -> Option<Feature> {
-        match key {
-            "idempotency_retention" => Some(Feature::HashedKeys),
-            "max_lease" => Some(Feature::GrownLeases),
-            "reassign_after" => Some(Feature::PausedAttempts),
-            "retry_elsewhere" => Some(Feature::Fitness),
-            "ephemeral_timeout" => Some(Feature::EphemeralNodes),
-            _ => None,
-        }
+        const NEW_SETTINGS: &[(&str, Feature)] = &[];
+        NEW_SETTINGS.iter().find(|(name, _)| *name == key).map(|(_, feature)| *feature)
     }
 
     /// Returns the lease in a cluster of `voters` voters, in ms.

@@ -216,9 +216,7 @@ impl Removal {
             Phase::Retiring if is_at_rest(ledger, row) || is_planted("removed-while-working") => Ok(Step::Commit),
             Phase::Releasing if waited_ms >= RELEASE_LIMIT_MS => Err(Refusal::StillMember(name)),
             _ if waited_ms >= SILENCE_LIMIT_MS => {
-                let grown = ledger.leased_attempts_on(node).filter_map(|attempt| attempt.grown_lease_ms);
-                let longest_ms = grown.fold(ledger.settings().lease_ms, u64::max);
-                Err(Refusal::Silent { name, lease_s: longest_ms / 1_000 })
+                Err(Refusal::Silent { name, lease_s: ledger.settings().lease_ms / 1_000 })
             }
             _ if is_heard || dry_run => Ok(Step::Wait),
             _ => Ok(Step::PresumeDead),

@@ -13,7 +13,6 @@ use crate::{Api, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_state::{AlertState, WorkKind};
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use view::{AlertPage, AlertView, MessageView};
@@ -21,11 +20,6 @@ use view::{AlertPage, AlertView, MessageView};
 /// The most items in each list.
 pub(crate) const LISTED_MAX: usize = 1_000;
 const NOTE_CHARS_MAX: usize = 500;
-
-/// Returns the open alerts and those that were closed lately, also during an upgrade from 0.6.0.
-pub(crate) fn all(ledger: &Ledger) -> impl Iterator<Item = Cow<'_, AlertState>> {
-    ledger.alerts().map(Cow::Borrowed).chain(ledger.alerts_of_incidents().map(Cow::Owned))
-}
 
 fn checked_note(note: Option<String>) -> Result<String, Problem> {
     let note = note.unwrap_or_default();
@@ -41,10 +35,10 @@ fn no_such_alert(id: &str) -> Problem {
 }
 
 /// Takes the newest alerts of each group in turn, so that a flood in one group hides no other. Returns the oldest first.
-fn fair_share(ledger: &Ledger, alerts: &[Cow<'_, AlertState>], limit: usize) -> Vec<AlertView> {
+fn fair_share(ledger: &Ledger, alerts: &[&AlertState], limit: usize) -> Vec<AlertView> {
     let mut groups: BTreeMap<String, Vec<&AlertState>> = BTreeMap::new();
     for state in alerts {
-        groups.entry(state.alert.subject.group()).or_default().push(state.as_ref());
+        groups.entry(state.alert.subject.group()).or_default().push(state);
     }
 
     let mut turns = Vec::new();
@@ -72,7 +66,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let is_selected = |state: &AlertState| {
         target.as_ref().is_none_or(|target| target::covers(target, state)) && access::may_see(&ledger, caller, state)
     };
-    let found: Vec<_> = all(&ledger)
+    let found: Vec<_> = ledger
+        .alerts()
         .filter(|state| if wants_dismissed { state.dismissed_by().is_some() } else { state.is_open() })
         .filter(|state| is_selected(state))
         .collect();
@@ -104,10 +99,10 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let ledger = api.backend.ledger();
     let is_visible = |state: &AlertState| access::may_see(&ledger, &request.caller, state);
 
-    let found = all(&ledger).find(|state| state.id() == request.object && is_visible(state));
+    let found = ledger.alerts().find(|state| state.id() == request.object && is_visible(state));
     let state = found.ok_or_else(|| freshness.not_found(no_such_alert(&request.object)))?;
     let group_total = ledger.open_alerts_of(&state.alert.subject).filter(|other| is_visible(other)).count();
 
-    let view = AlertView::of(&ledger, &state, group_total).with_output(&state);
+    let view = AlertView::of(&ledger, state, group_total).with_output(state);
     Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }

@@ -228,8 +228,7 @@ pub struct ForwardedRequest {
     pub last_event_id: Option<String>,
     /// The name and role of the caller's token.
     pub caller: (String, TokenRole),
-    /// What else is known of the caller, as JSON. It is sent in a frame of its own, because nodes before version 0.5.0
-    /// neither send nor read it.
+    /// What else is known of the caller, as JSON. It is sent in a separate frame.
     #[serde(skip)]
     pub caller_details: Vec<u8>,
 }

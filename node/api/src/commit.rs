@@ -92,7 +92,8 @@ pub(crate) async fn commit_or_fail(api: &Api, records: Vec<Record>) -> Result<In
 }
 
 /// Refuses the field at `pointer` while the cluster can't use it.
-pub(crate) fn check_feature(api: &Api, feature: Feature, pointer: &str) -> Result<(), Problem> {
+pub(crate) fn check_feature(api: &Api, feature: Option<Feature>, pointer: &str) -> Result<(), Problem> {
+    let Some(feature) = feature else { return Ok(()) };
     let allowed = api.backend.ledger().check_feature(feature, api.backend.now());
     allowed.map_err(|detail| Problem::of_field(ProblemKind::Conflict, pointer, detail))
 }

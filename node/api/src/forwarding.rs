@@ -15,7 +15,6 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
 use futures::{TryStreamExt, stream};
-use relais_protocol::feature::Feature;
 use std::io;
 
 /// The maximum size of a forwarded response that is not a stream.
@@ -36,7 +35,7 @@ pub(crate) fn is_needed(api: &Api, request: &Request) -> bool {
 /// Returns whether this is a worker-only node that leaves the decision on a request to a trusted node, which can also add a
 /// rejection to the audit trail.
 pub(crate) fn is_authorized_elsewhere(api: &Api, route: &Route, object: &str) -> bool {
-    if !api.backend.is_worker_only() || !Feature::UntrustedWorkers.is_in(api.backend.ledger().rules()) {
+    if !api.backend.is_worker_only() {
         return false;
     }
     let is_leaving = route.removes_node() && api.backend.response_metadata().node == object;

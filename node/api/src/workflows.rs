@@ -10,7 +10,7 @@ pub(crate) mod start;
 pub(crate) mod trial;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
+use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -21,7 +21,6 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
@@ -97,12 +96,6 @@ pub(crate) fn check(
     let mut warnings: Vec<Warning> = Vec::new();
     links::authorize(&api.backend.ledger(), caller, &workflow.definition, &mut workflow.schedule.job)?;
     let mut problems = Vec::new();
-    for step in workflow.definition.steps.iter().filter(|step| step.names_its_merge()) {
-        problems.extend(check_feature(api, Feature::TableLocks, &step.pointer("/payload/cursor/commit")).err());
-    }
-    if let Some(step) = workflow.definition.steps.iter().find(|step| step.name.contains('-')) {
-        problems.extend(check_feature(api, Feature::HyphenatedSteps, &format!("/steps/{}", step.name)).err());
-    }
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
     {
         let authorized = job.and_then(|mut valid| {

@@ -19,7 +19,7 @@ use relais_protocol::codec;
 use relais_protocol::guard::Guard;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::message::{Call, ProposeCall, Reply};
-use relais_protocol::record::{Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal, split};
+use relais_protocol::record::{Committed, Outcomes, RECORD_BYTES_MAX, Record, split};
 use relais_transport::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,11 +88,6 @@ fn append(all: &mut Committed, next: Committed) {
     all.outcomes.each.extend(next.outcomes.each);
 }
 
-/// A dispatcher that runs 0.8.0 reports a proposal from an ended term as committed.
-fn is_stale(outcomes: &Outcomes) -> bool {
-    outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm))
-}
-
 /// A node without a vote can't tell whether the cluster is down or its own line is. So it must not suggest a recovery.
 fn why_non_voter_hears_none(silent_voters: &[String]) -> String {
     let cause = match silent_voters {
@@ -158,7 +153,7 @@ impl DispatcherClient {
                 () = self.shortages.until_refused(&records) => return Err(ProposeFailed::DiskFull),
             };
             match result {
-                Ok(Some(Reply::Committed { index, mut outcomes })) if !is_stale(&outcomes) => {
+                Ok(Some(Reply::Committed { index, mut outcomes })) => {
                     guards::remove_outcomes(&records, &mut outcomes.each);
                     return Ok(Committed { index, outcomes });
                 }

@@ -268,21 +268,15 @@ impl Clocks {
     /// Returns a warning if the cluster's time is wrong, or was within the last day.
     pub(crate) fn cluster_time_warning(&self) -> Option<String> {
         let now = self.node.clock.unix();
-        let (time, correction, can_correct) = {
+        let (time, correction) = {
             let ledger = self.node.ledger.read();
-            (ledger.now(), ledger.clock_correction(), ledger.can_correct_clock())
+            (ledger.now(), ledger.clock_correction())
         };
         let ahead_ms = time.since(now);
         if ahead_ms > TOLERANCE_MS {
-            let next = match can_correct {
-                true => {
-                    "if this node's clock is right, wait for the cluster's time to be corrected; otherwise fix the clock, \
-                     for example with NTP"
-                }
-                false => "it will be corrected once all nodes run this version",
-            };
             return Some(format!(
-                "the cluster's time is {} ahead of this node's clock: {next}",
+                "the cluster's time is {} ahead of this node's clock: if this node's clock is right, wait for the \
+                 cluster's time to be corrected; otherwise fix the clock, for example with NTP",
                 rounded_text(ahead_ms)
             ));
         }

@@ -11,7 +11,6 @@ use crate::base::replica::Replica;
 use parking_lot::Mutex;
 use peers::Situation;
 use relais_core::network::AddressBook;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::message::Control;
 use relais_protocol::network::NodeAddress;
@@ -115,10 +114,7 @@ impl Addresses {
         let worker_only: BTreeSet<NodeId> =
             self.node.ledger.read().nodes().filter(|row| row.is_worker_only()).map(|row| row.id).collect();
 
-        // Workers of earlier versions need the old trust to serve their API, so it lasts until the upgrade is finished.
-        if Feature::UntrustedWorkers.is_in(self.node.ledger.read().rules()) {
-            net.note_worker_only(&worker_only);
-        }
+        net.note_worker_only(&worker_only);
 
         for peer in peers.iter_mut().filter(|peer| !worker_only.contains(&peer.node)) {
             let name_age_ms = match (net.is_connected(peer.node), peer.near || peer.urgent) {

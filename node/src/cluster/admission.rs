@@ -11,7 +11,7 @@ use relais_host::failure::OperationFailed::{self, Refused, Unavailable};
 use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, too_old};
+use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::node::NodeRow;
@@ -244,8 +244,7 @@ impl Admission {
     fn sign(&self, node: NodeId, join: &JoinRequest) -> Result<JoinReply, OperationFailed> {
         let ledger = self.node.ledger.read();
         let rotation = ledger.ca_rotation();
-        let is_untrusted =
-            Feature::UntrustedWorkers.is_in(ledger.rules()) && ledger.node(node).is_some_and(NodeRow::is_worker_only);
+        let is_untrusted = ledger.node(node).is_some_and(NodeRow::is_worker_only);
         drop(ledger);
 
         let identity = self.node.identity.read();

@@ -248,9 +248,8 @@ impl Forwarding {
     /// Answers a request that another node has forwarded.
     pub(crate) async fn answer(self: Arc<Self>, from: NodeId, mut send: FrameSender, mut recv: FrameReceiver) {
         let Ok(Some(message)) = recv.next().await else { return };
-        // Nodes before version 0.5.0 send no second frame.
-        let Ok(details) = recv.next().await else { return };
-        let caller_details = details.map(Vec::from).unwrap_or_default();
+        let Ok(Some(details)) = recv.next().await else { return };
+        let caller_details = Vec::from(details);
         let bytes = message.len();
         let decode = move || codec::decode::<ForwardedRequest>(codec::FORMAT, &message, CALL_BYTES_MAX);
         let message =

@@ -216,7 +216,7 @@ impl CopyTunnels {
         let Request { job, fence, from, .. } = *request;
         let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it doesn't run jobs".to_owned()))?;
         let input = match self.inputs.input(job, fence).await {
-            Ok(input) => input.in_new_form(JobKind::Copy.name()),
+            Ok(input) => input,
             Err(InputError::Refused(why)) => return Err(Failure::Refused(why)),
             Err(InputError::Unavailable(why)) => return Err(Failure::Lost(why)),
         };

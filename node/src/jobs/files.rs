@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_copy_spec::LargeFile;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
@@ -101,12 +100,7 @@ impl FileStore for JobFiles {
         async move { kept_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
-    fn keep(&self, job: JobId, fence: Fence, mut files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
-        // A dispatcher of version 0.8 would take a mark for a change of the file's permissions.
-        if !Feature::Ownership.is_in(self.node.ledger.read().rules()) {
-            files.iter_mut().for_each(|(file, _)| file.mode = file.unmarked_mode());
-        }
-
+    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));

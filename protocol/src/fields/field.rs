@@ -1,6 +1,7 @@
 //! The table of all optional fields. Each one is a type, so the compiler knows which structs can have it.
 //!
-//! A line names the field, its value, the method that reads it, and the feature that a node must know. Then follow its structs:
+//! A line names the field, its value and the method that reads it. A field that the previous release lacks also needs
+//! `since FEATURE`, which holds it back until an upgrade is finished. The rest of the line lists the field's structs:
 //!
 //! - `of`: any code can read and set the field there.
 //! - `hidden in`: the field is stored there, but only this package can touch it. Such fields say [what a job is](crate::role) or
@@ -31,7 +32,7 @@ use std::collections::BTreeMap;
 macro_rules! fields {
     ($(
         $(#[$doc:meta])*
-        $visibility:vis $field:ident($value:ty) as $name:ident, since $feature:ident
+        $visibility:vis $field:ident($value:ty) as $name:ident $(, since $feature:ident)?
         $(, of [$($holder:ident)+])? $(, hidden in [$($hider:ident)+])?;
     )*) => {
         /// A field as it is written: its tag and its value.
@@ -42,11 +43,11 @@ macro_rules! fields {
         }
 
         impl StoredField {
-            /// Returns the feature that a node must know to read it.
+            /// Returns the feature that a node needs to read it, or `None` if the previous release can read it.
             #[must_use]
-            pub fn feature(&self) -> Feature {
+            pub fn feature(&self) -> Option<Feature> {
                 match self.0 {
-                    $(Tagged::$field(_) => Feature::$feature,)*
+                    $(Tagged::$field(_) => None$(.or(Some(Feature::$feature)))?,)*
                 }
             }
 
@@ -101,241 +102,241 @@ macro_rules! fields {
 
 fields! {
     /// Of a setting, queue, schedule or document: when it was last set, by the ledger's clock.
-    pub SetAt(UnixMs) as set_at, since MergeByTime, of [SettingRow QueueRow ScheduleRow DocumentRow];
+    pub SetAt(UnixMs) as set_at, of [SettingRow QueueRow ScheduleRow DocumentRow];
     /// Of a document: the change that last set it. A use of it changes its row, but not this.
-    pub SetStamp(Stamp) as set_stamp, since MergeByTime, of [DocumentRow];
+    pub SetStamp(Stamp) as set_stamp, of [DocumentRow];
     /// Of a document: when its name was first used.
-    pub CreatedAt(UnixMs) as created_at, since AddedFields, of [DocumentRow];
+    pub CreatedAt(UnixMs) as created_at, of [DocumentRow];
     /// Of a job: `{"secret": …}` in its payload was accepted as the name of a secret.
-    pub NamesSecrets(()) as names_secrets, since AddedFields, of [JobOptions];
+    pub NamesSecrets(()) as names_secrets, of [JobOptions];
     /// Of a webhook: the name of the secret that has its URL.
-    pub UrlSecret(String) as url_secret, since SecretUrls, of [Webhook];
+    pub UrlSecret(String) as url_secret, of [Webhook];
     /// Of a checkpoint: its true text, sealed. The text beside it is masked.
-    pub SealedText(String) as sealed_text, since SealedCheckpoints, of [JobCheckpoint];
+    pub SealedText(String) as sealed_text, of [JobCheckpoint];
     /// Of a job or an order: the files that travel with it.
-    pub Files(Vec<JobFile>) as files, since AddedFields, of [JobSpec StartOrder], hidden in [NextRound AttemptInput];
+    pub Files(Vec<JobFile>) as files, of [JobSpec StartOrder], hidden in [NextRound AttemptInput];
     /// Of a job or an order: the private values of its payload, sealed. Of a webhook: its secret, sealed.
-    pub Sealed(String) as sealed, since AddedFields, of [JobSpec StartOrder Webhook];
+    pub Sealed(String) as sealed, of [JobSpec StartOrder Webhook];
     /// Of a webhook: the name of the secret that signs it.
-    pub SecretName(String) as secret_name, since AddedFields, of [Webhook];
+    pub SecretName(String) as secret_name, of [Webhook];
     /// Of an order or the input of an attempt: the resources that its processes may use.
-    pub Limits(limits::Limits) as limits, since AddedFields, of [StartOrder AttemptInput];
+    pub Limits(limits::Limits) as limits, of [StartOrder AttemptInput];
     /// Of a job: it is written in the [old form](crate::old_form). This field itself is never written.
-    pub OldForm(()) as old_form, since AddedFields, of [JobSpec];
+    pub OldForm(()) as old_form, of [JobSpec];
     /// Of a job or an order: the time between SIGTERM and SIGKILL, in ms.
-    pub Grace(u64) as grace, since AddedFields, of [JobSpec StartOrder];
+    pub Grace(u64) as grace, of [JobSpec StartOrder];
     /// Of a document: the object with which it is deleted.
-    pub Owner(owner::Owner) as owner, since OwnDocuments, of [DocumentChange DocumentRow];
+    pub Owner(owner::Owner) as owner, of [DocumentChange DocumentRow];
     /// Of a token: the queues that it may use, at least one. Of a run: the queues of its steps.
-    pub Queues(Vec<QueuePattern>) as queues, since AddedFields, of [Token], hidden in [JobSpec NextRound];
+    pub Queues(Vec<QueuePattern>) as queues, of [Token], hidden in [JobSpec NextRound];
     /// Of a retry: the job forgets its checkpoint.
-    pub FromStart(()) as from_start, since AddedFields, of [Retry];
+    pub FromStart(()) as from_start, of [Retry];
     /// Of a schedule, a job or a queue: who hears of its trouble.
-    pub Alert(AlertRule) as alert, since Alerts, of [Schedule JobSpec QueueConfig];
+    pub Alert(AlertRule) as alert, of [Schedule JobSpec QueueConfig];
     /// Of a job: when it becomes late. The field is removed then.
-    pub(crate) LateAt(UnixMs) as late_at, since Alerts, hidden in [JobSpec];
+    pub(crate) LateAt(UnixMs) as late_at, hidden in [JobSpec];
     /// Of a schedule: the interval that stands in place of its cron expression, in ms.
-    pub Every(u64) as every, since ScheduleRuns, of [Schedule];
+    pub Every(u64) as every, of [Schedule];
     /// Of a schedule: so long after its time, a run that has not started expires, in ms.
-    pub StartDeadline(u64) as start_deadline, since ScheduleRuns, of [Schedule];
+    pub StartDeadline(u64) as start_deadline, of [Schedule];
     /// Of a schedule: the longest random delay of a run, in ms.
-    pub RandomDelay(u64) as random_delay, since ScheduleRuns, of [Schedule];
+    pub RandomDelay(u64) as random_delay, of [Schedule];
     /// Of a schedule: the dates on which it does not run, like `2026-12-31`, or `12-31` for each year.
-    pub SkipDates(Vec<String>) as skip_dates, since ScheduleRuns, of [Schedule];
+    pub SkipDates(Vec<String>) as skip_dates, of [Schedule];
     /// Of a schedule: the group that each run is.
-    pub Array(run::RunArray) as array, since ScheduleRuns, of [Schedule];
+    pub Array(run::RunArray) as array, of [Schedule];
     /// Of a job or an order: the run that it belongs to.
-    pub(crate) Run(run::Run) as run, since ScheduleRuns, hidden in [JobSpec StartOrder];
+    pub(crate) Run(run::Run) as run, hidden in [JobSpec StartOrder];
     /// Of a trigger and its firing: the time for which it runs. Of missed times: the first of them.
-    pub Time(UnixMs) as time, since ScheduleRuns, of [Trigger Firing], hidden in [JobSpec];
+    pub Time(UnixMs) as time, of [Trigger Firing], hidden in [JobSpec];
     /// Of a firing: how its run has ended.
-    pub Ended(run::RunEnd) as ended, since ScheduleRuns, of [Firing];
+    pub Ended(run::RunEnd) as ended, of [Firing];
     /// Of a schedule's log: how its runs fare.
-    pub Health(run::Health) as health, since ScheduleRuns, of [FiringLog];
+    pub Health(run::Health) as health, of [FiringLog];
     /// Of a schedule's log: the runs that wait for their turn, in order.
-    pub Waiting(Vec<JobId>) as waiting, since ScheduleRuns, of [FiringLog];
+    pub Waiting(Vec<JobId>) as waiting, of [FiringLog];
     /// Of an order: the jobs and groups that its job depends on.
-    pub Parents(Vec<JobId>) as parents, since GroupParents, of [StartOrder];
+    pub Parents(Vec<JobId>) as parents, of [StartOrder];
     /// Of a run, and of the job of a schedule that is a workflow: the version of the workflow.
-    pub(crate) Workflow(Box<step::Version>) as workflow, since Workflows, hidden in [JobSpec NextRound];
+    pub(crate) Workflow(Box<step::Version>) as workflow, hidden in [JobSpec NextRound];
     /// Of a run or a trigger: the parameters, as a JSON object.
-    pub Params(String) as params, since Workflows, of [Trigger], hidden in [JobSpec NextRound];
+    pub Params(String) as params, of [Trigger], hidden in [JobSpec NextRound];
     /// Of a run that was continued: the rounds of the steps that stay.
-    pub Rounds(step::Rounds) as rounds, since Workflows, of [NextRound], hidden in [JobSpec];
+    pub Rounds(step::Rounds) as rounds, of [NextRound], hidden in [JobSpec];
     /// Of a run: it was cancelled twice.
-    pub(crate) Aborted(()) as aborted, since Workflows, hidden in [JobSpec];
+    pub(crate) Aborted(()) as aborted, hidden in [JobSpec];
     /// Of a job, a group or an order: the step that it is.
-    pub(crate) Step(Box<step::Step>) as step, since Workflows, hidden in [JobSpec StartOrder];
+    pub(crate) Step(Box<step::Step>) as step, hidden in [JobSpec StartOrder];
     /// Of a group: the pieces of its members' payloads. See [`crate::workflow::fill`].
-    pub Pieces(Vec<String>) as pieces, since Workflows, of [JobSpec];
+    pub Pieces(Vec<String>) as pieces, of [JobSpec];
     /// Of a step's job: the files that its last attempt has kept.
-    pub(crate) Kept(Vec<JobFile>) as kept, since Workflows, hidden in [JobSpec];
+    pub(crate) Kept(Vec<JobFile>) as kept, hidden in [JobSpec];
     /// Of a trigger: its idempotency key, and the hash of its request.
-    pub Key((String, u64)) as key, since Workflows, of [Trigger];
+    pub Key((String, u64)) as key, of [Trigger];
     /// Of a trigger and its run: it is part of a backfill, and waits for this run.
-    pub Backfill(Option<JobId>) as backfill, since Workflows, of [Trigger], hidden in [JobSpec];
+    pub Backfill(Option<JobId>) as backfill, of [Trigger], hidden in [JobSpec];
     /// Of a schedule, a queue or a document: the project whose files define it.
-    pub Project(String) as project, since Workflows, of [Schedule QueueConfig DocumentChange DocumentRow];
+    pub Project(String) as project, of [Schedule QueueConfig DocumentChange DocumentRow];
     /// Of a workflow's schedule and of its scans: the folder whose files start runs.
-    pub(crate) Watch(Box<watch::Watch>) as watch, since Workflows, hidden in [Schedule JobSpec StartOrder];
+    pub(crate) Watch(Box<watch::Watch>) as watch, hidden in [Schedule JobSpec StartOrder];
     /// Of a schedule: the service that it is.
-    pub(crate) Service(Box<service::Service>) as service, since Services, hidden in [Schedule];
+    pub(crate) Service(Box<service::Service>) as service, hidden in [Schedule];
     /// Of a job or an order: the instance of a service that it is.
-    pub(crate) Instance(Box<service::Instance>) as instance, since Services, hidden in [JobSpec StartOrder];
+    pub(crate) Instance(Box<service::Instance>) as instance, hidden in [JobSpec StartOrder];
     /// Of an instance: when it became healthy.
-    pub(crate) HealthyAt(UnixMs) as healthy_at, since Services, hidden in [JobSpec];
+    pub(crate) HealthyAt(UnixMs) as healthy_at, hidden in [JobSpec];
     /// Of requirements: the counted resources.
-    pub Resources(units::Amounts) as resources, since Services, of [Requires];
+    pub Resources(units::Amounts) as resources, of [Requires];
     /// Of a node's facts: all its units. Of an attempt or an order: the units that it has got.
-    pub Units(units::Units) as units, since Services, of [NodeFacts Attempt StartOrder];
+    pub Units(units::Units) as units, of [NodeFacts Attempt StartOrder];
     /// Of requirements: the image that the node must allow.
-    pub Image(String) as image, since Services, of [Requires];
+    pub Image(String) as image, of [Requires];
     /// Of a node's facts: the images that it allows, each a name, or its beginning and a star.
-    pub Images(Vec<String>) as images, since Services, of [NodeFacts];
+    pub Images(Vec<String>) as images, of [NodeFacts];
     /// Of a node's facts: why it takes no jobs. Without [`Unfit`], its health command has failed.
-    pub Unhealthy(String) as unhealthy, since Services, of [NodeFacts];
+    pub Unhealthy(String) as unhealthy, of [NodeFacts];
     /// Of a node that drains: when the attempts that still run there are stopped.
-    pub Deadline(UnixMs) as deadline, since Services, of [NodeRow];
+    pub Deadline(UnixMs) as deadline, of [NodeRow];
     /// Of requirements: the task that the external worker must offer.
-    pub Task(String) as task, since Tasks, of [Requires];
+    pub Task(String) as task, of [Requires];
     /// Of an external attempt: the node that stores its output.
-    pub OutputAt(NodeId) as output_at, since Tasks, of [Attempt];
+    pub OutputAt(NodeId) as output_at, of [Attempt];
     /// Of a queue's configuration: the queue was deleted. The row stays, so that the merge of a split pair does not bring it back.
-    pub Deleted(()) as deleted, since DeletedQueues, of [QueueConfig];
+    pub Deleted(()) as deleted, of [QueueConfig];
     /// Of a node: it is worker-only. Of a join request: it asks for that. Of a join token: it admits only such nodes.
-    pub WorkerOnly(()) as worker_only, since WorkerOnlyNodes, of [NodeRow JoinRequest Token];
+    pub WorkerOnly(()) as worker_only, of [NodeRow JoinRequest Token];
     /// Of a step: the executions of earlier steps that it builds on.
-    pub Basis(step::Basis) as basis, since StepBases, of [JobSpec];
+    pub Basis(step::Basis) as basis, of [JobSpec];
     /// Of requirements: the payload has `mounts` or `shm_size`, or has no command.
-    pub Container(()) as container, since ContainerOptions, of [Requires];
+    pub Container(()) as container, of [Requires];
     /// Of a service, an instance or its order: for so many ms an instance must stay healthy to be proven.
-    pub HealthyFor(u64) as healthy_for, since Deploys, of [Schedule JobSpec StartOrder];
+    pub HealthyFor(u64) as healthy_for, of [Schedule JobSpec StartOrder];
     /// Of an instance: it has stayed healthy for that time.
-    pub(crate) Proven(()) as proven, since Deploys, hidden in [JobSpec];
+    pub(crate) Proven(()) as proven, hidden in [JobSpec];
     /// Of a stored service: its last deploys, oldest first.
-    pub Deploys(Vec<deploy::Deploy>) as deploys, since Deploys, of [ScheduleRow];
+    pub Deploys(Vec<deploy::Deploy>) as deploys, of [ScheduleRow];
     /// Of a run that was continued: the steps that end without work in this round, because a person has done them.
-    pub Marks(step::Marks) as marks, since History, of [NextRound], hidden in [JobSpec];
+    pub Marks(step::Marks) as marks, of [NextRound], hidden in [JobSpec];
     /// Of such a step: its mark.
-    pub Mark(Box<step::Mark>) as mark, since History, of [JobSpec];
+    pub Mark(Box<step::Mark>) as mark, of [JobSpec];
     /// Of a job of kind `sql`: Relais runs it. Without this, the job is for a handler with that name.
-    pub Sql(()) as sql, since Pipelines, of [JobSpec];
+    pub Sql(()) as sql, of [JobSpec];
     /// Of the input of an attempt: this job runs the same incremental copy, so the node must ask again later.
-    pub WaitsFor(JobId) as waits_for, since Pipelines, of [AttemptInput];
+    pub WaitsFor(JobId) as waits_for, of [AttemptInput];
     /// Of a run, and of the job of a workflow's schedule: the other workflows that it names.
-    pub Links(Box<link::Links>) as links, since Pipelines, of [JobSpec NextRound];
+    pub Links(Box<link::Links>) as links, of [JobSpec NextRound];
     /// Of a child, or of the run of a follower: its origin.
-    pub StartedBy(Box<link::StartedBy>) as started_by, since Pipelines, of [JobSpec NextRound];
+    pub StartedBy(Box<link::StartedBy>) as started_by, of [JobSpec NextRound];
     /// Of a step: it is a wait.
-    pub(crate) WaitFor(link::WaitFor) as wait_for, since Pipelines, hidden in [JobSpec];
+    pub(crate) WaitFor(link::WaitFor) as wait_for, hidden in [JobSpec];
     /// Of a run or a wait: for so many ms it may be running in one round.
-    pub Timeout(u64) as timeout, since Pipelines, of [JobSpec NextRound];
+    pub Timeout(u64) as timeout, of [JobSpec NextRound];
     /// Of a run or a wait: that time has passed.
-    pub(crate) TimedOut(()) as timed_out, since Pipelines, hidden in [JobSpec];
+    pub(crate) TimedOut(()) as timed_out, hidden in [JobSpec];
     /// Of a run: the children that its current round has asked for, with their own children.
-    pub(crate) Descendants(u32) as descendants, since Pipelines, hidden in [JobSpec];
+    pub(crate) Descendants(u32) as descendants, hidden in [JobSpec];
     /// Of a run that was continued: its children get their newest versions. If true, their steps that have succeeded stay.
-    pub Latest(bool) as latest, since Pipelines, of [JobSpec NextRound];
+    pub Latest(bool) as latest, of [JobSpec NextRound];
     /// Of a token: its rights, if one role on queues can't say them.
-    pub Grants(Vec<grant::Grant>) as grants, since Teams, of [Token];
+    pub Grants(Vec<grant::Grant>) as grants, of [Token];
     /// Of a token that is a login: who has signed on.
-    pub Person(Box<grant::Person>) as person, since Teams, of [Token];
+    pub Person(Box<grant::Person>) as person, of [Token];
     /// Of a job: the share with which it takes turns in its queue.
-    pub Share(String) as share, since Teams, of [JobSpec];
+    pub Share(String) as share, of [JobSpec];
     /// Of a queue: the limits of each share.
-    pub PerShare(pace::ShareLimits) as per_share, since Teams, of [QueueConfig];
+    pub PerShare(pace::ShareLimits) as per_share, of [QueueConfig];
     /// Of a job: it replaces an earlier one that has not begun.
-    pub Debounce(Box<pace::Debounce>) as debounce, since Teams, of [JobSpec];
+    pub Debounce(Box<pace::Debounce>) as debounce, of [JobSpec];
     /// Of a queue: the user that its jobs run as, and that only queues with this same field can use.
-    pub User(String) as user, since Teams, of [QueueConfig];
+    pub User(String) as user, of [QueueConfig];
     /// Of a queue: its jobs need no isolated node, although limited tokens can use it.
-    pub Trusted(()) as trusted, since Teams, of [QueueConfig];
+    pub Trusted(()) as trusted, of [QueueConfig];
     /// Of a queue: the most slots that the instances of its services take together.
-    pub ServiceSlots(u32) as service_slots, since Teams, of [QueueConfig];
+    pub ServiceSlots(u32) as service_slots, of [QueueConfig];
     /// Of an order, the input of a copy, or requirements during a placement: what the job's queue demands.
-    pub Confined(Box<Confinement>) as confinement, since Teams, of [Requires StartOrder AttemptInput];
+    pub Confined(Box<Confinement>) as confinement, of [Requires StartOrder AttemptInput];
     /// Of a run: the token or the person that has last continued it.
-    pub ContinuedBy(String) as continued_by, since Teams, of [JobSpec NextRound];
+    pub ContinuedBy(String) as continued_by, of [JobSpec NextRound];
     /// Of the last attempt of a queued job, and of the job's class in its queue: the job waits for a node other than these. The list
     /// becomes empty when the wait is over.
-    pub FailedOn(Vec<NodeId>) as failed_on, since Fitness, of [Attempt Requires];
+    pub FailedOn(Vec<NodeId>) as failed_on, of [Attempt Requires];
     /// Of requirements during a placement: the nodes that must not get the job now.
-    pub ExcludedNodes(Vec<NodeId>) as excluded_nodes, since Fitness, of [Requires];
+    pub ExcludedNodes(Vec<NodeId>) as excluded_nodes, of [Requires];
     /// Of a node: the queues whose last attempts have failed there.
-    pub FailureStreaks(failure_streak::FailureStreaks) as failure_streaks, since Fitness, of [NodeRow];
+    pub FailureStreaks(failure_streak::FailureStreaks) as failure_streaks, of [NodeRow];
     /// Of an attempt: the length to which its lease has grown, in ms.
-    pub GrownLease(u64) as grown_lease, since GrownLeases, of [Attempt];
+    pub GrownLease(u64) as grown_lease, of [Attempt];
     /// Of a node's facts: why the node judges itself unfit.
-    pub Unfit(Unfitness) as unfit, since Fitness, of [NodeFacts];
+    pub Unfit(Unfitness) as unfit, of [NodeFacts];
     /// Of a run that was continued: the receipts that its steps leave in databases.
-    pub Receipts(step::Receipts) as receipts, since StepReceipts, of [NextRound], hidden in [JobSpec];
+    pub Receipts(step::Receipts) as receipts, of [NextRound], hidden in [JobSpec];
     /// Of an item: no two items of its list are equal, so its value identifies its receipt.
-    pub DistinctItems(()) as distinct_items, since StepReceipts, of [JobSpec];
+    pub DistinctItems(()) as distinct_items, of [JobSpec];
     /// Of a worker-only node: it is ephemeral. Of a join request: it asks for that. Of a join token: it admits only such nodes.
-    pub Ephemeral(()) as ephemeral, since EphemeralNodes, of [NodeRow JoinRequest Token];
+    pub Ephemeral(()) as ephemeral, of [NodeRow JoinRequest Token];
     /// Of an attempt that has ended: what its processes have used.
-    pub Usage(usage::Usage) as usage, since Usage, of [Attempt Finish];
+    pub Usage(usage::Usage) as usage, of [Attempt Finish];
     /// Of a group for every node, and of its members: it fails if a matching node takes no jobs.
-    pub NeedsEveryNode(()) as needs_every_node, since NodeOutcomes, of [JobSpec];
+    pub NeedsEveryNode(()) as needs_every_node, of [JobSpec];
     /// Of a group for every node: the matching nodes that have got no member, each with the reason.
-    pub LeftOutNodes(Vec<(NodeId, String)>) as left_out_nodes, since NodeOutcomes, of [JobSpec];
+    pub LeftOutNodes(Vec<(NodeId, String)>) as left_out_nodes, of [JobSpec];
     /// Of a group for every node: those of its nodes that are ephemeral. Their rows may be gone before it ends.
-    pub EphemeralNodes(Vec<NodeId>) as ephemeral_nodes, since NodeOutcomes, of [JobSpec];
+    pub EphemeralNodes(Vec<NodeId>) as ephemeral_nodes, of [JobSpec];
     /// Of a step for every node whose run was continued: the nodes without a success, each with the index of its first member.
-    pub RemainingNodes(Vec<(u32, NodeId)>) as remaining_nodes, since NodeOutcomes, of [JobSpec];
+    pub RemainingNodes(Vec<(u32, NodeId)>) as remaining_nodes, of [JobSpec];
     /// Of a schedule: where the times of its skipped dates go.
-    pub MoveSkipped(DateMove) as move_skipped, since MovedDates, of [Schedule];
+    pub MoveSkipped(DateMove) as move_skipped, of [Schedule];
     /// Of a workflow's log: the last success with each set of parameters.
-    pub LastSuccesses(run::LastSuccesses) as last_successes, since FollowedWork, of [FiringLog];
+    pub LastSuccesses(run::LastSuccesses) as last_successes, of [FiringLog];
     /// Of a run, its steps and their orders: the time of the last success with its parameters, when the run began.
-    pub LastSuccessTime(UnixMs) as last_success_time, since FollowedWork, of [JobSpec StartOrder];
+    pub LastSuccessTime(UnixMs) as last_success_time, of [JobSpec StartOrder];
     /// Of a run that was continued: the data that its copies have staged before this round may be gone, and moves no cursor.
-    pub TurnSince(u16) as turn_since, since Cursors, of [JobSpec NextRound];
+    pub TurnSince(u16) as turn_since, of [JobSpec NextRound];
     /// Of a run that is a trial: its children, and the work that it borrows.
-    pub Trial(Box<trial::Trial>) as trial, since Trials, of [JobSpec];
+    pub Trial(Box<trial::Trial>) as trial, of [JobSpec];
     /// Of a step: its run is a trial.
-    pub InTrial(()) as in_trial, since Trials, of [JobSpec];
+    pub InTrial(()) as in_trial, of [JobSpec];
     /// Of a queue that its own admin has changed: the limits that the cluster's admin has set.
-    pub Ceiling(Box<pace::QueueLimits>) as ceiling, since QueueAdmins, of [QueueConfig];
+    pub Ceiling(Box<pace::QueueLimits>) as ceiling, of [QueueConfig];
     /// Of a paused queue: its own admin has paused it, and may resume it.
-    pub PausedByQueueAdmin(()) as paused_by_queue_admin, since QueueAdmins, of [QueueRow];
+    pub PausedByQueueAdmin(()) as paused_by_queue_admin, of [QueueRow];
     /// Of an entry of the audit trail: the queues that it is about. Of a deleted channel: the queues that it was limited to.
-    pub Scope(Vec<QueuePattern>) as scope, since QueueAdmins, of [AuditEntry DocumentRow];
+    pub Scope(Vec<QueuePattern>) as scope, of [AuditEntry DocumentRow];
     /// Of a run, and of the job of a workflow's schedule: the workflows of other teams that it may go on waiting for or following,
     /// because an earlier version was allowed to.
-    pub GrantedLinks(Vec<String>) as granted_links, since TeamsApart, of [JobSpec NextRound];
+    pub GrantedLinks(Vec<String>) as granted_links, of [JobSpec NextRound];
     /// Of a job: its unique key holds only in its queue.
-    pub UniqueInQueue(()) as unique_in_queue, since KeyScopes, of [JobSpec];
+    pub UniqueInQueue(()) as unique_in_queue, of [JobSpec];
     /// Of a skipped time: the job that has prevented it holds its unique key. If true, that job is in another queue.
-    pub KeyHeld(bool) as key_held, since KeyScopes, of [Firing];
+    pub KeyHeld(bool) as key_held, of [Firing];
     /// Of a debounced job: for so many ms before its creation, the jobs that it has replaced were due.
-    pub DueFor(u64) as due_for, since WorkByKey, of [JobSpec];
+    pub DueFor(u64) as due_for, of [JobSpec];
     /// Of a token: the name of the token or the person that has created it.
-    pub Creator(String) as creator, since People, of [Token];
+    pub Creator(String) as creator, of [Token];
     /// Of a node: it hasn't reported to the current dispatcher yet, so it may be dead.
-    pub Unheard(()) as unheard, since PausedAttempts, of [NodeRow];
+    pub Unheard(()) as unheard, of [NodeRow];
     /// Of an attempt: how much longer its job's retries may wait for another node without evidence, in ms.
-    pub Allowance(u64) as allowance, since BoundedDelays, of [Attempt];
+    pub Allowance(u64) as allowance, of [Attempt];
     /// Of a node: how long its failure streaks keep jobs away from it.
-    pub Probations(probation::Probations) as probations, since BoundedDelays, of [NodeRow];
+    pub Probations(probation::Probations) as probations, of [NodeRow];
     /// Of a run: the steps of its current round whose results arrived after they had been given up.
-    pub(crate) LateSteps(Vec<String>) as late_steps, since AtMostOnce, hidden in [JobSpec];
+    pub(crate) LateSteps(Vec<String>) as late_steps, hidden in [JobSpec];
     /// Of a queued job: it is set aside until the other side of a split is merged or given up.
-    pub(crate) HeldForPeer(()) as held_for_peer, since AtMostOnce, hidden in [JobSpec];
+    pub(crate) HeldForPeer(()) as held_for_peer, hidden in [JobSpec];
     /// Of a drained node: when the drain began.
-    pub DrainingSince(UnixMs) as draining_since, since MissingWork, of [NodeRow];
+    pub DrainingSince(UnixMs) as draining_since, of [NodeRow];
     /// Of a job: somebody is following it, so its alert waits briefly to let the client dismiss it.
-    pub Followed(()) as followed, since MissingWork, of [JobSpec];
+    pub Followed(()) as followed, of [JobSpec];
     /// Of missed times: those that need an alert. The schedule's log doesn't store this.
-    pub MissedRuns(run::MissedRuns) as missed_runs, since MissingWork, of [Firing];
+    pub MissedRuns(run::MissedRuns) as missed_runs, of [Firing];
     /// Of a worker-only node: the work that it may receive. Of a join token: the same for the nodes that it admits.
-    pub WorkerLimits(worker_limits::WorkerLimits) as worker_limits, since UntrustedWorkers, of [NodeRow Token];
+    pub WorkerLimits(worker_limits::WorkerLimits) as worker_limits, of [NodeRow Token];
     /// Of a reserved node: the labels of its first start. They replace those that it reports later.
-    pub JoinedLabels(BTreeMap<String, String>) as joined_labels, since UntrustedWorkers, of [NodeRow];
+    pub JoinedLabels(BTreeMap<String, String>) as joined_labels, of [NodeRow];
     /// Of requirements during placement: the nodes that are limited to other queues.
-    pub ClosedNodes(Vec<NodeId>) as closed_nodes, since UntrustedWorkers, of [Requires];
+    pub ClosedNodes(Vec<NodeId>) as closed_nodes, of [Requires];
     /// Of an order: the worker may report the attempt's output with [`OutputParts`], and then needs no file for it.
-    pub AcceptsInlineOutput(()) as accepts_inline_output, since InlineOutput, of [StartOrder];
+    pub AcceptsInlineOutput(()) as accepts_inline_output, of [StartOrder];
     /// Of a finished attempt whose `output_tail` is its whole output: the stream and the time of each part.
-    pub OutputParts(Vec<OutputPart>) as output_parts, since InlineOutput, of [Attempt Finish];
+    pub OutputParts(Vec<OutputPart>) as output_parts, of [Attempt Finish];
 }

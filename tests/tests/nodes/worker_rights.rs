@@ -288,7 +288,7 @@ impl Scene {
                 minimal: false,
                 last_event_id: None,
                 caller: ("ops".to_owned(), TokenRole::Admin),
-                caller_details: Vec::new(),
+                caller_details: b"{}".to_vec(),
             };
             let head: Option<ForwardedHead> =
                 decode(&self.impostor.forward([encode(&request), details.to_string().into()]));

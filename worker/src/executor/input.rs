@@ -103,7 +103,7 @@ pub(super) async fn run(
 ) -> AttemptResult {
     let AttemptInput { payload, secrets, file_variables, checkpoint, fields } =
         match fetch(&**source, &task, stop.clone()).await {
-            Ok(input) => input.in_new_form(&task.kind),
+            Ok(input) => input,
             Err(status) => return status.with(task.output, clock(), clock()),
         };
     let mask = masks.of(&secrets).await;

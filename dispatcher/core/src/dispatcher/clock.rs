@@ -150,7 +150,7 @@ impl DispatcherCore {
     pub(super) fn correct_clock(&mut self, now: Now, ledger: &Ledger) -> bool {
         let ahead_ms = self.stamp(now, ledger).since(now.unix);
         let is_set = now.unix >= EARLIEST_TIME || ledger.now() < EARLIEST_TIME;
-        if ahead_ms <= TOLERANCE_MS || !is_set || !self.trusts_clock(now) || !ledger.can_correct_clock() {
+        if ahead_ms <= TOLERANCE_MS || !is_set || !self.trusts_clock(now) {
             self.timestamps.behind_since = None;
             return false;
         }

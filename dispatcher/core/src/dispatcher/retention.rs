@@ -58,7 +58,7 @@ impl DispatcherCore {
         let mut pass = self.retention.pass.take().unwrap_or_default();
         let cleanup = pass.next_step(ledger, stamp);
 
-        if !cleanup.is_empty() || ledger.is_deleting_steps() || ledger.has_removable_keys(stamp) {
+        if !cleanup.is_empty() || ledger.is_deleting_steps() || ledger.has_expired_keys(stamp) {
             self.retention.next_at = None;
             self.batches.add_own(vec![Record::Cleanup(Box::new(cleanup))]);
         } else {
@@ -76,7 +76,7 @@ impl DispatcherCore {
         for outcome in &outcomes.each {
             let Outcome::Forgot { count, .. } = outcome else { continue };
             let is_in_pass = self.retention.pass.is_some();
-            let has_more = is_in_pass || *count > 0 || ledger.has_removable_keys(ledger.now());
+            let has_more = is_in_pass || *count > 0 || ledger.has_expired_keys(ledger.now());
             let wait = if has_more { STEP_EVERY_MS } else { pass_every_ms(ledger) };
             self.retention.next_at = Some(now.mono.plus(wait));
         }

@@ -14,7 +14,6 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
@@ -138,22 +137,20 @@ impl ActiveSchedule {
                     // A late run would take the place of this one, or be cancelled by it.
                     self.late.keep_newest(0);
                 }
-                self.finish_missed(name, ledger, &mut records);
+                self.finish_missed(name, &mut records);
                 records.push(self.fire_record(name, scheduled_at));
             }
             self.next = self.times.next_after(scheduled_at);
         }
-        self.finish_missed(name, ledger, &mut records);
+        self.finish_missed(name, &mut records);
         records
     }
 
-    fn finish_missed(&mut self, name: &ScheduleName, ledger: &Ledger, records: &mut Vec<Record>) {
+    fn finish_missed(&mut self, name: &ScheduleName, records: &mut Vec<Record>) {
         let late = std::mem::take(&mut self.late);
         if let Some((scheduled_at, count)) = late.dropped {
             let mut fields: Fields<_> = late.first.map(field::Time).into_iter().collect();
-            if Feature::MissingWork.is_in(ledger.rules()) {
-                fields.set(field::MissedRuns(late.to_report));
-            }
+            fields.set(field::MissedRuns(late.to_report));
             records
                 .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }

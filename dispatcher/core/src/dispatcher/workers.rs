@@ -8,12 +8,12 @@ use super::{DispatcherCore, Effect, Now, Ticket};
 use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, rules_of};
+use relais_protocol::feature::rules_of;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, GrownLease, Outcomes, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -199,13 +199,12 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         }
-        let grown = self.grown_leases_to_grant(now.mono, ledger, &report);
         if self.batches.is_stopped() {
             self.renew(now, &report);
             // This answer resumes paused attempts, too, so it must name those that were reassigned.
             let stop = reassigned_attempts(ledger, &report);
             let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: Vec::new(), stop };
-            effects.push(Effect::Answer(ticket, answer.with_leases(grown)));
+            effects.push(Effect::Answer(ticket, answer));
             return;
         }
         let node_state = self.state_records(ledger, &report);
@@ -220,8 +219,7 @@ impl DispatcherCore {
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
         let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
         let records: Vec<Record> = ends.chain(node_state).collect();
-        let answer =
-            ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop }.with_leases(grown);
+        let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop };
         if records.is_empty() && settled.is_empty() {
             effects.push(Effect::Answer(ticket, answer));
             return;
@@ -238,19 +236,6 @@ impl DispatcherCore {
         let last = entries.pop().unwrap_or_default();
         entries.into_iter().for_each(|records| self.batches.add_own(records));
         self.batches.add(ticket, last);
-    }
-
-    /// Renews the grown leases that a dispatcher of 0.8.0 has stored. A worker of that version would kill those attempts as soon
-    /// as the node's lease expires.
-    fn grown_leases_to_grant(&self, now: Mono, ledger: &Ledger, report: &Report) -> Vec<GrownLease> {
-        if report.running.is_none() || Feature::PausedAttempts.is_in(ledger.rules()) {
-            return Vec::new();
-        }
-        let grown = ledger.leased_attempts_on(report.node).filter_map(|attempt| {
-            let ms = self.proof.lease_ms(now, attempt.grown_lease_ms?);
-            Some(GrownLease { job: attempt.job, fence: attempt.fence, ms })
-        });
-        grown.collect()
     }
 
     /// Returns whether the attempts of this run of a node's process are about to be given up. It gets no new lease

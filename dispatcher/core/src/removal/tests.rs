@@ -6,7 +6,7 @@ use crate::voters::tests::cluster;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId};
 use relais_protocol::node::NodeFacts;
-use relais_protocol::record::{Batch, GrownLease, Join, Outcome, Record, Submit};
+use relais_protocol::record::{Batch, Join, Outcome, Record, Submit};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
@@ -147,7 +147,7 @@ fn a_refusal_names_the_node_that_is_in_the_way() {
 }
 
 #[test]
-fn an_offline_node_is_removed_only_after_the_grown_leases_of_its_attempts() {
+fn an_offline_node_is_removed_only_after_its_attempts_are_lost() {
     let mut fixture = Fixture::new();
     let facts = Box::new(NodeFacts { slots: 1, journal: 1, ..NodeFacts::default() });
     fixture.apply(Record::NodeUp { node: N3, incarnation: Incarnation(1), facts });
@@ -162,13 +162,12 @@ fn an_offline_node_is_removed_only_after_the_grown_leases_of_its_attempts() {
     };
     fixture.apply(Record::Submit(Box::new(Submit { id: JobId(1), spec, body_hash: 0, submitted_by: String::new() })));
     let (job, fence) = fixture.ledger.running_on(N3).next().unwrap();
-    fixture.apply(Record::LeasesGrown(vec![GrownLease { job, fence, ms: 90_000 }]));
     fixture.set_state(NodeState::Offline);
     fixture.leave_journal();
 
     let mut removal = fixture.begin(FORCE);
     let steps = [0, 0, 0, SILENCE_LIMIT_MS].map(|ms| fixture.after(ms, &mut removal));
-    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 90 });
+    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: fixture.ledger.settings().lease_ms / 1_000 });
     assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::PresumeDead), silent]);
 
     fixture.apply(Record::LeasesExpired(vec![(job, fence)]));

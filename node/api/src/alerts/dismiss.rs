@@ -42,7 +42,7 @@ enum Selection {
 
 /// Returns the open alerts of a selection. One unknown id refuses all.
 fn open_ids(ledger: &Ledger, caller: &Caller, selection: &Selection) -> Result<Vec<String>, Problem> {
-    let selected = super::all(ledger).filter(|state| match selection {
+    let selected = ledger.alerts().filter(|state| match selection {
         Selection::Ids(ids) => ids.contains(&state.id()),
         Selection::Target(target) => target::covers(target, state),
     });

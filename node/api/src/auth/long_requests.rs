@@ -54,9 +54,7 @@ fn has_access(api: &Api, caller: &Caller) -> bool {
 
     match caller.details.token {
         Some(id) => tokens.any(|token| token.id == id && is_valid(token)),
-        None if caller.name.is_empty() => !ledger.needs_token(),
-        // Nodes before version 0.5.0 forward only the name and the role.
-        None => tokens.any(|token| token.name == caller.name && token.role == caller.role && is_valid(token)),
+        None => caller.name.is_empty() && !ledger.needs_token(),
     }
 }
 

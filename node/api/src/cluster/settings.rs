@@ -47,9 +47,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     let mut settings = api.backend.ledger().settings().clone();
     let keys = apply(&mut settings, &changes)?;
     for key in &keys {
-        if let Some(feature) = Settings::feature_of(key) {
-            check_feature(api, feature, &pointer(key))?;
-        }
+        check_feature(api, Settings::feature_of(key), &pointer(key))?;
     }
     if keys.contains(&"alert_to") {
         check_channels(api, &settings.alert_to)?;

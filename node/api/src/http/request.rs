@@ -42,7 +42,7 @@ pub(crate) struct CallerDetails {
     pub(crate) token: Option<u64>,
     /// The queues in which the token may use the route of this request; empty for all.
     pub(crate) queues: Vec<QueuePattern>,
-    /// All grants of the token. Nodes of earlier versions don't send them.
+    /// All grants of the token.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) grants: Vec<Grant>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -13,11 +13,9 @@ use crate::schema::{self, Id};
 use crate::{Api, queue_access};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::record::{Committed, Outcome, Record, Submit};
-use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 use relais_spec::job::{self as spec, ValidSpec};
 use relais_spec::{Warning, default_queue};
@@ -74,8 +72,8 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warni
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
     Authorizer::default().check(api, &request.caller, &mut valid.spec).await?;
     trace::store(&mut valid.spec, request.trace.as_ref());
-    if request.caller.details.prefers_delayed_alert {
-        mark_as_followed(api, &mut valid.spec);
+    if request.caller.details.prefers_delayed_alert && valid.spec.fields.alert().is_none() {
+        valid.spec.fields.set(field::Followed(()));
     }
     let mut warnings = std::mem::take(&mut valid.warnings);
     warnings.extend(warning);
@@ -98,13 +96,6 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warni
         None => respond_now(api, &outcome, request.minimal, warnings).await?,
     };
     Ok(response.with_header(LOCATION, &format!("/v1/jobs/{}", outcome.id)))
-}
-
-/// A preference must never make a request fail, so it is ignored until the cluster has finished its upgrade.
-fn mark_as_followed(api: &Api, spec: &mut JobSpec) {
-    if spec.fields.alert().is_none() && Feature::MissingWork.is_in(api.backend.ledger().rules()) {
-        spec.fields.set(field::Followed(()));
-    }
 }
 
 fn outcome(mut committed: Committed) -> Result<SubmitOutcome, Problem> {

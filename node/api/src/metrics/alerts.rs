@@ -1,13 +1,13 @@
 //! The metrics of alerts.
 
+use crate::Api;
 use crate::exposition::Page;
-use crate::{Api, alerts};
 use relais_protocol::alert::AlertEvent;
 
 pub(super) fn add(api: &Api, page: &mut Page) {
     let ledger = api.backend.ledger();
     let open: Vec<AlertEvent> =
-        alerts::all(&ledger).filter(|state| state.is_open()).map(|state| state.alert.event).collect();
+        ledger.alerts().filter(|state| state.is_open()).map(|state| state.alert.event).collect();
     let waiting = ledger.message_names().len();
     drop(ledger);
 

@@ -5,7 +5,7 @@ use crate::backend::{ForwardedHead, ForwardedRequest, ForwardedResponse};
 use crate::http::body;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::query::Query;
-use crate::http::request::{Caller, CallerDetails, Request};
+use crate::http::request::{Caller, Request};
 use crate::http::response::{Body, Response};
 use crate::http::route::{Route, RouteError};
 use crate::{Api, large_work, routes};
@@ -89,15 +89,10 @@ fn parse_request(forwarded: ForwardedRequest, is_allowed: fn(&Route) -> bool) ->
     if !is_allowed(route) {
         return Err(no_route(RouteError::NotFound));
     }
-    let details = match forwarded.caller_details.as_slice() {
-        [] => CallerDetails::default(),
-        // Without them, the limits of the token would be lost.
-        details => serde_json::from_slice(details).map_err(|error| {
-            let detail =
-                format!("another node forwarded a request with client details that this node can't read: {error}");
-            Problem::new(ProblemKind::Internal, detail)
-        })?,
-    };
+    let details = serde_json::from_slice(&forwarded.caller_details).map_err(|error| {
+        let detail = format!("another node forwarded a request with client details that this node can't read: {error}");
+        Problem::new(ProblemKind::Internal, detail)
+    })?;
     Ok(Request {
         route,
         object,

@@ -287,7 +287,7 @@ pub(crate) fn me(api: &Api, request: &Request) -> HandlerResult {
     let expires_at =
         api.backend.ledger().tokens().find(|token| Some(token.id) == details.token).and_then(|token| token.expires_at);
 
-    // A caller without a token has no grants, and a node of version 0.6.0 forwards none.
+    // A caller without a token has no grants.
     let mut grants = details.grants.clone();
     if grants.is_empty() {
         grants.push(Grant { role: caller.role, queues: details.queues.clone(), kinds: Vec::new() });

@@ -86,7 +86,7 @@ pub(super) fn asked(method: &str, target: &str, body: &str) -> ForwardedRequest 
         minimal: false,
         last_event_id: None,
         caller: ("boss".to_owned(), TokenRole::Admin),
-        caller_details: Vec::new(),
+        caller_details: b"{}".to_vec(),
     }
 }
 

@@ -76,36 +76,28 @@ async fn a_stream_without_a_token_ends_with_the_first_token() {
 #[actix_web::test]
 async fn forwarded_streams_end_within_a_second() {
     let (server, _, _, id) = started().await;
-    let details = serde_json::to_vec(&CallerDetails { token: Some(id), ..CallerDetails::default() }).unwrap();
-    let mut streams = Vec::new();
-    // Version 0.1.0 sends no details.
-    for caller_details in [details, Vec::new()] {
-        let request = ForwardedRequest {
-            method: "GET".into(),
-            target: "/v1/events?types=schedule".into(),
-            body: Vec::new(),
-            repeatable: true,
-            id: None,
-            key: None,
-            trace: None,
-            minimal: false,
-            last_event_id: None,
-            caller: ("guest".into(), TokenRole::Submit),
-            caller_details,
-        };
-        streams.push(server.api.answer_forwarded(request).await.body);
-    }
+    let caller_details = serde_json::to_vec(&CallerDetails { token: Some(id), ..CallerDetails::default() }).unwrap();
+    let request = ForwardedRequest {
+        method: "GET".into(),
+        target: "/v1/events?types=schedule".into(),
+        body: Vec::new(),
+        repeatable: true,
+        id: None,
+        key: None,
+        trace: None,
+        minimal: false,
+        last_event_id: None,
+        caller: ("guest".into(), TokenRole::Submit),
+        caller_details,
+    };
+    let mut stream = server.api.answer_forwarded(request).await.body;
     tokio::time::pause();
     let second = Duration::from_secs(1);
-    for stream in &mut streams {
-        while let Ok(piece) = timeout(second, stream.next()).await {
-            piece.unwrap().unwrap();
-        }
+    while let Ok(piece) = timeout(second, stream.next()).await {
+        piece.unwrap().unwrap();
     }
     server.node.apply(vec![Record::TokenRevoked { id }]);
-    for stream in &mut streams {
-        assert!(timeout(second, stream.next()).await.unwrap().unwrap().is_err());
-    }
+    assert!(timeout(second, stream.next()).await.unwrap().unwrap().is_err());
 }
 
 #[actix_web::test]

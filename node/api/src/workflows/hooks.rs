@@ -43,12 +43,9 @@ fn ignored(why: &str) -> HandlerResult {
     )
 }
 
-/// Returns whether GitHub only tests a new webhook. The body counts, too: a node of version 0.6.0 forwards no headers.
-fn is_ping(signed: &Signed, body: Option<&Json>) -> bool {
-    match signed.headers.get("x-github-event") {
-        Some(event) => event == "ping",
-        None => body.is_some_and(|body| body.given("zen").is_some() && body.given("hook_id").is_some()),
-    }
+/// Returns whether GitHub is only testing a new webhook.
+fn is_ping(signed: &Signed) -> bool {
+    signed.headers.get("x-github-event").is_some_and(|event| event == "ping")
 }
 
 fn refused(why: &str) -> Problem {
@@ -97,8 +94,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
     };
     verify(signed, &secret.map_err(|_| unusable())?.0, &request.body, api.backend.now())?;
 
-    let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
-    if is_ping(signed, body.as_ref().ok()) {
+    if is_ping(signed) {
         return ignored("a ping doesn't start a run");
     }
     if row.paused {
@@ -108,6 +104,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
         ));
     }
 
+    let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
     let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
     let headers = Json::of(&signed.headers);
     let undecided =

@@ -11,7 +11,6 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_copy_spec::{Commit, CopySpec, CopyTask, CursorTask};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 
@@ -149,21 +148,14 @@ fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
 }
 
 /// Returns a cursor that isn't stored yet, and has no position.
-fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Cursor, String> {
+fn new_cursor(ledger: &Ledger, user: &User<'_>, name: &str) -> Cursor {
     let own_slot = free_slot(ledger, name, user.job.spec.queue.as_str());
-    // A dispatcher of version 0.8 would only look in the first slot.
-    if own_slot.is_some() && !Feature::Ownership.is_in(ledger.rules()) {
-        return Err(format!(
-            "the cursor `{name}` belongs to a copy in another queue; choose another name, or finish upgrading the cluster \
-             so that different queues can use the same name"
-        ));
-    }
 
     // A restored cluster gets the same key again, and so finds the position in the target database.
     let described = user.describe(Cursor { name: name.to_owned(), own_slot, ..Cursor::default() });
     let version = ledger.next_version(&cursor_id(described.slot()));
     let key = new_key(&format!("{} {version} {}", described.slot(), described.target));
-    Ok(Cursor { key, ..described })
+    Cursor { key, ..described }
 }
 
 /// Creates a cursor that stops its copy until somebody has set it.
@@ -181,11 +173,11 @@ fn create_undecided(ledger: &Ledger, user: &User<'_>, name: &str) -> Result<Open
         "{fact}; check what the destination contains, and run `relais cursors set {name} VALUE --queue {queue}`, or \
          `relais cursors reset {name} --queue {queue}` to copy everything"
     );
-    Opened::read(ledger, Cursor { problem: Some(problem), ..new_cursor(ledger, user, name)? })
+    Opened::read(ledger, Cursor { problem: Some(problem), ..new_cursor(ledger, user, name) })
 }
 
 fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record>) -> Result<Opened, String> {
-    let mut opened = Opened::read(ledger, new_cursor(ledger, user, name)?)?;
+    let mut opened = Opened::read(ledger, new_cursor(ledger, user, name))?;
     let key = opened.cursor.key.clone();
 
     let was_deleted = ledger.next_version(&cursor_id(opened.cursor.slot())) > 1;

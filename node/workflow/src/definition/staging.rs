@@ -6,12 +6,6 @@ use crate::expression::template::paths_in;
 use relais_spec::json::Json;
 
 impl Step {
-    /// Returns whether it has `commit: {after: STEP}`.
-    #[must_use]
-    pub fn names_its_merge(&self) -> bool {
-        matches!(self.copy.as_ref().and_then(|copy| copy.commit()), Some(CommitPoint::After(_)))
-    }
-
     /// Returns whether it runs code that could read or change any table.
     pub(crate) fn is_opaque(&self) -> bool {
         use StepKind::{Child, Command, Http, Run, Sql, Task};

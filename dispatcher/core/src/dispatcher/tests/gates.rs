@@ -157,8 +157,6 @@ fn records_of_the_last_release_are_accepted_before_older_nodes_report_their_new_
     assert_eq!(fixture.ledger.node(NodeId(2)).unwrap().facts.version, "0.8.0");
 
     let records = new_records(&RELEASE_BEFORE_LAST);
-    let of_last_release = |record: &Record| record.feature().is_some_and(|feature| feature.rules() == 9);
-    let records: Vec<Record> = records.into_iter().filter(of_last_release).collect();
     assert!(!records.is_empty());
     for record in records {
         assert_eq!(fixture.rejection_of(record.clone()), None, "{record:?}");

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ledger::tests::deploys::web;
-use relais_protocol::record::{GrownLease, Join};
+use relais_protocol::record::Join;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::token::{Token, TokenRole};
 
@@ -175,17 +175,6 @@ fn an_instance_moves_quickly_only_if_that_restores_its_service() {
         heartbeat(&mut fixture, SILENT);
         assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms, "{count} instances");
     }
-}
-
-#[test]
-fn a_lease_grown_by_0_8_0_is_waited_for() {
-    let mut fixture = with_job_aged(0);
-    let lease = GrownLease { job: JOB, fence: fixture.fence(), ms: 60_000 };
-    fixture.input(Input::Propose(Ticket(9), vec![Record::LeasesGrown(vec![lease])]));
-    heartbeat(&mut fixture, SILENT);
-
-    fixture.input(Input::Gone(SILENT));
-    assert_eq!(silence_until_loss_ms(&mut fixture), 61_000);
 }
 
 #[test]

@@ -12,7 +12,6 @@ use super::Worker;
 use crate::dispatcher::{DispatcherConfig, DispatcherCore, Effect, Now};
 use crate::ledger::{LeasedAttempt, Ledger, NodeRow};
 use crate::planted::is_planted;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
@@ -105,25 +104,13 @@ impl DispatcherCore {
 
     fn reassign_at(&self, ledger: &Ledger, worker: &Worker, attempt: &LeasedAttempt) -> Mono {
         // A wall clock that jumps gives a wrong age. That only changes how long we are patient.
-        let patient_until = self.give_up_at(worker, ledger.patience_for(attempt.job, worker.heard.unix));
-
-        // A worker of 0.8.0 keeps running an attempt until its grown lease expires.
-        let grown_ms = attempt.grown_lease_ms.map_or(0, |ms| ms + self.lost_after_ms());
-        patient_until.max(worker.heard.mono.plus(grown_ms))
+        self.give_up_at(worker, ledger.patience_for(attempt.job, worker.heard.unix))
     }
 
     /// Returns when a node is declared offline, unless it is already.
     fn offline_at(&self, ledger: &Ledger, row: &NodeRow, worker: &Worker) -> Option<Mono> {
-        if row.node_state == NodeState::Offline {
-            return None;
-        }
-        let at = self.give_up_at(worker, ledger.settings().patience.reassign_after_ms);
-        if Feature::PausedAttempts.is_in(ledger.rules()) {
-            return Some(at);
-        }
-
-        // Until an upgrade is finished, going offline also loses the node's attempts. So it waits for the last of them.
-        ledger.leased_attempts_on(row.id).map(|attempt| self.reassign_at(ledger, worker, &attempt)).chain([at]).max()
+        let patience_ms = ledger.settings().patience.reassign_after_ms;
+        (row.node_state != NodeState::Offline).then(|| self.give_up_at(worker, patience_ms))
     }
 
     /// Returns when [`Self::watch_silent_nodes`] next has something to do, unless the nodes report before that.

@@ -38,8 +38,7 @@ impl Ledger {
         if self.is_broken(name) == error.is_some() || (error.is_none() && is_stuck) {
             return None;
         }
-        let record = Record::AlertCondition(Box::new(Subject::Channel(name.to_owned())), WorkKind::Subject, error);
-        Self::allows(self.rules(), &record).then_some(record)
+        Some(Record::AlertCondition(Box::new(Subject::Channel(name.to_owned())), WorkKind::Subject, error))
     }
 
     /// Returns whether alerts are configured, but none of their channels can deliver.

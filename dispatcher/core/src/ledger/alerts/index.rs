@@ -17,9 +17,9 @@ pub(in crate::ledger) struct Alerts {
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) due_groups: BTreeSet<(UnixMs, String)>,
     /// When each incident is due, by its key.
-    pub(super) incidents: BTreeMap<String, UnixMs>,
+    pub(in crate::ledger) incidents: BTreeMap<String, UnixMs>,
     pub(super) due_incidents: BTreeSet<(UnixMs, String)>,
-    pub(super) messages: BTreeMap<String, Waiting>,
+    pub(in crate::ledger) messages: BTreeMap<String, Waiting>,
     /// The unfinished jobs that can become late.
     pub(super) late_jobs: BTreeSet<(UnixMs, JobId)>,
     /// The unfinished jobs of scheduled runs, by schedule and scheduled time.
@@ -30,7 +30,7 @@ pub(in crate::ledger) struct Alerts {
 
 /// A message that waits.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(in crate::ledger) struct Waiting {
     pub(super) channel: String,
     pub(super) is_refused: bool,
 }

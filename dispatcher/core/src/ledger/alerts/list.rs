@@ -32,7 +32,7 @@ fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
 }
 
 impl Ledger {
-    /// Returns all alerts by id, also those that were closed lately. See also [`Ledger::alerts_of_incidents`].
+    /// Returns all alerts by id, also those that were closed lately.
     pub fn alerts(&self) -> impl Iterator<Item = &AlertState> {
         self.alerts.states.values()
     }

@@ -12,7 +12,6 @@ mod advice;
 mod at_most_once;
 mod causes;
 mod channels;
-mod incidents;
 mod index;
 mod jobs;
 mod list;
@@ -71,7 +70,7 @@ impl Ledger {
         oldest.filter_map(|(name, _)| self.message(name))
     }
 
-    fn store_message(&mut self, text: String) {
+    pub(in crate::ledger) fn store_message(&mut self, text: String) {
         let (generation, index) = self.stamp();
         self.alerts.made += 1;
         let name = format!("{:013}-{}-{:012}-{:06}", self.now().0, generation.0, index.0, self.alerts.made);
@@ -118,7 +117,7 @@ impl Ledger {
     }
 
     /// Returns whether the trouble of a subject lasts even if nothing new fails.
-    fn trouble_goes_on(&self, subject: &Subject) -> bool {
+    pub(in crate::ledger) fn trouble_goes_on(&self, subject: &Subject) -> bool {
         match subject {
             Subject::Schedule(name) | Subject::Workflow(name) | Subject::Service(name) => {
                 let schedule = ScheduleName::parse(name).ok().and_then(|name| self.schedule(&name));

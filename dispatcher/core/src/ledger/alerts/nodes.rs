@@ -72,9 +72,6 @@ impl Ledger {
                 records.push(condition(row, WorkKind::Drain, Some(why)));
             }
         }
-
-        let rules = self.rules();
-        records.retain(|record| Self::allows(rules, record));
         records
     }
 

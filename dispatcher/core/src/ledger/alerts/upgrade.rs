@@ -1,4 +1,4 @@
-//! Turns the [incidents](super::incidents) of 0.6.0 into alerts. An incident knows only its last failure, so that is its work.
+//! Turns the incidents of 0.6.0 into alerts. An incident knows only its last failure, so that is its work.
 
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Incident, Subject};
@@ -6,8 +6,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Facts, Told, W
 use relais_protocol::document::DocumentKind;
 
 impl Ledger {
-    /// Returns the alerts that the incidents will be once the upgrade is finished. After that, there are none.
-    pub fn alerts_of_incidents(&self) -> impl Iterator<Item = AlertState> {
+    fn alerts_of_incidents(&self) -> impl Iterator<Item = AlertState> {
         let incidents = self.alerts.incidents.keys().filter_map(|key| self.incident_by_key(key));
         incidents
             .filter(|incident| incident.alert.event != AlertEvent::Recovered)

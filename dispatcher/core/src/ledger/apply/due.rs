@@ -49,8 +49,8 @@ impl Ledger {
     /// Returns the time of the next time-driven change. The dispatcher then proposes a `Tick`.
     #[must_use]
     pub fn next_due(&self) -> Option<UnixMs> {
-        let immediately =
-            (self.groups.has_due() || self.has_ready_dependents() || self.is_correcting_jobs()).then_some(self.now());
+        let immediately = (self.groups.has_due() || self.groups.has_ready_dependents() || self.is_correcting_jobs())
+            .then_some(self.now());
         let times = [
             immediately,
             self.has_holds_to_update().then_some(self.now()),
@@ -66,23 +66,11 @@ impl Ledger {
         times.into_iter().flatten().min()
     }
 
-    /// Returns whether the next entry will move jobs whose dependencies have ended. By the first rules, no such jobs
-    /// are left over.
-    fn has_ready_dependents(&self) -> bool {
-        self.groups.has_ready_dependents() && Feature::LimitedEntries.is_in(self.rules())
-    }
-
-    /// Returns whether a `Forget` record would remove expired keys. By the first rules, only an audit does this.
-    #[must_use]
-    pub fn has_removable_keys(&self, now: UnixMs) -> bool {
-        self.has_expired_keys(now) && Feature::LimitedEntries.is_in(self.rules())
-    }
-
     /// Returns whether the last entry left changes that are already due.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         let is_over = |at: UnixMs| at <= self.now();
-        self.has_ready_dependents()
+        self.groups.has_ready_dependents()
             || self.is_correcting_jobs()
             || self.queues.next_job_due().is_some_and(is_over)
             || self.jobs.next_deadline().is_some_and(is_over)

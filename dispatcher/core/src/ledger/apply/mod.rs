@@ -5,6 +5,7 @@ mod event;
 mod guards;
 mod metrics;
 mod records;
+mod replay;
 
 pub(in crate::ledger) use due::MAX_TRANSITIONS;
 pub use event::Event;

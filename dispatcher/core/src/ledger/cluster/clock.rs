@@ -218,12 +218,6 @@ impl Ledger {
         self.entry_has(Feature::ClockCorrection)
     }
 
-    /// Returns whether all nodes support clock corrections.
-    #[must_use]
-    pub fn can_correct_clock(&self) -> bool {
-        Feature::ClockCorrection.is_in(self.rules())
-    }
-
     /// Returns the last correction.
     #[must_use]
     pub fn clock_correction(&self) -> Option<ClockCorrection> {
@@ -238,7 +232,7 @@ impl Ledger {
     /// Returns whether some jobs are not corrected yet.
     #[must_use]
     pub fn is_correcting_jobs(&self) -> bool {
-        self.cluster.clock.unfinished().is_some() && self.can_correct_clock()
+        self.cluster.clock.unfinished().is_some()
     }
 
     /// Returns the last large step of the time, caused by an outage or a wrong clock.

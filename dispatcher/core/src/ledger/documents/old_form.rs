@@ -35,7 +35,7 @@ impl Ledger {
             return;
         }
         let ids: Vec<DocumentId> = self.setting_rows().filter_map(|row| document_in_setting(&row.key)).collect();
-        if ids.is_empty() || !Feature::OwnDocuments.is_in(self.rules()) {
+        if ids.is_empty() {
             return;
         }
         // The name of a mark does not tell its schedule. The mark of an earlier payload is kept without an owner.

@@ -179,7 +179,7 @@ impl Ledger {
     }
 
     /// Returns whether there is an expired idempotency key or unique key.
-    pub(in crate::ledger) fn has_expired_keys(&self, now: UnixMs) -> bool {
+    pub(crate) fn has_expired_keys(&self, now: UnixMs) -> bool {
         let until = now.plus(1);
         let mut found = self.jobs.hashed_keys.has_expired(now);
         for (from, to) in [

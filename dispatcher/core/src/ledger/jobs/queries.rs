@@ -3,7 +3,6 @@
 use super::filter::{CountBy, JobFilter};
 use super::index::Lookup;
 use crate::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
@@ -178,8 +177,7 @@ impl Ledger {
 
         order.fields.inherit(&job.spec.fields);
         order.fields.extend(self.confinement(&job.spec.queue));
-        // Unlike the rules that the nodes know, the required ones never go down, so the result will be accepted.
-        if kind.runs_program() && Feature::InlineOutput.is_in(self.required_rules()) {
+        if kind.runs_program() {
             order.fields.set(field::AcceptsInlineOutput(()));
         }
         if let Some(attempt) = job.attempts.last() {

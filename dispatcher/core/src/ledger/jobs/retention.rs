@@ -7,7 +7,6 @@
 //! No tombstone is written. If the other side of a split has changed the job, a merge brings it back, and retention deletes
 //! it again.
 
-mod by_id;
 mod kept;
 mod limits;
 mod pass;
@@ -63,7 +62,7 @@ impl Ledger {
     }
 
     /// Returns whether it is safe to delete a job by itself.
-    fn may_expire(&self, job: &Job, now: UnixMs) -> bool {
+    pub(in crate::ledger) fn may_expire(&self, job: &Job, now: UnixMs) -> bool {
         let is_new = job.created_at.plus(RESUBMIT_MS) > now;
         !is_new
             && !self.is_in_use(job, now)

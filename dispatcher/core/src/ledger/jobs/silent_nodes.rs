@@ -1,12 +1,10 @@
 //! The attempts on a node that has gone silent: how long the dispatcher waits for each, and their loss when it stops waiting.
 
 use crate::ledger::Ledger;
-use relais_protocol::feature::Feature;
-use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{GrownLease, Outcome};
+use relais_protocol::record::Outcome;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::state::JobState;
 use relais_protocol::time::{UnixMs, duration_text};
@@ -18,12 +16,6 @@ pub struct LeasedAttempt {
     pub job: JobId,
     /// The attempt's fencing token.
     pub fence: Fence,
-    /// The length of its [grown lease](GrownLease), if a dispatcher of 0.8.0 gave it one.
-    pub grown_lease_ms: Option<u64>,
-}
-
-fn grown_lease_ms(job: &Job) -> Option<u64> {
-    job.attempts.last()?.fields.grown_lease().copied()
 }
 
 impl Ledger {
@@ -33,7 +25,7 @@ impl Ledger {
         leased.filter_map(|(id, _)| {
             let job = self.jobs.in_memory(id)?;
             let JobState::Running { fence, .. } = job.state else { return None };
-            Some(LeasedAttempt { job: id, fence, grown_lease_ms: grown_lease_ms(job) })
+            Some(LeasedAttempt { job: id, fence })
         })
     }
 
@@ -47,34 +39,6 @@ impl Ledger {
             return if self.would_restore_service(job) { 0 } else { patience.reassign_after_ms };
         }
         patience.for_age_ms(job.attempts.last().map_or(0, |attempt| silent_since.since(attempt.started_at)))
-    }
-
-    /// Applies the earlier rule that a node loses its attempts when it goes offline, unless their leases have grown.
-    pub(in crate::ledger) fn lose_attempts_of_offline_node(&mut self, node: NodeId) {
-        if self.entry_has(Feature::PausedAttempts) {
-            return;
-        }
-        let lost = self.leased_attempts_on(node).filter(|attempt| attempt.grown_lease_ms.is_none());
-        for job in lost.map(|attempt| attempt.job).collect::<Vec<JobId>>() {
-            self.lose_attempt(job);
-        }
-    }
-
-    pub(in crate::ledger) fn grow_leases(&mut self, leases: &[GrownLease]) -> Outcome {
-        for lease in leases {
-            let running = self.running_job(lease.job, lease.fence);
-            if running.is_none_or(|(job, _)| grown_lease_ms(job) >= Some(lease.ms)) {
-                continue;
-            }
-
-            let Some(mut job) = self.take_job(lease.job) else { continue };
-            if let Some(attempt) = job.attempts.last_mut() {
-                attempt.fields.set(field::GrownLease(lease.ms));
-            }
-            job.changed = self.stamp();
-            self.jobs.put(job);
-        }
-        Outcome::Done
     }
 
     pub(in crate::ledger) fn expire_leases(&mut self, attempts: &[(JobId, Fence)]) -> Outcome {

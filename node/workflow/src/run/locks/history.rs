@@ -6,7 +6,6 @@
 use super::resources::{Locks, Mode, Resource};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
@@ -70,10 +69,7 @@ pub(crate) fn is_undisturbed(ledger: &Ledger, locks: &Locks, run: &Job) -> bool 
 /// Returns the records that make `run` the last user of these resources, and of all that overlap with them.
 pub(super) fn record_use(ledger: &Ledger, locks: &Locks, run: &Job, was_interrupted: bool) -> Vec<Record> {
     let stored: Stored = (run.id.to_string(), run.rerun, was_interrupted);
-    let mut written: Vec<_> = locks.modes.keys().map(|resource| (id_of(resource), json!([resource, stored]))).collect();
-    if !Feature::TableLocks.is_in(ledger.rules()) {
-        written.extend(legacy_ids(locks).map(|id| (id, json!(stored))));
-    }
+    let written: Vec<_> = locks.modes.keys().map(|resource| (id_of(resource), json!([resource, stored]))).collect();
 
     let all = ledger.documents(DocumentKind::CopyMark).filter(|(row, _)| row.id.name.starts_with(PREFIX));
     let mut by_age: Vec<_> = all.map(|(row, _)| (row.updated_at, &row.id)).collect();

@@ -1,5 +1,5 @@
 //! Alerts by the rules of 0.6.0, which old journal entries still name: one *incident* for each subject, which any success
-//! there closes. [`upgrade`](super::upgrade) then turns the incidents into alerts.
+//! there closes. [`Ledger::convert_incidents`] then turns the incidents into alerts.
 
 use crate::ledger::Ledger;
 use relais_protocol::alert::{
@@ -30,16 +30,16 @@ enum Telling {
 impl Ledger {
     /// Returns the incident of a subject. It may have recovered within the last hour.
     #[must_use]
-    pub(super) fn incident(&self, subject: &Subject) -> Option<Incident> {
+    pub(in crate::ledger) fn incident(&self, subject: &Subject) -> Option<Incident> {
         self.incident_by_key(&subject.key())
     }
 
-    pub(super) fn incident_by_key(&self, key: &str) -> Option<Incident> {
+    pub(in crate::ledger) fn incident_by_key(&self, key: &str) -> Option<Incident> {
         from_text(&self.document(&DocumentKind::Incident.named(key))?.1.text)
     }
 
     /// Notes trouble. Only the first of a series makes a message.
-    pub(super) fn raise(&mut self, subject: Subject, to: Vec<String>, event: AlertEvent, cause: Cause) {
+    pub(in crate::ledger) fn raise(&mut self, subject: Subject, to: Vec<String>, event: AlertEvent, cause: Cause) {
         if to.is_empty() || !self.entry_has(Feature::Alerts) {
             return;
         }
@@ -56,7 +56,7 @@ impl Ledger {
     }
 
     /// Notes that a subject works.
-    pub(super) fn resolve(&mut self, subject: &Subject, job: Option<JobId>) {
+    pub(in crate::ledger) fn resolve(&mut self, subject: &Subject, job: Option<JobId>) {
         let Some(open) = self.incident(subject).filter(Incident::is_open) else { return };
         if open.recoveries < RECOVERIES_AT_ONCE {
             return self.recover(open, job);
@@ -66,7 +66,7 @@ impl Ledger {
         self.store_incident(Incident { healed_at: Some(now), due_at: now.plus(STABLE_MS), ..open });
     }
 
-    pub(super) fn review_incident(&mut self, key: &str) {
+    pub(in crate::ledger) fn review_incident(&mut self, key: &str) {
         let now = self.now();
         let id = DocumentKind::Incident.named(key);
         let incident = self.incident_by_key(key);
@@ -158,7 +158,7 @@ impl Ledger {
     }
 
     /// Notes the success of a job. It does not help another job that is late.
-    pub(super) fn resolve_by_job(&mut self, subject: &Subject, id: JobId) {
+    pub(in crate::ledger) fn resolve_by_job(&mut self, subject: &Subject, id: JobId) {
         let late = self.incident(subject).filter(|open| open.alert.event == AlertEvent::Late);
         let other = late.and_then(|late| late.alert.cause.job).filter(|late| *late != id);
         if other.and_then(|late| self.state_of_work(late)).is_none_or(StateName::is_terminal) {
@@ -167,7 +167,7 @@ impl Ledger {
     }
 
     /// Tells of an outage of `ms`, unless another voter has reported it.
-    pub(super) fn tell_past_incident(&mut self, alert: Alert, to: Vec<String>, ms: u64) {
+    pub(in crate::ledger) fn tell_past_incident(&mut self, alert: Alert, to: Vec<String>, ms: u64) {
         if self.incident(&alert.subject).is_none_or(|known| self.now().since(known.told_at) >= ms) {
             self.tell(self.new_incident(alert, to), Telling::News);
         }

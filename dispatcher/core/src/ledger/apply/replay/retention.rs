@@ -7,7 +7,7 @@
 
 use crate::ledger::Ledger;
 use crate::ledger::cluster::TOLERANCE_MS;
-use crate::ledger::jobs::idempotency::KEY_KEPT_MS;
+use crate::ledger::jobs::KEY_KEPT_MS;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::queue::Retention;
