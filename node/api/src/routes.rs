@@ -46,10 +46,8 @@ static TABLE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
     let paths: Vec<&str> = table.iter().map(|operation| operation.route.path).collect();
     for (row, route) in table.iter_mut().map(|operation| &mut operation.route).enumerate() {
         route.row = row;
-        if route.label.is_empty() {
-            let shares_path = route.method != "GET" && paths.iter().filter(|path| **path == route.path).count() > 1;
-            route.label = if shares_path { format!("{} {}", route.method, route.path) } else { route.path.to_owned() };
-        }
+        let shares_path = route.method != "GET" && paths.iter().filter(|path| **path == route.path).count() > 1;
+        route.label = if shares_path { format!("{} {}", route.method, route.path) } else { route.path.to_owned() };
     }
     table
 });

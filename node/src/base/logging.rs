@@ -30,24 +30,8 @@ const QUIET: [&str; 6] =
 /// Logged with any value of `RELAIS_LOG`.
 const ALWAYS: &str = "panic=error,last_words=error";
 
-/// Packages that were a part of another one in release 0.1.0: a level for the old one still holds for them.
-const SPLIT: [(&str, &[&str]); 2] = [
-    ("relais_node=", &["relais_api", "relais_cli", "relais_host", "relais_transport"]),
-    ("relais_dispatcher=", &["relais_core", "relais_journal"]),
-];
-
-/// The folders of this package. In release 0.5.0 their modules were at the top, and a level for such a path still holds.
-const FOLDERS: [&str; 5] = ["base", "cluster", "jobs", "operations", "run"];
-/// Modules that had another name in that release.
-const RENAMED: [(&str, &str); 7] = [
-    ("audit", "replica_check"),
-    ("copy_guard", "duplicate_guard"),
-    ("job_checkpoints", "checkpoints"),
-    ("job_files", "files"),
-    ("job_inputs", "inputs"),
-    ("limits_watch", "shortage_watch"),
-    ("limits", "shortages"),
-];
+/// The packages that also get the level of `relais_node`.
+const NODE_PACKAGES: [&str; 4] = ["relais_api", "relais_cli", "relais_host", "relais_transport"];
 
 /// How long a process that ends waits for its last lines.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
@@ -59,9 +43,9 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// Starts logging. Further calls in one process change nothing.
 pub(crate) fn init(format: LogFormat) {
     let requested = std::env::var("RELAIS_LOG").unwrap_or_else(|_| DEFAULT.to_owned());
-    let split = [levels_of_split_packages(&requested), levels_of_moved_modules(&requested)].concat();
+    let implied = levels_of_node_packages(&requested);
     let quiet = QUIET.into_iter().filter(|quiet| !requested.contains(quiet.split('=').next().unwrap_or_default()));
-    let all: Vec<&str> = quiet.chain(split.iter().map(String::as_str)).chain([requested.as_str(), ALWAYS]).collect();
+    let all: Vec<&str> = quiet.chain(implied.iter().map(String::as_str)).chain([requested.as_str(), ALWAYS]).collect();
     let filter = EnvFilter::try_new(all.join(",")).unwrap_or_else(|_| EnvFilter::new(DEFAULT));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).with_ansi(ansi);
@@ -78,21 +62,9 @@ pub(crate) fn init(format: LogFormat) {
     }
 }
 
-fn levels_of_split_packages(requested: &str) -> Vec<String> {
-    let levels = requested.split(',').flat_map(|directive| {
-        let split = SPLIT.iter().filter_map(move |(old, new)| Some((directive.trim().strip_prefix(old)?, new)));
-        split.flat_map(|(level, new)| new.iter().map(move |package| format!("{package}={level}")))
-    });
-    levels.collect()
-}
-
-fn levels_of_moved_modules(requested: &str) -> Vec<String> {
-    let modules = requested.split(',').filter_map(|directive| directive.trim().strip_prefix("relais_node::"));
-    let levels = modules.flat_map(|old| {
-        let renamed = RENAMED.iter().find_map(|(was, is)| Some(format!("{is}{}", old.strip_prefix(was)?)));
-        FOLDERS.map(|folder| format!("relais_node::{folder}::{}", renamed.as_deref().unwrap_or(old)))
-    });
-    levels.collect()
+fn levels_of_node_packages(requested: &str) -> Vec<String> {
+    let levels = requested.split(',').filter_map(|directive| directive.trim().strip_prefix("relais_node="));
+    levels.flat_map(|level| NODE_PACKAGES.map(|package| format!("{package}={level}"))).collect()
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
@@ -137,20 +109,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_of_packages_that_were_split_still_hold() {
+    fn the_level_of_relais_node_applies_to_its_packages() {
         assert_eq!(
-            levels_of_split_packages("info,relais_dispatcher=debug"),
-            ["relais_core=debug", "relais_journal=debug"]
+            levels_of_node_packages("info, relais_node=debug"),
+            ["relais_api=debug", "relais_cli=debug", "relais_host=debug", "relais_transport=debug"]
         );
-        assert_eq!(levels_of_split_packages("relais_node=off").len(), 4);
-        assert!(levels_of_split_packages("info,relais_node::inbound=debug").is_empty());
-    }
-
-    #[test]
-    fn levels_of_modules_that_have_moved_still_hold() {
-        let levels = levels_of_moved_modules("info,relais_node::voters=debug, relais_node::job_files=off");
-        for level in ["relais_node::cluster::voters=debug", "relais_node::jobs::files=off"] {
-            assert!(levels.iter().any(|one| one == level), "{levels:?}");
-        }
+        assert!(levels_of_node_packages("info,relais_node::run=debug").is_empty());
     }
 }

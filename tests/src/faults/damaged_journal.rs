@@ -59,7 +59,7 @@ fn damage_follower(run: &mut Run, damage: Damage) {
     let votes = || figure(&scenario.cluster, hit, "relais_journal_votes_granted_total");
     assert!(votes().is_some(), "votes are counted");
     // The other follower may have been enough for all acknowledgements so far.
-    let applied = |node| figure(&scenario.cluster, node, "relais_journal_applied_index");
+    let applied = |node| figure(&scenario.cluster, node, "relais_applied_index");
     let wanted = applied(dispatcher);
     scenario.cluster.until("jobs in its journal", |_| (applied(hit) >= wanted).then_some(()));
     let mut random = Random::new(run.number as u64);
@@ -78,7 +78,7 @@ fn damage_follower(run: &mut Run, damage: Damage) {
     assert_eq!(figure(&scenario.cluster, hit, "relais_journal_votes_granted_total"), Some(0), "votes given");
     scenario.await_acknowledged(LATER_SUBMITS);
     scenario.cluster.until("the node to catch up", |cluster| {
-        let index = |node| figure(cluster, node, "relais_journal_applied_index");
+        let index = |node| figure(cluster, node, "relais_applied_index");
         (index(hit)? >= index(dispatcher)?).then_some(())
     });
     scenario.declare_outage(&fault);
@@ -101,10 +101,7 @@ fn acknowledged(cluster: &Cluster, count: usize) -> Vec<SentJob> {
 fn await_rest(cluster: &Cluster) -> u64 {
     cluster.until("a cluster at rest", |cluster| {
         let of = |node: usize| {
-            Some((
-                figure(cluster, node, "relais_journal_last_index")?,
-                figure(cluster, node, "relais_journal_applied_index")?,
-            ))
+            Some((figure(cluster, node, "relais_journal_last_index")?, figure(cluster, node, "relais_applied_index")?))
         };
         let (last, applied) = of(0)?;
         let same = (1..cluster.nodes.len()).all(|node| of(node) == Some((last, applied)));

@@ -106,7 +106,7 @@ fn snapshot(cluster: &mut Cluster) -> Duration {
         let renewing = scope.spawn(|| renew(asked, &lease, &stop));
         cluster.nodes[hit].start();
         until("the node to have all of it again", LIMIT, || {
-            let index = |node: usize| cluster.nodes[node].figure("relais_journal_applied_index");
+            let index = |node: usize| cluster.nodes[node].figure("relais_applied_index");
             let caught_up =
                 cluster.nodes[hit].figure("relais_journal_votes")? == 1 && index(hit)? >= index(dispatcher)?;
             caught_up.then_some(())

@@ -57,7 +57,7 @@ fn put_aside(cluster: &Cluster, node: usize) -> usize {
 /// Returns the applied index of a node once it has caught up with the dispatcher.
 fn has_caught_up(cluster: &Cluster, node: usize) -> Option<u64> {
     let (dispatcher, _) = cluster.dispatcher();
-    let index = |number: usize| cluster.nodes[number].figure("relais_journal_applied_index");
+    let index = |number: usize| cluster.nodes[number].figure("relais_applied_index");
     let (there, here) = (index(dispatcher)?, index(node)?);
     (here >= there).then_some(here)
 }

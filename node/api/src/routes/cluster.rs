@@ -67,7 +67,6 @@ fn nodes() -> Vec<Operation> {
         operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Resume sending new jobs to a node")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| nodes::undrain(api, request).boxed())
             .idempotent()
-            .counted_as("/v1/nodes/{name}:drain")
             .response(200, node(), "The node."),
         operation("POST", "/v1/nodes/{name}:drill", "drillNode", "Inject a fault into a node")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
@@ -89,7 +88,6 @@ fn removal(method: &'static str, path: &'static str, id: &'static str) -> Operat
             remove::remove(api, request, &request.object).boxed()
         })
         .local()
-        .counted_as("/v1/nodes/{name}:remove")
         .details(
             "The node's name becomes available again, and its certificate is no longer accepted. An online node must be drained \
              first. If the request is sent to the node that is being removed, that node leaves the cluster and its process \

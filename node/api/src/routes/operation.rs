@@ -178,12 +178,6 @@ impl Operation {
         self
     }
 
-    /// Counts its requests under another label than its method and path.
-    pub(crate) fn counted_as(mut self, label: &str) -> Self {
-        label.clone_into(&mut self.route.label);
-        self
-    }
-
     /// Adds a description.
     pub(crate) fn details(mut self, details: &'static str) -> Self {
         self.details = details;

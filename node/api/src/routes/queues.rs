@@ -87,7 +87,6 @@ fn queues() -> Vec<Operation> {
                 queues::pause(api, request, &request.object, false).boxed()
             })
             .idempotent()
-            .counted_as("/v1/queues/{name}:pause")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs in a queue that haven't started")
@@ -183,7 +182,6 @@ fn schedules() -> Vec<Operation> {
                 schedules::pause(api, request, &request.object, false).boxed()
             })
             .idempotent()
-            .counted_as("/v1/schedules/{name}:pause")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, schedule(), "The schedule.")
             .problems(&[409]),
@@ -239,7 +237,6 @@ fn leases() -> Vec<Operation> {
             .idempotent()
             .not_audited()
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
-            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawHeartbeat>())
             .response(200, json(schema_of::<HeartbeatResponse>()), "The lease was renewed.")
             .problems(&[409]),
@@ -250,7 +247,6 @@ fn leases() -> Vec<Operation> {
             .idempotent()
             .not_audited()
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
-            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawComplete<'_>>())
             .response(200, ended(), "The result was committed.")
             .problems(&[409]),
@@ -261,7 +257,6 @@ fn leases() -> Vec<Operation> {
             .idempotent()
             .not_audited()
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
-            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawFail>())
             .response(200, ended(), "The failure was committed.")
             .problems(&[409]),
@@ -272,7 +267,6 @@ fn leases() -> Vec<Operation> {
             .idempotent()
             .not_audited()
             .body_bytes_max(LEASE_BODY_BYTES_MAX)
-            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawRelease>())
             .response(200, ended(), "The job was requeued.")
             .problems(&[409]),

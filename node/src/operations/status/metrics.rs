@@ -182,8 +182,6 @@ impl Status {
         let status = self.replica.effective_status(&journal.status().borrow());
         let last = status.last_log.map_or(0, |at| at.index);
         page.gauge("relais_journal_last_index", "Index of the last entry in the log.", last as f64);
-        let applied = status.applied.unwrap_or_default().0;
-        page.gauge("relais_journal_applied_index", "Index of the last applied entry.", applied as f64);
         page.gauge("relais_journal_term", "Current Raft term of the journal.", status.term as f64);
         page.gauge("relais_journal_voters", "Voters.", status.voters.len() as f64);
         let votes = status.voters.contains(&status.id) && !status.is_joint;
