@@ -6,6 +6,7 @@ mod carry_on;
 mod celery_tasks;
 mod cursors;
 mod deploys;
+mod early;
 mod free_text;
 mod history;
 mod missing_work;
@@ -121,6 +122,24 @@ impl Opened {
         Self::start(archive, data_dir, clock_skew)
     }
 
+    fn backup(archive: Archive) -> Self {
+        let data_dir = archive.path("restored");
+        let clock_skew = archive.clock_skew();
+
+        let mut restore = Command::new(program());
+        restore
+            .arg("restore")
+            .arg(archive.path("cluster.backup"))
+            .args(["--name", "n1"])
+            .arg("--data-dir")
+            .arg(&data_dir);
+        restore.args(["--passphrase-file", &backup::passphrase(archive.folder.path(), "secret")]);
+        let restored = restore.env(TEST_SKEW_ENV, &clock_skew).output().expect("relais can be run");
+        assert!(restored.status.success(), "{restored:?}");
+
+        Self::start(archive, data_dir, clock_skew)
+    }
+
     fn is_restored(&self) -> bool {
         self.cluster.nodes[0].data_dir != self.archive.path("data")
     }
@@ -220,17 +239,7 @@ fn check_data_directory(version: &str) {
 }
 
 fn check_backup(version: &str) {
-    let archive = Archive::of(version);
-    let data_dir = archive.path("restored");
-    let clock_skew = archive.clock_skew();
-
-    let mut restore = Command::new(program());
-    restore.arg("restore").arg(archive.path("cluster.backup")).args(["--name", "n1"]).arg("--data-dir").arg(&data_dir);
-    restore.args(["--passphrase-file", &backup::passphrase(archive.folder.path(), "secret")]);
-    let restored = restore.env(TEST_SKEW_ENV, &clock_skew).output().expect("relais can be run");
-    assert!(restored.status.success(), "{restored:?}");
-
-    let mut opened = Opened::start(archive, data_dir, clock_skew);
+    let mut opened = Opened::backup(Archive::of(version));
     opened.assert_shows("restored");
     opened.carry_on();
 }

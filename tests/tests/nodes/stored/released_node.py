@@ -38,6 +38,8 @@ def free_address() -> str:
 
 class Node:
     started: ClassVar[list["Node"]] = []
+    # No container starts, and the node must not use the machine's own engine.
+    options: ClassVar[tuple[str, ...]] = ("--resource", "gpu=0,1", "--images", "example/*", "--container-runtime", "/bin/true")
 
     def __init__(self, program: Path, name: str, data: Path, token: str = "") -> None:
         self.program = program
@@ -52,9 +54,7 @@ class Node:
         """Starts the node, and waits until it serves."""
         command = [str(self.program), "start", "--name", self.name, "--data-dir", str(self.data), *more]
         command += ["--http", self.http, "--listen", self.quic, "--advertise", self.quic, "--slots", "8"]
-        command += ["--resource", "gpu=0,1", "--images", "example/*"]
-        # No container starts, and the node must not use the machine's own engine.
-        command += ["--container-runtime", "/bin/true"]
+        command += self.options
         env = {"PATH": "/usr/bin:/bin", "RELAIS_ACCEPT_MOVED": "1", "RELAIS_TOLERATED_STALL_MS": "10000"}
         self.process = subprocess.Popen(command, env={**env, "RELAIS_LOG": "warn"}, stdout=subprocess.DEVNULL)
         Node.started.append(self)
