@@ -4,7 +4,6 @@
 use crate::ids::JobId;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The most incidents in a cluster, and the most messages that wait.
 pub const ALERTS_MAX: usize = 20_000;
@@ -144,28 +143,6 @@ pub struct Alert {
 }
 
 /// Prints the summary for programs.
-impl fmt::Display for Alert {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use AlertEvent::{Failed, Late, Recovered};
-        match (&self.subject, self.event) {
-            (Subject::Channel(name), Failed) => write!(f, "channel {name} can't deliver alerts"),
-            (Subject::Channel(name), Recovered) => write!(f, "channel {name} is delivering alerts again"),
-            (Subject::Channel(name), _) => write!(f, "test of the channel {name}"),
-            (Subject::Majority, _) => f.write_str("the cluster had lost its majority, and has recovered"),
-            (Subject::Backup, Recovered) => f.write_str("the scheduled backups have recovered"),
-            (Subject::Backup, _) => f.write_str("the scheduled backup is overdue"),
-            (Subject::Node(name), Failed) => write!(f, "node {name} is lost"),
-            (Subject::Service(name), Late) => write!(f, "an instance of service {name} is down"),
-            (Subject::Queue(name), Failed) => write!(f, "a job of queue {name} has failed"),
-            (Subject::Queue(name), Late) => write!(f, "a job of queue {name} is late"),
-            (subject, event) => {
-                let verb = if event == Late { "is" } else { "has" };
-                write!(f, "{} {} {verb} {}", subject.kind(), subject.name().unwrap_or_default(), event.as_str())
-            }
-        }
-    }
-}
-
 /// The trouble of one subject, from its first message until an hour after its recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {

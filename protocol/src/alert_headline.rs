@@ -1,6 +1,6 @@
-//! The headlines of alerts as people read them, in messages, the CLI and the web UI.
+//! The headlines of alerts in messages, the API, the CLI and the web UI.
 //!
-//! They can be reworded freely. An alert's `summary` can't, because the ledger stores it and programs may match on it.
+//! The ledger never stores them, so they can be reworded freely.
 
 use crate::alert::{Alert, AlertEvent, Subject};
 use crate::alert_state::{AlertState, Facts, WorkKind};
@@ -19,13 +19,14 @@ impl Alert {
     pub fn headline(&self) -> String {
         use AlertEvent::{Failed, Late, Recovered};
         match (&self.subject, self.event) {
-            (Subject::Channel(_), Failed | Recovered) | (Subject::Node(_), Failed) | (Subject::Service(_), Late) => {
-                self.to_string()
-            }
+            (Subject::Node(name), Failed) => format!("node {name} is lost"),
+            (Subject::Service(name), Late) => format!("an instance of service {name} is down"),
+            (Subject::Channel(name), Failed) => format!("channel {name} can't deliver alerts"),
+            (Subject::Channel(name), Recovered) => format!("channel {name} is delivering alerts again"),
             (Subject::Channel(name), _) => format!("test message for channel {name}"),
             (Subject::Majority, _) => "the cluster recovered after losing its majority".to_owned(),
             (Subject::Backup, Recovered) => "scheduled backups are working again".to_owned(),
-            (Subject::Backup, _) => self.to_string(),
+            (Subject::Backup, _) => "the scheduled backup is overdue".to_owned(),
             (Subject::Queue(name), event @ (Failed | Late)) => format!("a job in queue {name} {}", predicate(event)),
             (subject, event) => {
                 format!("{} {} {}", subject.kind(), subject.name().unwrap_or_default(), predicate(event))
@@ -35,6 +36,12 @@ impl Alert {
 }
 
 impl AlertState {
+    /// Returns the headline, with the run's scheduled time in UTC.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        self.headline(self.facts.time.map(|time| time.to_string()).as_deref())
+    }
+
     /// Returns the headline. `time` is the run's scheduled time in its workflow's time zone.
     #[must_use]
     pub fn headline(&self, time: Option<&str>) -> String {
@@ -53,8 +60,15 @@ impl AlertState {
             (WorkKind::Worker, AlertEvent::Recovered) => format!("a worker is available again for {work}"),
             (WorkKind::Worker, _) => format!("no worker is available for {work}"),
             (WorkKind::Others, _) => format!("{owner} had further problems ({} so far)", current.count),
-            (WorkKind::Follower, AlertEvent::Recovered)
-            | (WorkKind::Fitness | WorkKind::Duplicates | WorkKind::MissedRuns | WorkKind::Drain, _) => self.summary(),
+            (WorkKind::Follower, AlertEvent::Recovered) => format!("{work} is no longer late"),
+            (WorkKind::Fitness, AlertEvent::Recovered) => format!("{work} is fit again"),
+            (WorkKind::Fitness, _) => format!("{work} is unfit"),
+            (WorkKind::Duplicates, _) => format!("both sides of a split started {work}"),
+            (WorkKind::MissedRuns, AlertEvent::Recovered) => format!("{work} succeeded"),
+            (WorkKind::MissedRuns, _) if current.count == 1 => format!("{owner} missed a run"),
+            (WorkKind::MissedRuns, _) => format!("{owner} missed {} runs", current.count),
+            (WorkKind::Drain, AlertEvent::Recovered) => format!("{owner} is no longer drained"),
+            (WorkKind::Drain, _) => format!("{owner} has been drained for more than a day"),
             (_, event @ AlertEvent::Waiting) if let Some(params) = &self.facts.params => {
                 format!("{work} {} ({params})", predicate(event))
             }
@@ -64,7 +78,7 @@ impl AlertState {
 
     fn work_in_headline(&self, time: Option<&str>) -> String {
         let owner = self.owner();
-        let Facts { name, queue, params, .. } = &self.facts;
+        let Facts { name, queue, params, node, .. } = &self.facts;
 
         let whole = match (self.work.kind, &self.alert.subject) {
             (WorkKind::Run, _) => {
@@ -78,7 +92,17 @@ impl AlertState {
             (WorkKind::ExpectedFile, _) => format!("the file expected by {owner}"),
             (WorkKind::Worker, _) => format!("tasks in {owner}"),
             (WorkKind::Others, _) => format!("further problems in {owner}"),
-            _ => return self.what(),
+            (WorkKind::Job, _) => format!("job {}", name.as_deref().unwrap_or_default()),
+            (WorkKind::OnNode, _) => {
+                let work = name.as_ref().map_or(owner, |name| format!("job {name}"));
+                format!("{work} on node {}", node.as_deref().unwrap_or_default())
+            }
+            (WorkKind::MissedRuns, _) => format!("the missed runs of {owner}"),
+            (WorkKind::Drain, _) => format!("the drain of {owner}"),
+            (WorkKind::Follower, _) => format!("the start of {owner}"),
+            (WorkKind::Duplicates, _) if self.alert.count == 1 => "an at-most-once job".to_owned(),
+            (WorkKind::Duplicates, _) => format!("{} at-most-once jobs", self.alert.count),
+            (WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness, _) => owner,
         };
         self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
     }

@@ -57,10 +57,10 @@ impl AlertMessage {
         Record::DocumentChanged(Box::new(DocumentChange { content: None, ..put }))
     }
 
-    /// Returns the summary for programs.
+    /// Returns a one-line description of its alerts.
     #[must_use]
     pub fn summary(&self) -> String {
-        self.with_others(self.contents.named.first().map_or_else(|| self.alert.to_string(), AlertState::summary))
+        self.with_others(self.contents.named.first().map_or_else(|| self.alert.headline(), AlertState::summary))
     }
 
     /// Adds the number of further alerts to the text about the first one.

@@ -253,79 +253,10 @@ impl AlertState {
         Alert { event, cause: Cause { text: closure.note.clone(), output: String::new(), job }, ..self.alert.clone() }
     }
 
-    /// Returns the summary that the ledger stores and programs get. People see the [headline](Self::headline) instead.
-    #[must_use]
-    pub fn summary(&self) -> String {
-        let current = self.current();
-        let what = self.what();
-
-        match (self.work.kind, current.event) {
-            (_, AlertEvent::Closed) => match self.dismissed_by() {
-                Some("") => format!("the alert for {what} was dismissed"),
-                Some(by) => format!("the alert for {what} was dismissed by {by}"),
-                None => format!("the alert for {what} is closed"),
-            },
-            (WorkKind::Subject, _) => current.to_string(),
-            (WorkKind::ExpectedFile, AlertEvent::Recovered) => format!("{what} has come"),
-            (WorkKind::ExpectedFile, _) => format!("{what} has not come"),
-            (WorkKind::Follower, AlertEvent::Recovered) => format!("{what} is no longer late"),
-            (WorkKind::Worker, AlertEvent::Recovered) => format!("{what} no longer wait for a worker"),
-            (WorkKind::Worker, _) => format!("{what} have no worker"),
-            (WorkKind::Fitness, AlertEvent::Recovered) => format!("{what} is fit again"),
-            (WorkKind::Fitness, _) => format!("{what} is unfit"),
-            (WorkKind::Others, _) => format!("{what} has had trouble {} times", current.count),
-            (WorkKind::Duplicates, _) => format!("both sides of a split started {what}"),
-            (WorkKind::MissedRuns, AlertEvent::Recovered) => format!("{what} succeeded"),
-            (WorkKind::MissedRuns, _) if current.count == 1 => format!("{} missed a run", self.owner()),
-            (WorkKind::MissedRuns, _) => format!("{} missed {} runs", self.owner(), current.count),
-            (WorkKind::Drain, AlertEvent::Recovered) => format!("{} is no longer drained", self.owner()),
-            (WorkKind::Drain, _) => format!("{} has been drained for more than a day", self.owner()),
-            (_, AlertEvent::Waiting) => match &self.facts.params {
-                Some(params) => format!("{what} waits for an approval, with {params}"),
-                None => format!("{what} waits for an approval"),
-            },
-            (_, AlertEvent::Late) => format!("{what} is late"),
-            (_, event) => format!("{what} has {}", event.as_str()),
-        }
-    }
-
     /// Names the subject, such as `schedule nightly`.
     pub(crate) fn owner(&self) -> String {
         let subject = &self.alert.subject;
         subject.name().map_or_else(|| subject.kind().to_owned(), |name| format!("{} {name}", subject.kind()))
-    }
-
-    /// Names the work.
-    pub(crate) fn what(&self) -> String {
-        let (subject, owner) = (&self.alert.subject, self.owner());
-        let Facts { name, queue, params, node, time, .. } = &self.facts;
-
-        let whole = match self.work.kind {
-            WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness => owner,
-            WorkKind::Run => {
-                let time = time.map(|time| format!(" for {time}")).unwrap_or_default();
-                let params = params.as_ref().map(|params| format!(" with {params}")).unwrap_or_default();
-                format!("the run of {owner}{time}{params}")
-            }
-            WorkKind::Job => match (subject, name.as_deref().unwrap_or_default(), queue) {
-                (Subject::Queue(_), name, Some(queue)) => format!("job {name} of queue {queue}"),
-                (_, name, _) => format!("job {name}"),
-            },
-            WorkKind::OnNode => {
-                let work = name.as_ref().map_or(owner, |name| format!("job {name}"));
-                format!("{work} on node {}", node.as_deref().unwrap_or_default())
-            }
-            WorkKind::MissedRuns => format!("the missed runs of {owner}"),
-            WorkKind::Drain => format!("the drain of {owner}"),
-            WorkKind::Follower => format!("the start of {owner}"),
-            WorkKind::Scan => format!("the scan for files of {owner}"),
-            WorkKind::ExpectedFile => format!("the expected file of {owner}"),
-            WorkKind::Worker => format!("the tasks of {owner}"),
-            WorkKind::Others => format!("further work of {owner}"),
-            WorkKind::Duplicates if self.alert.count == 1 => "an at-most-once job".to_owned(),
-            WorkKind::Duplicates => format!("{} at-most-once jobs", self.alert.count),
-        };
-        self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
     }
 }
 

@@ -94,7 +94,7 @@ def test_the_tutorial_passes_from_the_wheel(shell):
     print(f"from the wheel to the first job: {time.monotonic() - began:.1f} s")
 
     printed = shell("mkdir tutorial; cd tutorial" + START_CLUSTER + quickstart_script())
-    for promised in ("we sold 7 items", "sales has failed", "sales has recovered"):
+    for promised in ("we sold 7 items", "sales failed", "sales recovered"):
         assert promised in printed
 
 

@@ -134,7 +134,12 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
             };
 
             if message.error.as_ref() != Some(&reason) {
-                tracing::warn!(channel = message.channel, alert = %message.alert, reason, "an alert was not delivered");
+                tracing::warn!(
+                    channel = message.channel,
+                    alert = message.summary(),
+                    reason,
+                    "an alert was not delivered"
+                );
                 // If this fails, the next try stores it.
                 drop(node.commit_here(vec![AlertMessage { error: Some(reason), ..message }.put(&name)]).await);
             }

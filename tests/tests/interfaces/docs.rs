@@ -242,7 +242,7 @@ fn start_quickstart() {
 
     let blocks = page.blocks.iter().map(|block| block.replacing("8099", &free_port.to_string()));
     let printed = run_blocks(QUICKSTART, blocks, place.path(), &addresses);
-    for promised in ["exit code 3", "we sold 7 items", "sales has failed", "sales has recovered"] {
+    for promised in ["exit code 3", "we sold 7 items", "sales failed", "sales recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }
 }

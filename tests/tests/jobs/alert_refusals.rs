@@ -81,7 +81,7 @@ fn a_message_that_is_refused_for_good_is_shortened_or_given_up() {
     let taken = cluster.until("a shorter message", |_| {
         receiver.of("/picky").into_iter().find(|message| !message.body.contains("lottery"))
     });
-    assert!(taken.body.contains("draw has failed") && taken.body.contains("code 1"), "{taken:?}");
+    assert!(taken.body.contains("draw failed") && taken.body.contains("code 1"), "{taken:?}");
 
     relais(&cluster, 0, &["channels", "test", "ops"]);
     assert!(!get(&cluster, "cluster")["warnings"].to_string().contains("did not receive an alert"));

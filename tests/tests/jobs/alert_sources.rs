@@ -113,7 +113,7 @@ fn an_expected_file_is_missed_until_it_comes_or_is_no_longer_expected() {
     };
 
     define(json!({"within": "5s"}));
-    hears(&cluster, &receiver, "/ops", "has not come");
+    hears(&cluster, &receiver, "/ops", "hasn't arrived");
     write(&cluster, "in/rates.csv", "1");
     hears(&cluster, &receiver, "/ops", "alert.recovered");
     hears(&cluster, &receiver, "/ops", "the last file arrived at");
@@ -132,7 +132,7 @@ fn tasks_lack_a_worker_through_a_failover_but_not_while_their_worker_is_busy() {
         send(&cluster, "POST", "jobs", &json!({"kind": "external", "queue": queue, "payload": {}}));
     }
     lease(&cluster, "busy");
-    hears(&cluster, &receiver, "/ops", "queue orphans have no worker");
+    hears(&cluster, &receiver, "/ops", "no worker is available for tasks in queue orphans");
 
     cluster.fail_over();
     // The passing time is the input: a dispatcher only reports a missing worker after 30 seconds.
@@ -141,7 +141,7 @@ fn tasks_lack_a_worker_through_a_failover_but_not_while_their_worker_is_busy() {
     lease(&cluster, "orphans");
 
     // The same check produces both messages, and a channel gets them in order. So a false alarm would have arrived by now.
-    let recovery = hears(&cluster, &receiver, "/ops", "no longer wait for a worker");
+    let recovery = hears(&cluster, &receiver, "/ops", "a worker is available again");
     assert!(recovery["timestamp"].as_str().expect("a time") >= worker_arrives_at.as_str(), "too early: {recovery}");
     let told = format!("{:?}", receiver.of("/ops"));
     assert!(!told.contains("queue busy"), "{told}");

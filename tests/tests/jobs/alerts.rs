@@ -96,7 +96,7 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     std::fs::write(repaired, "").unwrap();
     cluster.retry_until_accepted("POST", "/v1/schedules/missed:trigger", &json!({"time": missed_time}));
     receiver.open();
-    let is_recovery = |headline: &str| headline.ends_with("has recovered") || headline.ends_with("succeeded");
+    let is_recovery = |headline: &str| headline.ends_with("recovered") || headline.ends_with("succeeded");
     cluster.until("all messages", |cluster| {
         let list = get(cluster, "alerts");
         // The message about a recovery can follow the end of its alert by some seconds.
@@ -106,22 +106,21 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
         (is_sent && list["alerts"] == json!([])).then_some(())
     });
 
-    // A webhook's `summary` is worded differently from the headlines that people read.
-    for (texts, failed, recovered) in [
-        (received(&receiver, "/later", slack), "failed", "recovered"),
-        (received(&receiver, "/teams", teams), "failed", "recovered"),
-        (distinct(mail.mails()), "failed", "recovered"),
-        (received(&receiver, "/hook", webhook), "has failed", "has recovered"),
+    for texts in [
+        received(&receiver, "/later", slack),
+        received(&receiver, "/teams", teams),
+        distinct(mail.mails()),
+        received(&receiver, "/hook", webhook),
     ] {
         // Work that keeps failing is counted again after two minutes.
         let texts: Vec<String> = texts.into_iter().filter(|text| !headline(text).starts_with("reminder: ")).collect();
         let of =
             |name: &str| texts.iter().map(|text| headline(text)).filter(|line| line.contains(name)).collect::<Vec<_>>();
-        assert_eq!(of("failing"), [format!("schedule failing {failed}"), format!("schedule failing {recovered}")]);
-        assert_eq!(of("hanging"), ["schedule hanging is late".to_owned(), format!("schedule hanging {recovered}")]);
+        assert_eq!(of("failing"), ["schedule failing failed", "schedule failing recovered"]);
+        assert_eq!(of("hanging"), ["schedule hanging is late", "schedule hanging recovered"]);
         assert_eq!(of("missed"), ["schedule missed missed a run", "the missed runs of schedule missed succeeded"]);
         assert_eq!(texts.len(), 6, "{texts:#?}");
-        let failure = texts.iter().find(|text| headline(text).ends_with(failed)).unwrap();
+        let failure = texts.iter().find(|text| headline(text).ends_with("failed")).unwrap();
         assert!(
             ["code 1", "!channel", "/jobs/"].iter().all(|part| failure.contains(part)) && !failure.contains(SECRET),
             "{failure}"
@@ -196,7 +195,7 @@ fn the_cluster_reports_lost_nodes_a_lost_majority_and_its_backups_and_sends_hear
     set(&cluster, json!({"backup_folder": "/no/such/folder", "backup_passphrase_file": "/no/such/file"}));
     hears(&cluster, "the scheduled backup is overdue");
     set(&cluster, json!({"backup_folder": "none"}));
-    hears(&cluster, "the scheduled backups have recovered");
+    hears(&cluster, "scheduled backups are working again");
 
     let (dispatcher, _) = cluster.dispatcher();
     let [lost, left] = cluster.others(dispatcher)[..] else { panic!("three nodes") };
@@ -207,6 +206,6 @@ fn the_cluster_reports_lost_nodes_a_lost_majority_and_its_backups_and_sends_hear
     // The passing time is the fault.
     std::thread::sleep(std::time::Duration::from_secs(7));
     cluster.nodes[lost].start();
-    hears(&cluster, "the cluster had lost its majority, and has recovered");
-    hears(&cluster, &format!("node {} has recovered", cluster.nodes[lost].name));
+    hears(&cluster, "the cluster recovered after losing its majority");
+    hears(&cluster, &format!("node {} recovered", cluster.nodes[lost].name));
 }

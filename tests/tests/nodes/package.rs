@@ -107,7 +107,7 @@ cd \"$(mktemp -d)\"
 su learner -c 'timeout {} bash -e tutorial.sh'",
         LIMIT.as_secs()
     ));
-    for promised in ["we sold 7 items", "sales has failed", "sales has recovered"] {
+    for promised in ["we sold 7 items", "sales failed", "sales recovered"] {
         assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
     }
 }

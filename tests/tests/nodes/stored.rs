@@ -156,8 +156,8 @@ impl Opened {
         if target == "/v1/alerts" {
             // The alert of a queue did not name its job.
             for alert in answer["alerts"].as_array_mut().expect("alerts") {
-                if let Some((_, rest)) = alert["summary"].as_str().and_then(|text| text.split_once(" of queue ")) {
-                    alert["summary"] = format!("a job of queue {rest}").into();
+                if let Some((_, rest)) = alert["summary"].as_str().and_then(|text| text.split_once(" in queue ")) {
+                    alert["summary"] = format!("a job in queue {rest}").into();
                 }
             }
         }

@@ -51,7 +51,7 @@ export async function alerts(given) {
   await click("End silence");
   await until("no silence", async () => (await ask(node, "/v1/silences")).silences.length === 0);
 
-  await click("Dismiss: the run of workflow taxes");
+  await click("Dismiss: workflow taxes");
   await confirm("Dismiss", "filed on paper");
   await until("no row of the workflow", async () => (await taxes.count()) === 0);
   assert.equal((await ask(node, "/v1/alerts?dismissed=true")).alerts[0].note, "filed on paper");

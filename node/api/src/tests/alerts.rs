@@ -45,6 +45,6 @@ async fn a_failure_is_listed_with_the_message_that_waits() {
     let id = server.job(&job("etl", "ops").to_string()).await;
     server.node.finish(&id, AttemptOutcome::Failed);
     let page = server.get("/v1/alerts").await.json();
-    assert_eq!((&page["alerts"][0]["summary"], &page["alerts"][0]["job"]), (&json!("job load has failed"), &json!(id)));
+    assert_eq!((&page["alerts"][0]["summary"], &page["alerts"][0]["job"]), (&json!("job load failed"), &json!(id)));
     assert_eq!(page["undelivered"][0]["channel"], "ops");
 }

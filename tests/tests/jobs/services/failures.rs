@@ -19,7 +19,7 @@ fn a_program_that_keeps_ending_is_restarted_and_reported_until_it_stays() {
     let told = || receiver.of("/hook").into_iter().map(|request| request.body).collect::<Vec<_>>();
     cluster.until("an alert", |_| told().iter().find(|body| body.contains("exited with code 0")).map(drop));
     write(&cluster, "fine", "");
-    cluster.until("the recovery", |_| told().iter().find(|body| body.contains("has recovered")).map(drop));
+    cluster.until("the recovery", |_| told().iter().find(|body| body.contains("recovered")).map(drop));
     await_service(&cluster, "web", "up", |service| service["healthy"] == 1);
     let starts = lines(&cluster, "starts");
     let fences: Vec<u64> = starts.iter().filter_map(|line| line.strip_prefix("web 1 ")?.parse().ok()).collect();

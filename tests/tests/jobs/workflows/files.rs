@@ -108,12 +108,12 @@ fn a_folder_that_is_missing_is_reported_until_it_is_back() {
     send(&cluster, "PUT", "channels/ops", &json!({"type": "webhook", "url": receiver.url("/hook")}));
     watch(&cluster, "100ms", &json!({"to": ["ops"]}));
     let told = |at: usize| cluster.until("an alert", |_| Some(receiver.of("/hook").get(at)?.body.clone()));
-    assert!(told(0).contains("files of workflow w has failed") && told(0).contains("share:in/"), "{}", told(0));
+    assert!(told(0).contains("the file scan for workflow w failed") && told(0).contains("share:in/"), "{}", told(0));
     let shown = relais(&cluster, 0, &["workflows", "show", "w"]);
     assert!(shown.contains("failing") && shown.contains(" failed: share:in/"), "{shown}");
     write(&cluster, "in/a.csv", "1");
     assert_eq!(files_of_runs(&cluster, 1), ["in/a.csv"]);
     assert!(told(0).contains(r#""name":"w.files""#), "{}", told(0));
-    assert!(told(1).contains("files of workflow w has recovered"), "{}", told(1));
+    assert!(told(1).contains("the file scan for workflow w recovered"), "{}", told(1));
     assert_eq!(get(&cluster, "workflows/w")["status"], "ok");
 }

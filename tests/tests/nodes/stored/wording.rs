@@ -6,18 +6,21 @@ use serde_json::Value;
 
 /// The name of a field, an old phrase in it, and the new phrase. The rows are applied in order.
 const REWORDINGS: &[(&str, &str, &str)] = &[
-    // The headlines of alerts.
-    ("local_summary", "the run of workflow marked for 2025-03-01 00:00 UTC", "workflow marked (2025-03-01 00:00 UTC)"),
-    ("local_summary", "the run of workflow patch for 2025-03-01 00:00 UTC", "workflow patch (2025-03-01 00:00 UTC)"),
-    ("local_summary", "the run of workflow orders for ", "workflow orders ("),
-    ("local_summary", " with shop=south", ", shop=south)"),
-    ("local_summary", "the tasks of queue", "no worker is available for tasks in queue"),
-    ("local_summary", " have no worker", ""),
-    ("local_summary", "the expected file of", "the file expected by"),
-    ("local_summary", "has not come", "hasn't arrived"),
-    ("local_summary", "of queue", "in queue"),
-    ("local_summary", "has failed", "failed"),
-    ("local_summary", "waits for an approval", "is waiting for approval"),
+    // The headlines of alerts. These rows also apply to `local_summary`.
+    ("summary", "the run of workflow ", "workflow "),
+    ("summary", " for 20", " (20"),
+    ("summary", "Z has ", "Z) has "),
+    ("summary", "UTC has ", "UTC) has "),
+    ("summary", " with shop=south", ", shop=south)"),
+    ("summary", " with text=März-東京-🚀", ", text=März-東京-🚀)"),
+    ("summary", "has recovered", "recovered"),
+    ("summary", "the tasks of queue", "no worker is available for tasks in queue"),
+    ("summary", " have no worker", ""),
+    ("summary", "the expected file of", "the file expected by"),
+    ("summary", "has not come", "hasn't arrived"),
+    ("summary", "of queue", "in queue"),
+    ("summary", "has failed", "failed"),
+    ("summary", "waits for an approval", "is waiting for approval"),
     // The reasons of steps and of workflows that follow others.
     ("reason", "it waits for the end of run", "it is waiting for run"),
     ("reason", "which uses the same cursor or target", "which has locked the same table or cursor"),
@@ -52,7 +55,9 @@ fn reword_field(field: &str, value: &Value) -> Value {
         }
         Value::Array(items) => Value::Array(items.iter().map(|item| reword_field(field, item)).collect()),
         Value::String(text) => {
-            let rows = REWORDINGS.iter().filter(|(name, ..)| *name == field);
+            let rows = REWORDINGS
+                .iter()
+                .filter(|(name, ..)| *name == field || (*name == "summary" && field == "local_summary"));
             Value::String(rows.fold(text.clone(), |text, &(_, old, new)| text.replace(old, new)))
         }
         other => other.clone(),

@@ -20,9 +20,7 @@ const FOLLOWER_GRACE_MS: u64 = 10_000;
 
 /// Returns the target that counts the failures for which a group has no room. Its error names the last of them.
 fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
-    let alert = Alert { subject: target.subject.clone(), event, since: UnixMs(0), count: 1, cause: Cause::default() };
-    let last = AlertState::new(alert, target.work.clone(), target.facts.clone(), Vec::new());
-    cause.text = format!("most recently, {}: {}", last.summary(), cause.text);
+    cause.text = format!("most recently, {}: {}", super::overflow::describe_problem(&target, event), cause.text);
 
     let subject = match target.subject {
         Subject::Job { queue, .. } => Subject::Queue(queue),

@@ -20,6 +20,7 @@ mod messages;
 mod missed_runs;
 mod nodes;
 mod on_nodes;
+mod overflow;
 mod runs;
 mod silenced_nodes;
 mod silences;

@@ -57,7 +57,7 @@ fn a_node_that_stays_away_is_reported_once_its_grace_period_is_over() {
         assert_eq!(fixture.review_after(MINUTE_MS), NOTHING);
 
         fixture.apply(up(1, 2, 4));
-        assert_eq!(fixture.review_after(0), ["node n1 has recovered"]);
+        assert_eq!(fixture.review_after(0), ["node n1 recovered"]);
     }
 }
 

@@ -75,12 +75,12 @@ fn only_the_same_name_in_the_same_queue_mends_a_job() {
     let mut fixture = Fixture::with_channel();
     fixture.run_named("a", "flaky", Failed);
     fixture.run_named("a", "payroll", Failed);
-    assert_eq!(fixture.after(1_000), ["job flaky of queue a has failed", "job payroll of queue a has failed"]);
+    assert_eq!(fixture.after(1_000), ["job flaky in queue a failed", "job payroll in queue a failed"]);
 
     fixture.run_named("a", "flaky", Succeeded);
     fixture.run_named("b", "payroll", Succeeded);
-    assert_eq!(fixture.after(100 * 24 * 60 * MINUTE_MS), ["job flaky of queue a has recovered"]);
-    assert_eq!(fixture.open_alerts(), ["job payroll of queue a has failed"]);
+    assert_eq!(fixture.after(100 * 24 * 60 * MINUTE_MS), ["job flaky in queue a recovered"]);
+    assert_eq!(fixture.open_alerts(), ["job payroll in queue a failed"]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_later_scheduled_run_mends_and_names_the_times_that_have_no_success() {
     let mut fixture = Fixture::with_channel();
     (0..3).for_each(|_| drop(fixture.run(Failed)));
     fixture.run_for_time(3_000, Succeeded);
-    assert_eq!(fixture.open_alerts(), ["schedule s has failed"]);
+    assert_eq!(fixture.open_alerts(), ["schedule s failed"]);
 
     let run = fixture.fire();
     fixture.end(run, Succeeded);
@@ -115,7 +115,7 @@ fn a_dismissal_is_no_recovery_and_hides_no_later_failure() {
     fixture.dismiss_all();
     assert_eq!(fixture.after(MINUTE_MS), ["the alert for schedule s was dismissed by ops"]);
     assert_eq!(fixture.status(), ScheduleStatus::Dismissed);
-    assert_eq!(fixture.run(Failed), ["schedule s has failed"]);
+    assert_eq!(fixture.run(Failed), ["schedule s failed"]);
 }
 
 #[test]
@@ -127,12 +127,12 @@ fn a_silence_tells_afterwards_what_is_still_wrong() {
         fixture.run_named("a", "lasting", Failed);
         fixture.run_named("b", "other", Failed);
         fixture.run_named("a", "passing", Succeeded);
-        assert_eq!(fixture.after(MINUTE_MS), ["job other of queue b has failed"]);
+        assert_eq!(fixture.after(MINUTE_MS), ["job other in queue b failed"]);
 
         if is_lifted {
             fixture.silence(Subject::Queue("a".into()), 0);
         }
-        assert_eq!(fixture.after(if is_lifted { 0 } else { 9 * MINUTE_MS }), ["job lasting of queue a has failed"]);
+        assert_eq!(fixture.after(if is_lifted { 0 } else { 9 * MINUTE_MS }), ["job lasting in queue a failed"]);
     }
 }
 
@@ -146,7 +146,7 @@ fn a_flood_is_counted_in_few_messages_and_delays_no_other_queue() {
         }
         let mut flood = fixture.messages();
         fixture.run_named("bank", "payroll", Failed);
-        assert_eq!(fixture.told(), ["job payroll of queue bank has failed"]);
+        assert_eq!(fixture.told(), ["job payroll in queue bank failed"]);
 
         fixture.now += 5 * MINUTE_MS;
         fixture.apply(Record::Tick);
@@ -184,7 +184,7 @@ fn a_merge_keeps_an_end_only_if_it_has_followed_the_last_failure() {
 
         let [loser, mut winner] = sides;
         winner.merge_with(&loser);
-        assert_eq!(winner.open_alerts(), ["the tasks of queue again have no worker"]);
+        assert_eq!(winner.open_alerts(), ["no worker is available for tasks in queue again"]);
     }
 }
 
@@ -195,12 +195,12 @@ fn an_incident_of_earlier_rules_becomes_the_alert_of_its_last_failure() {
     let batch = Batch { rules: 6, ..fixture.batch(vec![finish(id, fixture.fence(id), Failed)]) };
     fixture.index += 1;
     fixture.ledger.apply_batch(Index(fixture.index), batch);
-    assert_eq!(fixture.told(), ["a job of queue a has failed"]);
+    assert_eq!(fixture.told(), ["a job in queue a failed"]);
 
     fixture.run_named("a", "other", Succeeded);
     assert_eq!(fixture.after(MINUTE_MS), NOTHING);
     fixture.run_named("a", "payroll", Succeeded);
-    assert_eq!(fixture.told(), ["job payroll of queue a has recovered"]);
+    assert_eq!(fixture.told(), ["job payroll in queue a recovered"]);
 }
 
 #[test]
@@ -214,5 +214,5 @@ fn a_clock_that_was_ahead_holds_back_no_message() {
     fixture.now = 5_000;
     fixture.apply(Record::CorrectClock { to: UnixMs(fixture.now), since });
     fixture.run_named("a", "payroll", Failed);
-    assert_eq!(fixture.told(), ["job payroll of queue a has failed"]);
+    assert_eq!(fixture.told(), ["job payroll in queue a failed"]);
 }

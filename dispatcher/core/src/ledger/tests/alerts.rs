@@ -64,12 +64,12 @@ fn repeats_become_a_count_with_one_reminder_a_day() {
     let mut fixture = Fixture::new(1);
     fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(Some(HOUR_MS))));
     assert_eq!(fixture.run(Succeeded), NOTHING);
-    assert_eq!(fixture.run(Failed), ["schedule s has failed"]);
+    assert_eq!(fixture.run(Failed), ["schedule s failed"]);
     assert_eq!([fixture.run(Failed), fixture.run(Failed), fixture.after(60_000)].concat(), NOTHING);
-    assert_eq!(fixture.after(60_000), ["schedule s has failed, 3 times"]);
+    assert_eq!(fixture.after(60_000), ["schedule s failed, 3 times"]);
     assert_eq!(fixture.after(23 * HOUR_MS), NOTHING);
-    assert_eq!(fixture.after(HOUR_MS), ["schedule s has failed, 3 times"]);
-    assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
+    assert_eq!(fixture.after(HOUR_MS), ["schedule s failed, 3 times"]);
+    assert_eq!(fixture.run(Succeeded), ["schedule s recovered"]);
     assert_eq!([fixture.run(Succeeded), fixture.after(48 * HOUR_MS)].concat(), NOTHING);
     assert_eq!((fixture.ledger.next_due(), fixture.ledger.documents.all_rows().len()), (None, 0));
 }
@@ -83,13 +83,13 @@ fn a_run_that_hangs_is_late_but_the_times_skipped_for_it_are_not() {
     assert_eq!((fixture.after(3_999), fixture.after(1)), (vec![], vec!["schedule s is late".to_owned()]));
     fixture.now += 10_000;
     fixture.end(hangs, Succeeded);
-    assert_eq!(fixture.told(), ["schedule s has recovered"]);
+    assert_eq!(fixture.told(), ["schedule s recovered"]);
     assert_eq!(fixture.after(HOUR_MS), NOTHING);
 
     fixture.fire();
     assert_eq!(fixture.after(5_000), ["schedule s is late"]);
     fixture.apply(Record::SchedulePaused { name: name("s"), on: true });
-    assert_eq!(fixture.after(60_000), ["the alert for schedule s is closed"]);
+    assert_eq!(fixture.after(60_000), ["the alert for schedule s was closed"]);
     assert_eq!(fixture.after(48 * HOUR_MS), NOTHING);
 }
 
@@ -98,8 +98,8 @@ fn a_schedule_that_flaps_does_not_flood_its_channel() {
     let mut fixture = Fixture::new(1);
     fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(None)));
     let told: Vec<String> = (0..50).flat_map(|_| [fixture.run(Failed), fixture.run(Succeeded)].concat()).collect();
-    assert_eq!((told.len(), told[6].as_str()), (7, "schedule s has failed"), "{told:?}");
-    assert_eq!(fixture.after(HOUR_MS), ["schedule s has recovered"]);
+    assert_eq!((told.len(), told[6].as_str()), (7, "schedule s failed"), "{told:?}");
+    assert_eq!(fixture.after(HOUR_MS), ["schedule s recovered"]);
 }
 
 #[test]
@@ -113,10 +113,10 @@ fn only_the_final_failure_of_a_job_is_told() {
     fixture.end(1, Failed);
     assert_eq!(fixture.after(1_000), NOTHING);
     fixture.end(1, Failed);
-    assert_eq!(fixture.told(), ["job noop of queue default has failed"]);
+    assert_eq!(fixture.told(), ["job noop in queue default failed"]);
     fixture.apply(Record::retry(JobId(1)));
     fixture.end(1, Succeeded);
-    assert_eq!(fixture.after(1_000), ["job noop of queue default has recovered"]);
+    assert_eq!(fixture.after(1_000), ["job noop in queue default recovered"]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn an_array_is_late_once_and_fails_once() {
     fixture.apply(Record::SubmitGroup(array));
     assert_eq!(fixture.after(5_000), ["job parts is late"]);
     (0..3).for_each(|index| fixture.end(groups::group(9).member(index).0, Failed));
-    assert_eq!(fixture.after(1_000), ["job parts has failed"]);
+    assert_eq!(fixture.after(1_000), ["job parts failed"]);
     assert_eq!(
         fixture.ledger.alerts().next().unwrap().alert.cause.text,
         "3 of 3 jobs failed; example error: exit code 1"
@@ -147,10 +147,10 @@ fn the_cluster_tells_of_its_own_trouble_once() {
     let overdue = Record::BackupOverdue(Some("no space".into()));
     for (record, expected) in [
         (lost, "node n1 is lost"),
-        (up(1, 2, 1), "node n1 has recovered"),
+        (up(1, 2, 1), "node n1 recovered"),
         (overdue, "the scheduled backup is overdue"),
-        (Record::BackupOverdue(None), "the scheduled backups have recovered"),
-        (Record::MajorityWasLost(9_000), "the cluster had lost its majority, and has recovered"),
+        (Record::BackupOverdue(None), "scheduled backups are working again"),
+        (Record::MajorityWasLost(9_000), "the cluster recovered after losing its majority"),
     ] {
         fixture.apply(record.clone());
         fixture.apply(record);

@@ -136,10 +136,10 @@ fn a_failure_rolls_back_without_touching_the_old_instances() {
         assert_eq!(fixture.versions(), vec![1; count as usize]);
         assert_eq!(fixture.web_jobs().iter().filter(|job| !before.contains(job)).count(), 1);
         assert_eq!(fixture.web_row().deploys()[2].cause, DeployCause::AutomaticRollback(1));
-        assert_eq!(fixture.told(), ["service web has failed"]);
+        assert_eq!(fixture.told(), ["service web failed"]);
 
         fixture.prove_all();
-        assert_eq!(fixture.after(1_000), ["service web has recovered"]);
+        assert_eq!(fixture.after(1_000), ["service web recovered"]);
     }
 }
 
@@ -150,7 +150,7 @@ fn broken_deploys_in_a_row_cost_one_instance_and_never_the_last_good_definition(
         fixture.now += 40_000;
         fixture.deploy(version, 3);
         fixture.crash_unproven();
-        assert_eq!(fixture.told(), ["service web has failed"]);
+        assert_eq!(fixture.told(), ["service web failed"]);
         assert_eq!(fixture.web_jobs().iter().filter(|job| job.is_proven()).count(), 2);
     }
     assert_eq!(fixture.versions(), [1, 1, 1]);
@@ -249,6 +249,6 @@ fn a_program_that_crashes_after_it_is_proven_has_not_recovered() {
         told.extend(fixture.after(2_000));
         fixture.prove_all();
     }
-    assert_eq!(told, ["service web has failed"]);
-    assert_eq!(fixture.after(30_000), ["service web has recovered"]);
+    assert_eq!(told, ["service web failed"]);
+    assert_eq!(fixture.after(30_000), ["service web recovered"]);
 }

@@ -45,7 +45,7 @@ fn drain_n2(on: bool) -> Record {
 fn the_alert_of_a_node_stays_until_that_node_succeeds_or_is_removed() {
     let mut fixture = on_two_nodes(spec(JobOptions::default()));
     run(&mut fixture, &[Succeeded, Failed]);
-    assert_eq!(fixture.after(60_000), ["schedule s on node n2 has failed"]);
+    assert_eq!(fixture.after(60_000), ["schedule s on node n2 failed"]);
 
     fixture.apply(drain_n2(true));
     let without = run(&mut fixture, &[Succeeded]);
@@ -55,12 +55,12 @@ fn the_alert_of_a_node_stays_until_that_node_succeeds_or_is_removed() {
 
     fixture.apply(drain_n2(false));
     run(&mut fixture, &[Succeeded, Succeeded]);
-    assert_eq!(fixture.after(60_000), ["schedule s on node n2 has recovered"]);
+    assert_eq!(fixture.after(60_000), ["schedule s on node n2 recovered"]);
 
     run(&mut fixture, &[Succeeded, Failed]);
     fixture.after(60_000);
     fixture.apply(Record::NodeRemoved(NodeId(2)));
-    assert_eq!(fixture.after(60_000), ["the alert for schedule s on node n2 is closed"]);
+    assert_eq!(fixture.after(60_000), ["the alert for schedule s on node n2 was closed"]);
 }
 
 #[test]
@@ -71,12 +71,12 @@ fn a_missing_node_can_be_a_failure_that_a_retry_mends() {
     fixture.apply(drain_n2(true));
     let group = run(&mut fixture, &[Succeeded]);
     assert_eq!(outcomes(&fixture, group), "failed: succeeded, failed");
-    assert_eq!(fixture.after(60_000), ["schedule s on node n2 has failed"]);
+    assert_eq!(fixture.after(60_000), ["schedule s on node n2 failed"]);
 
     fixture.apply(drain_n2(false));
     fixture.apply(Record::retry(group.member(1)));
     fixture.end(group.member(1).0, Succeeded);
-    assert_eq!(fixture.after(60_000), ["schedule s on node n2 has recovered"]);
+    assert_eq!(fixture.after(60_000), ["schedule s on node n2 recovered"]);
 }
 
 #[test]

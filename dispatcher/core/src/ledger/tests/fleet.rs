@@ -75,7 +75,7 @@ fn nodes_that_are_lost_together_give_one_message() {
     assert!(matches!(&told[..], [only] if only.ends_with("is lost, and 19 more")), "{told:?}");
 
     fixture.apply(Record::NodeRemoved(NodeId(3)));
-    assert_eq!(fixture.after(3_000), ["the alert for node n3 is closed"]);
+    assert_eq!(fixture.after(3_000), ["the alert for node n3 was closed"]);
 }
 
 #[test]

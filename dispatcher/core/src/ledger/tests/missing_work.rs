@@ -90,7 +90,7 @@ fn a_missed_run_is_reported_and_only_its_own_success_is_a_recovery() {
     fixture.miss(7);
     assert_eq!(fixture.messages()[0].contents.new_failures, 7);
     fixture.now += MINUTE_MS;
-    assert_eq!(fixture.run(Succeeded), ["the alert for the missed runs of schedule s is closed"]);
+    assert_eq!(fixture.run(Succeeded), ["the alert for the missed runs of schedule s was closed"]);
     assert_eq!(fixture.status(), ScheduleStatus::Ok);
 }
 
@@ -134,7 +134,7 @@ fn cancelling_a_run_that_hangs_is_no_recovery() {
 
     fixture.apply(Record::Cancel { job: hangs, reason: String::new() });
     fixture.end(hangs.0, AttemptOutcome::Cancelled);
-    assert_eq!(fixture.after(5_000), ["the alert for schedule s is closed"]);
+    assert_eq!(fixture.after(5_000), ["the alert for schedule s was closed"]);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn later_successes_do_not_hide_a_run_that_hangs() {
     fixture.end(first, Succeeded);
     assert_eq!((fixture.told(), late_job(&fixture)), (vec![], Some(JobId(second))));
     fixture.end(second, Succeeded);
-    assert_eq!(fixture.told(), ["schedule s has recovered"]);
+    assert_eq!(fixture.told(), ["schedule s recovered"]);
 }
 
 #[test]
@@ -204,16 +204,16 @@ fn a_dismissal_covers_the_run_that_hangs() {
 fn a_task_recovers_only_when_each_failed_call_has_succeeded() {
     let mut fixture = Fixture::with_channel();
     fixture.run_task(1, 13, Failed);
-    assert_eq!(fixture.told(), ["job charge of queue default has failed"]);
+    assert_eq!(fixture.told(), ["job charge in queue default failed"]);
     fixture.run_task(2, 14, Succeeded);
     fixture.run_task(3, 15, Failed);
-    assert_eq!(fixture.after(15_000), ["job charge of queue default has failed"], "another order is news");
+    assert_eq!(fixture.after(15_000), ["job charge in queue default failed"], "another order is news");
 
     fixture.run_task(4, 15, Succeeded);
     assert_eq!((fixture.after(DAY_MS), fixture.commands()), (vec![], vec![format!("relais retry {}", JobId(1))]));
     fixture.apply(Record::retry(JobId(1)));
     fixture.end(1, Succeeded);
-    assert_eq!(fixture.told(), ["job charge of queue default has recovered"]);
+    assert_eq!(fixture.told(), ["job charge in queue default recovered"]);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn routine_failures_are_all_counted_in_few_messages_and_need_no_dismissal() {
     messages.extend(fixture.messages());
     assert_eq!(messages.iter().map(|message| message.contents.new_failures).sum::<u64>(), 144);
     assert!(messages.iter().all(|message| message.alert.event.as_str() == "failed"));
-    assert_eq!(fixture.after(2 * DAY_MS), ["the alert for job charge of queue default is closed"]);
+    assert_eq!(fixture.after(2 * DAY_MS), ["the alert for job charge in queue default was closed"]);
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_late_task_that_succeeds_does_not_hide_another_that_hangs() {
     let mut fixture = Fixture::with_channel();
     fixture.apply(Record::Setting { key: "alert_late".into(), value: "5s".into() });
     (1..=3).for_each(|id| fixture.start_task(id, id as u32));
-    assert_eq!(fixture.after(5_000), ["job charge of queue default is late"]);
+    assert_eq!(fixture.after(5_000), ["job charge in queue default is late"]);
 
     fixture.end(3, Succeeded);
     fixture.end(1, Succeeded);

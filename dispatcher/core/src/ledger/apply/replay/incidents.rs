@@ -124,8 +124,12 @@ impl Ledger {
 
         for channel in &incident.to {
             if self.alerts.messages.len() >= ALERTS_MAX {
-                tracing::error!(alert = %incident.alert, channel, "too many alerts are waiting for delivery, so this alert \
-                    was dropped");
+                tracing::error!(
+                    alert = incident.alert.headline(),
+                    channel,
+                    "too many alerts are waiting for delivery, so this alert \
+                    was dropped"
+                );
                 continue;
             }
 
