@@ -1,6 +1,6 @@
 //! Checks that the work that `free_text.py` left open receives its non-ASCII text intact.
 
-use super::Opened;
+use super::{Archive, Opened};
 use serde_json::{Value, json};
 
 const TEXT: &str = "März-東京-🚀";
@@ -26,4 +26,15 @@ impl Opened {
         let message = self.await_message("the step's message", |message| message["data"]["run"] == run);
         assert_eq!(message["data"]["text"], TEXT);
     }
+}
+
+#[test]
+fn a_stored_step_sends_its_non_ascii_header() {
+    let opened = Opened::data_directory(Archive::of("0.9.0"));
+    opened.unpause();
+    opened.complete_task("header-gate", &Value::Null);
+    opened.await_success(opened.archive.id("text_request"));
+
+    assert_eq!(opened.receiver.header_values("x-file-name"), [TEXT]);
+    opened.await_message("the request's body", |body| body["file"] == TEXT);
 }
