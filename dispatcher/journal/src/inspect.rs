@@ -19,7 +19,7 @@ use relais_core::ledger::Ledger;
 use relais_core::ledger::dump::{self, DumpRow};
 use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Generation, Index, RaftId};
-use relais_protocol::record::{BATCH_DECODE_CAP, Batch};
+use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Record};
 use serde::Serialize;
 use std::fs;
 use std::io;
@@ -261,13 +261,27 @@ impl Inspection {
         Ok(())
     }
 
-    /// Returns the cluster that the newest checkpoint belongs to, or `None` if there is no checkpoint.
+    /// Returns the cluster that the journal belongs to, or `None` if it is empty.
     ///
     /// # Errors
-    /// The ledger cannot be loaded.
-    pub fn cluster(&self) -> Result<Option<ClusterId>, InspectError> {
+    /// The ledger or the log cannot be read.
+    pub async fn cluster(&self) -> Result<Option<ClusterId>, InspectError> {
         let ledger = Ledger::load(self.checkpoints.clone(), Index(0));
-        Ok(ledger.map_err(|error| InspectError::Damaged(error.to_string()))?.cluster())
+        let mut cluster = ledger.map_err(|error| InspectError::Damaged(error.to_string()))?.cluster();
+        // Without a checkpoint, the record that founded the cluster is still in the log.
+        let find_founding = |entry| {
+            if cluster.is_none()
+                && let DumpContent::Batch { batch } = dump_entry(entry, None).content
+            {
+                cluster = batch.records.iter().find_map(|record| match record {
+                    Record::Bootstrap { cluster, .. } => Some(*cluster),
+                    _ => None,
+                });
+            }
+            Ok(())
+        };
+        self.for_each_entry::<InspectError>(find_founding).await?;
+        Ok(cluster)
     }
 
     /// Returns the rows of the newest checkpoint as they are stored.

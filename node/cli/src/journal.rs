@@ -7,7 +7,7 @@ mod redact;
 use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_host::data_dir::LockedDataDir;
+use relais_host::data_dir::{LockedDataDir, latest_damaged_journal};
 use relais_journal::inspect::{InspectError, Inspection, Report};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -101,7 +101,7 @@ async fn verify(data_dir: &Path, printer: Printer) -> Result<u8, Failure> {
     };
     match report {
         Ok(report) => {
-            print_report(printer, &report)?;
+            print_report(printer, &report, latest_damaged_journal(&locked.journal()).as_deref())?;
             Ok(0)
         }
         Err(InspectError::Damaged(reason)) => {
@@ -125,9 +125,9 @@ pub(super) async fn inspect(locked: &LockedDataDir, journal: &Path) -> Result<In
     Inspection::of(journal, &scratch).await
 }
 
-fn print_report(printer: Printer, report: &Report) -> Result<(), Failure> {
+fn print_report(printer: Printer, report: &Report, moved_aside: Option<&Path>) -> Result<(), Failure> {
     if matches!(printer.format, Format::Json | Format::Jsonl) {
-        return printer.line(&report_json(report).to_string());
+        return printer.line(&report_json(report, moved_aside).to_string());
     }
     if printer.format == Format::Quiet {
         return printer.line("whole");
@@ -140,6 +140,14 @@ fn print_report(printer: Printer, report: &Report) -> Result<(), Failure> {
         Some(damage) => format!("recoverable: the node will replace its damaged checkpoint when it starts ({damage})"),
     };
     table.field("result", &result);
+    if let Some(path) = moved_aside {
+        table.field("moved aside", &path.display().to_string());
+        if report.entries == 0 && report.checkpoint.is_none() {
+            let advice =
+                "this journal is empty, so keep the one that was moved aside; the node tries it again when it starts";
+            table.field("warning", advice);
+        }
+    }
     let span = report.span.map_or_else(none, |(first, last)| format!("{first} to {last}"));
     table.field("entries", &format!("{} ({span}), {} bytes", report.entries, report.bytes));
     table.field("committed", &report.committed.map_or_else(none, |index| index.to_string()));
@@ -160,7 +168,7 @@ fn print_report(printer: Printer, report: &Report) -> Result<(), Failure> {
     table.print()
 }
 
-fn report_json(report: &Report) -> Value {
+fn report_json(report: &Report, moved_aside: Option<&Path>) -> Value {
     let checkpoint = report
         .checkpoint
         .map(|made| json!({"index": made.index, "rows": made.rows, "hash": format!("{:032x}", made.hash)}));
@@ -173,6 +181,7 @@ fn report_json(report: &Report) -> Value {
         "term": report.term, "entries": report.entries, "bytes": report.bytes,
         "first": report.span.map(|(first, _)| first), "last": report.span.map(|(_, last)| last),
         "committed": report.committed, "checkpoint": checkpoint, "checkpoint_damage": report.checkpoint_damage,
+        "put_aside": moved_aside.map(Path::to_string_lossy),
         "voters": report.voters.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }

@@ -1,10 +1,11 @@
 //! Finds a checkpoint to start from, and opens the log that continues it.
 //!
-//! The newest database is tried first, then the older ones, and finally the [fallback snapshot](fallback). Each must be
+//! The newest database is tried first, then the older ones, and finally the [fallback snapshot](FallbackFile). Each must be
 //! intact, and together with the log must reach at least as far as the newest checkpoint did.
 
 use crate::checkpoints::database::{self, Database, NewestCheckpoint};
-use crate::checkpoints::fallback::{self, UsableSnapshot};
+use crate::checkpoints::fallback::UsableSnapshot;
+use crate::checkpoints::fallback::file::FallbackFile;
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::disk::double_buffered_file::DoubleBufferedFile;
 use crate::disk::syncer::{Synced, Syncer};
@@ -35,7 +36,7 @@ impl Recovered {
     /// Returns the fallback snapshot in `dir`, if the log leads from there to the checkpoint. That isn't the case after a
     /// restore, or after a release without fallback snapshots has purged the log.
     pub(super) fn usable_fallback(&self, dir: &Path) -> Option<UsableSnapshot> {
-        let file = fallback::file::FallbackFile::open(dir)
+        let file = FallbackFile::open(dir)
             .inspect_err(|error| tracing::warn!(%error, "the fallback snapshot is unreadable; writing a new one"))
             .ok()?;
         let snapshot = UsableSnapshot { next_index: file.meta.next_index(), bytes: file.bytes };
@@ -112,9 +113,15 @@ impl Recovery<'_> {
             }
         }
 
-        match self.rebuild() {
+        let rebuilt = FallbackFile::open(self.dir).and_then(|snapshot| self.rebuild(snapshot));
+        // A young log still reaches back to the first entry, so it can do without a damaged snapshot.
+        match rebuilt.or_else(|error| self.rebuild(FallbackFile::empty()).map_err(|_| error)) {
             Ok(recovered) => {
-                tracing::warn!("rebuilt the checkpoint from the fallback snapshot; nothing was lost");
+                let replay_from = recovered.meta.next_index();
+                tracing::warn!(
+                    replay_from,
+                    "rebuilt the databases; nothing was lost, but replaying the log can take a while"
+                );
                 Ok(Recovered { damage: Some(damage), ..recovered })
             }
             Err(error) => {
@@ -151,12 +158,11 @@ impl Recovery<'_> {
     }
 
     /// Creates a database from the fallback snapshot. It is used as it is, without asking sled to recover it.
-    fn rebuild(&mut self) -> Result<Recovered, StoreError> {
-        let file = fallback::file::FallbackFile::open(self.dir)?;
+    fn rebuild(&mut self, snapshot: FallbackFile) -> Result<Recovered, StoreError> {
         retired_log::revive(&self.dir.join(wal::FOLDER))?;
         self.with_new_database(|recovery, number| {
             let database = Database::open(&recovery.folder, number)?;
-            let meta = file.import_into(&database)?;
+            let meta = snapshot.import_into(&database)?;
             database.sync_new(recovery.syncer)?;
             recovery.open_log(database, meta, None)
         })

@@ -257,8 +257,12 @@ async fn damaged_rows_in_the_snapshot_are_detected() {
     let mut running = home.open().await.unwrap();
     tokio::time::sleep(DELAY).await;
     running.fill([0]).await;
-    running.stop().await;
+    // So far, the log alone is enough.
+    flip_byte(&home.journal().join(file::NAME), 500_000);
+    running = home.assert_rebuilds(running).await;
 
+    running.fill([1; 7]).await;
+    running.stop().await;
     flip_byte(&home.journal().join(file::NAME), 500_000);
     destroy_databases(&home.journal());
     let reason = home.open().await.err().expect("a wrong row was accepted");

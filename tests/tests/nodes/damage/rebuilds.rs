@@ -64,7 +64,7 @@ fn survives_a_bug_in_sled(nodes: usize) {
     }
 
     for (number, node) in cluster.nodes.iter().enumerate() {
-        assert_eq!(node.log().matches("rebuilt the checkpoint from the fallback snapshot").count(), 3);
+        assert_eq!(node.log().matches("rebuilt the databases").count(), 3);
         assert_eq!(put_aside(&cluster, number), 0);
     }
 }
@@ -110,7 +110,8 @@ fn replace_directory(source: &Path, target: &Path) {
 
 /// Makes every node move its journal aside, and then undoes the damage. Leaves the nodes stopped.
 fn move_intact_journals_aside(cluster: &mut Cluster) {
-    write_checkpoints(cluster);
+    // The other nodes have only their logs.
+    back_up(cluster, 0, "");
     cluster.nodes.iter_mut().for_each(Node::kill);
     for number in 0..cluster.nodes.len() {
         let journal = cluster.nodes[number].journal();
@@ -135,6 +136,9 @@ fn intact_journals_that_were_moved_aside_are_put_back() {
     let mut cluster = Cluster::start(3, Options::default());
     let ids = [waiting_job(&cluster)];
     move_intact_journals_aside(&mut cluster);
+    let node = &cluster.nodes[0];
+    let verified = node.relais(&["journal", "verify", "--data-dir", &node.data_dir.display().to_string()]);
+    assert!(String::from_utf8_lossy(&verified.stdout).contains("current.damaged-1"), "{verified:?}");
 
     cluster.nodes.iter_mut().for_each(Node::start);
     assert_has_jobs(&cluster, &ids);
@@ -241,5 +245,5 @@ fn journals_that_0_9_0_has_lost_or_is_about_to_lose_open_whole() {
     replace_directory(&before_loss, &journal);
     cluster.nodes[0].start();
     assert_has_jobs(&cluster, &ids);
-    assert!(!cluster.nodes[0].log().contains("fallback snapshot;"), "sled didn't recover the database");
+    assert!(!cluster.nodes[0].log().contains("the newest checkpoint is damaged"), "sled didn't recover the database");
 }

@@ -36,12 +36,15 @@ pub(crate) struct FallbackFile {
 }
 
 impl FallbackFile {
+    /// Returns the snapshot that precedes the log's first entry.
+    pub(crate) fn empty() -> Self {
+        Self { meta: CheckpointMeta::default(), bytes: 0, pages: Box::new(io::empty()) }
+    }
+
     /// Opens the snapshot of the journal in `dir`.
     pub(crate) fn open(dir: &Path) -> Result<Self, StoreError> {
         let mut file = match File::open(dir.join(NAME)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self { meta: CheckpointMeta::default(), bytes: 0, pages: Box::new(io::empty()) });
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::empty()),
             opened => opened?,
         };
         let header = row_file::read_part(&mut file)?.ok_or_else(|| StoreError::damaged("its file is empty"))?;

@@ -47,5 +47,5 @@ pub(super) async fn put_back_if_readable(dir: &mut DataDir, node: NodeId) -> Res
 
 /// Verifies a copy of the journal, and returns the cluster that it belongs to.
 async fn cluster_of(journal: &Path, scratch: &Path) -> Result<Option<ClusterId>, InspectError> {
-    Inspection::of(journal, scratch).await?.cluster()
+    Inspection::of(journal, scratch).await?.cluster().await
 }
