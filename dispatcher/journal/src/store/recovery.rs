@@ -13,6 +13,7 @@ use crate::disk::{self, StoreError, retired_log};
 use crate::log::memory_index::MemoryIndex;
 use crate::log::state::HighWaterMark;
 use crate::log::wal::{self, Wal};
+use relais_protocol::codec;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,22 +54,29 @@ pub(super) fn recover(
     acknowledged: HighWaterMark,
     limit: Duration,
 ) -> Result<(Recovered, DoubleBufferedFile), StoreError> {
-    let (newest_file, bytes) = DoubleBufferedFile::open(&dir.join(database::NEWEST_FILE))?;
+    let (mut newest_file, bytes) = DoubleBufferedFile::open(&dir.join(database::NEWEST_FILE))?;
     let newest: NewestCheckpoint = disk::decode("the newest checkpoint's number", Some(&bytes))?;
     // The name must be on disk before any other database is removed.
     syncer.sync(Synced::NewestCheckpoint, newest_file.path(), || newest_file.sync())?;
 
     let folder = dir.join(database::FOLDER);
-    if !fs::exists(&folder)? {
-        fs::create_dir(&folder)?;
-        syncer.sync_dir(Synced::Checkpoint, dir)?;
-    }
+    fs::create_dir_all(&folder)?;
+    // The previous process may have been killed before it synced the name of a new fallback snapshot.
+    syncer.sync_dir(Synced::Fallback, dir)?;
     let mut older = database::numbers(&folder)?;
     let last_number = older.iter().copied().fold(newest.number, u64::max);
     older.retain(|number| *number != newest.number);
 
     let mut recovery = Recovery { dir, folder, syncer, acknowledged, limit, newest, older, last_number };
     let recovered = recovery.run()?;
+
+    // A crash can leave a peer's snapshot complete but unnamed. Once the node has started from it, the node must never go
+    // back, even if the named database becomes readable again.
+    if recovered.meta.next_index() > newest.next_index {
+        let raised = NewestCheckpoint { next_index: recovered.meta.next_index(), ..newest };
+        newest_file.write(&codec::encode(codec::FORMAT, &raised))?;
+        syncer.sync(Synced::NewestCheckpoint, newest_file.path(), || newest_file.sync())?;
+    }
     for number in database::numbers(&recovery.folder)? {
         if number != recovered.database.number && Some(number) != recovered.origin {
             database::remove(&recovery.folder, number)?;
