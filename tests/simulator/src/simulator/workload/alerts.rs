@@ -88,7 +88,7 @@ impl Alerts {
     /// Checks that each message has reached its channel, and was removed.
     pub(super) fn check_deliveries(&self, ledger: &Ledger) -> Vec<Violation> {
         let lost = self.made.iter().filter(|(name, _)| !self.received.contains(name));
-        let lost = lost.map(|(name, message)| format!("`{}` never got {name}: {}", message.channel, message.alert));
+        let lost = lost.map(|(name, message)| format!("`{}` never got {name}: {:?}", message.channel, message.alert));
         let left = ledger.message_names().map(|name| format!("{name} is still stored"));
 
         lost.chain(left).map(|seen| Violation { property: "alerts-are-delivered", seen }).collect()
@@ -122,7 +122,7 @@ impl Simulation {
             AlertEvent::Closed => "alert: closed",
             AlertEvent::Test => "alert: test",
         });
-        self.trace.line(self.now, 0, || format!("`{}` gets {name}: {}", message.channel, message.alert));
+        self.trace.line(self.now, 0, || format!("`{}` gets {name}: {:?}", message.channel, message.alert));
         self.alerts.received.push(name.to_owned());
         true
     }
