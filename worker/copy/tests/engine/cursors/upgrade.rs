@@ -2,7 +2,7 @@
 
 use super::{Pipeline, Way};
 use crate::node::Node;
-use crate::run::{THEN, wait_until};
+use crate::run::wait_until;
 use crate::servers::databases::sqlite;
 use serde_json::{Value, json};
 use std::path::Path;
