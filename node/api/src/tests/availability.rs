@@ -3,6 +3,7 @@
 use super::NOOP;
 use super::harness::TestServer;
 use crate::backend::{Backend, ForwardedRequest};
+use crate::http::request::CallerDetails;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use relais_protocol::token::TokenRole;
@@ -118,7 +119,10 @@ async fn forwarded_requests_are_handled() {
     assert_eq!(standing, br#"{"any_token":false,"any_admin":false,"shown":null}"#);
     // A stream lasts only as long as its token.
     server.post("/v1/tokens", r#"{"role":"admin","name":"boss"}"#).await;
-    let followed = server.api.answer_forwarded(asked("GET", "/v1/events", "")).await.head;
+    let token = server.node.ledger().tokens().map(|token| token.id).next();
+    let caller_details = serde_json::to_vec(&CallerDetails { token, ..CallerDetails::default() }).unwrap();
+    let events = ForwardedRequest { caller_details, ..asked("GET", "/v1/events", "") };
+    let followed = server.api.answer_forwarded(events).await.head;
     assert_eq!((followed.status, followed.whole), (200, false));
 }
 

@@ -62,7 +62,7 @@ fn an_unreadable_schedule_has_an_alert_until_it_is_corrected() {
         schedule.cron = "0 0 * * someday".into();
         schedule.fields.set(field::Alert(finance));
     });
-    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has failed"]);
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s failed"]);
 
     let alert = fixture.ledger.alerts().next().unwrap();
     assert_eq!(alert.to, ["finance"]);
@@ -70,10 +70,10 @@ fn an_unreadable_schedule_has_an_alert_until_it_is_corrected() {
     assert_eq!(fixture.ledger.review_schedules(), []);
 
     fixture.schedule(Overlap::Allow, |_| {});
-    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has recovered"]);
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s recovered"]);
 
     fixture.schedule(Overlap::Allow, |schedule| schedule.time_zone = "Mars/Olympus".into());
-    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s has failed"]);
+    assert_eq!(fixture.review_after(MINUTE_MS), ["schedule s failed"]);
     fixture.apply(Record::ScheduleRemoved(name("s")));
     assert!(fixture.ledger.alerts().all(|state| !state.is_open()));
 }
