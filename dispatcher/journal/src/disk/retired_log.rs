@@ -30,7 +30,7 @@ struct State {
 }
 
 impl RetiredLog {
-    /// Finds the retired files in the log's directory. Until [`Self::keep_from`] is called, no entry counts as needed.
+    /// Finds the retired files in the log's directory. Until [`Self::keep_from`] is called, no entry is kept.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         Ok(Self { state: Mutex::new(State { files: list(dir)?.into(), keep_from: u64::MAX }) })
     }

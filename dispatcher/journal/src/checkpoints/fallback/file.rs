@@ -94,7 +94,7 @@ pub(super) fn write(dir: &Path, reader: &SnapshotReader, syncer: &Syncer) -> Res
     Ok(file.metadata()?.len())
 }
 
-/// Deletes what an interrupted [`write`] has left behind.
+/// Deletes what an interrupted [`write()`] has left behind.
 pub(super) fn remove_unfinished(dir: &Path) -> io::Result<()> {
     remove_if_exists(&dir.join(UNFINISHED_NAME))
 }
