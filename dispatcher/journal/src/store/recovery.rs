@@ -70,8 +70,8 @@ pub(super) fn recover(
     let mut recovery = Recovery { dir, folder, syncer, acknowledged, limit, newest, older, last_number };
     let recovered = recovery.run()?;
 
-    // A crash can leave a peer's snapshot complete but unnamed. Once the node has started from it, the node must never go
-    // back, even if the named database becomes readable again.
+    // A crash can leave the fallback snapshot ahead of the named database. Once the node has started from it, the node must
+    // never go back, even if the named database becomes readable again.
     if recovered.meta.next_index() > newest.next_index {
         let raised = NewestCheckpoint { next_index: recovered.meta.next_index(), ..newest };
         newest_file.write(&codec::encode(codec::FORMAT, &raised))?;
@@ -108,8 +108,7 @@ impl Recovery<'_> {
         tracing::warn!(checkpoint = self.newest.number, reason = damage, "the newest checkpoint is damaged");
 
         while let Some(origin) = self.older.pop() {
-            let copied = self.copy(origin);
-            match copied.and_then(|(database, meta)| self.open_log(database, meta, Some(origin))) {
+            match self.open_older(origin) {
                 Ok(recovered) => {
                     tracing::warn!(checkpoint = origin, "continuing from an earlier checkpoint; nothing was lost");
                     return Ok(Recovered { damage: Some(damage), ..recovered });
@@ -151,6 +150,16 @@ impl Recovery<'_> {
         };
         self.check_reaches_newest(meta.next_index())?;
         Ok((database, meta))
+    }
+
+    fn open_older(&mut self, origin: u64) -> Result<Recovered, StoreError> {
+        let (database, meta) = self.copy(origin)?;
+        let recovered = self.open_log(database, meta, Some(origin))?;
+        // Nobody relies on such a database, and the fallback snapshot may not cover it yet.
+        if recovered.meta.next_index() > self.newest.next_index.max(recovered.memory.next_index()) {
+            return Err(StoreError::damaged("it holds a peer's snapshot that was never installed"));
+        }
+        Ok(recovered)
     }
 
     /// Opens a copy of a database, and verifies its rows.
