@@ -121,9 +121,6 @@ impl Client {
         if addresses.is_empty() {
             return Err(Error::Setup("no node address was given".to_owned()));
         }
-        // This fails if a provider is already installed, which is fine.
-        #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
-        drop(rustls::crypto::ring::default_provider().install_default());
         let build = |http: reqwest::ClientBuilder| {
             let http = http
                 .connect_timeout(CONNECT_TIMEOUT)

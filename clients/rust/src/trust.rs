@@ -104,6 +104,6 @@ pub(crate) fn is_unknown_authority(error: &(dyn Error + 'static)) -> bool {
 }
 
 fn fingerprint(der: &[u8]) -> String {
-    let hash = ring::digest::digest(&ring::digest::SHA256, der);
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, der);
     hash.as_ref().iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")
 }

@@ -19,10 +19,10 @@ pub use pieces::{Decryptor, Encryptor};
 
 use crate::entropy::secret_bytes;
 use argon2::{Algorithm, Argon2, Params, Version};
+use aws_lc_rs::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
+use aws_lc_rs::rand::SystemRandom;
 use pieces::KEY_BYTES;
-use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
-use ring::hkdf::{HKDF_SHA256, Prk, Salt};
-use ring::rand::SystemRandom;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -111,7 +111,7 @@ fn expand(secret: &Prk, info: &[&[u8]]) -> [u8; KEY_BYTES] {
 }
 
 fn checksum(header: &[u8]) -> [u8; CHECKSUM_BYTES] {
-    let digest = ring::digest::digest(&ring::digest::SHA256, header);
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, header);
     let mut sum = [0; CHECKSUM_BYTES];
     sum.copy_from_slice(&digest.as_ref()[..CHECKSUM_BYTES]);
     sum
@@ -201,9 +201,9 @@ fn shared_key(
     (receiver, sender): ([u8; PUBLIC_KEY_BYTES], [u8; PUBLIC_KEY_BYTES]),
 ) -> io::Result<[u8; KEY_BYTES]> {
     let salt = Salt::new(HKDF_SHA256, b"relais backup transfer");
-    let derive = |secret: &[u8]| expand(&salt.extract(secret), &[&receiver, &sender]);
-    agree_ephemeral(own, &UnparsedPublicKey::new(&X25519, peer), derive)
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the public key is not valid"))
+    let derive = |secret: &[u8]| Ok(expand(&salt.extract(secret), &[&receiver, &sender]));
+    let invalid = io::Error::new(io::ErrorKind::InvalidInput, "the public key is not valid");
+    agree_ephemeral(own, UnparsedPublicKey::new(&X25519, peer), invalid, derive)
 }
 
 impl TransferKey {

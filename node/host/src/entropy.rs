@@ -5,10 +5,10 @@
 //! - Deterministic code gets a seed in its constructor instead.
 
 use crate::clock::Clock;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use relais_protocol::ids::JobId;
-use ring::rand::{SecureRandom, SystemRandom};
 use std::cell::{Cell, RefCell};
 
 /// The highest counter that a job id has room for.

@@ -9,12 +9,12 @@
 //! Each value has a derived key of its own, so the nonce can be constant. Equal values in equal contexts give equal
 //! texts. That keeps a repeated request equal to the first one.
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::{aead, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use relais_protocol::ids::ClusterId;
 use relais_protocol::secret::{Plaintext, SEALED_PREFIX, SealedFor};
-use ring::rand::{SecureRandom, SystemRandom};
-use ring::{aead, hmac};
 use std::collections::BTreeMap;
 use std::io;
 

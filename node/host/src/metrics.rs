@@ -214,7 +214,7 @@ pub fn machine_id() -> String {
 }
 
 fn hash_id(id: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, format!("relais machine {id}").as_bytes());
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, format!("relais machine {id}").as_bytes());
     hex::encode(&digest.as_ref()[..8])
 }
 

@@ -2,9 +2,8 @@
 
 use rustls::crypto::CryptoProvider;
 
-/// Returns the algorithms from `ring`, which Relais also uses for its certificates, secrets and backups.
+/// Returns the algorithms from AWS-LC, which Relais also uses for its certificates, secrets and backups.
 #[must_use]
-#[expect(deprecated, reason = "rustls deprecates ring for its lack of post-quantum key exchange")]
 pub fn crypto_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

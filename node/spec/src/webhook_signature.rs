@@ -2,12 +2,12 @@
 //! `webhook-signature` has `v1,` and the base64 of an HMAC-SHA256 of `id.timestamp.body`. It may have several of them,
 //! separated by spaces.
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::alphabet;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use relais_protocol::file::FileHash;
-use ring::hmac;
 
 /// So many signatures of a message are tried.
 const TAGS_MAX: usize = 8;

@@ -129,7 +129,7 @@ pub(super) fn tunnel_client(tls: QuicClientConfig) -> quinn::ClientConfig {
 /// Returns the endpoint configuration. Both keys are derived from the node's key. So a restarted node recognizes the
 /// connection ids of its previous run. It answers them with a stateless reset, and the peers dial again at once.
 pub(super) fn endpoint(key: &NodeKey) -> EndpointConfig {
-    let reset = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &key.derive("relais stateless reset"));
+    let reset = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &key.derive("relais stateless reset"));
     let mut ids = [0; 8];
     ids.copy_from_slice(&key.derive("relais connection ids")[..8]);
     let ids = u64::from_be_bytes(ids);

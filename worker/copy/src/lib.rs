@@ -60,8 +60,6 @@ fn run() -> Result<()> {
     // The parser's message could quote a secret.
     let task = serde_json::from_reader(std::io::stdin().lock())
         .map_err(|_| Kind::Fatal.because("no valid task on standard input; use `relais copy` to start a copy"))?;
-    #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
     // The node comes first. Threads and `ssh` inherit this.
     if rustix::process::getpriority_process(None)? < NICE {
         let _ = rustix::process::setpriority_process(None, NICE);

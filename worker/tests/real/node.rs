@@ -42,9 +42,6 @@ impl Node {
     }
 
     pub(crate) fn with_grace(grace: Duration) -> Self {
-        // Fails if another test has installed it already.
-        #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
-        rustls::crypto::ring::default_provider().install_default().ok();
         let folder = tempfile::tempdir().unwrap();
         let spawner = Spawner::start(PROBE.into(), vec!["__spawner".to_owned()]).unwrap();
         let exec = Exec::new(spawner.clone(), clock()).with_grace(Grace(grace));

@@ -14,6 +14,7 @@ pub(super) fn id(request: &Request, ask: &LeaseRequest) -> Option<LeaseRequestId
     // Two workers may choose the same key, and must not get each other's jobs. But `max` and `wait` may change between tries.
     let sender = (request.caller.details.token, &request.caller.name, &ask.worker);
     let wanted = (&ask.queues, &ask.kinds, &ask.labels, ask.lease_ms);
-    let hash = ring::digest::digest(&ring::digest::SHA256, &codec::encode(codec::FORMAT, &(key, sender, wanted)));
+    let hash =
+        aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &codec::encode(codec::FORMAT, &(key, sender, wanted)));
     Some(LeaseRequestId::of_key(u128::from_be_bytes(*hash.as_ref().first_chunk()?)))
 }

@@ -69,7 +69,6 @@ pub(crate) fn config(addr: SocketAddr) -> HttpConfig {
 impl TestServer {
     /// Starts a server whose node has so many slots.
     pub(crate) fn with_slots(slots: u32) -> Self {
-        let _ = relais_host::tls::crypto_provider().install_default();
         let node = TestNode::new(slots);
         let api = Api::new(config("127.0.0.1:0".parse().unwrap()), node.clone());
         api.catch_up.skip();

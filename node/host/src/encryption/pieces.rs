@@ -11,7 +11,7 @@
 //! Reyhanitabar, Rogaway, Vizár, 2015). The word after the last piece only serves to tell people what is wrong.
 
 use super::Refused;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use std::io::{self, Read, Write};
 
 /// The length of a key.

@@ -3,6 +3,7 @@
 use crate::fields::{FieldErrors, push};
 use crate::job::raw::{RawFile, RawSpec};
 use crate::json::Json;
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -10,7 +11,6 @@ use relais_protocol::fields::field;
 use relais_protocol::file::{DEFAULT_MODE, FILES_BYTES_MAX, FileHash, JobFile, LIST_BYTES_MAX, list_bytes};
 use relais_protocol::file_set::line_of;
 use relais_protocol::group::ARRAY_PAYLOAD_BYTES_MAX;
-use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::HashMap;

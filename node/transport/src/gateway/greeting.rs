@@ -4,11 +4,11 @@
 //! versions read them.
 
 use crate::identity::{Identity, Validity, node_of_certificate};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, UnparsedPublicKey};
 use futures::{SinkExt, StreamExt};
 use relais_protocol::ids::NodeId;
 use relais_protocol::time::UnixMs;
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, UnparsedPublicKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -40,9 +40,8 @@ impl Challenge {
 
     pub(super) fn sign(&self, identity: &Identity) -> io::Result<Proof> {
         let random = SystemRandom::new();
-        let key =
-            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, identity.key.to_der().secret_der(), &random)
-                .map_err(|error| io::Error::other(format!("this node's key is not usable: {error}")))?;
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, identity.key.to_der().secret_der())
+            .map_err(|error| io::Error::other(format!("this node's key is not usable: {error}")))?;
         let signature = key.sign(&random, &self.signed_bytes()).map_err(|_| io::Error::other("signing failed"))?;
 
         Ok(Proof { certificate: identity.certificate.0.to_vec(), signature: signature.as_ref().to_vec() })

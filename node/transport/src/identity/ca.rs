@@ -315,9 +315,9 @@ impl NodeKey {
     /// key.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.0.serialized_der());
+        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, self.0.serialized_der());
         let mut out = [0; 32];
-        out.copy_from_slice(ring::hmac::sign(&key, purpose.as_bytes()).as_ref());
+        out.copy_from_slice(aws_lc_rs::hmac::sign(&key, purpose.as_bytes()).as_ref());
         out
     }
 }

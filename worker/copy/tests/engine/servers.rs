@@ -63,8 +63,6 @@ impl Server {
 
     /// Sends a signed request without a body to S3 or Azure.
     pub(crate) fn request(&self, method: &str, path: &str) -> Option<(u16, String)> {
-        #[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let url = format!("{}/{path}", self.end.connection["endpoint"].as_str().unwrap());
         let mut request = http::Request::builder().method(method).uri(url).body(HttpRequestBody::empty()).unwrap();
         if self.end.kind() == "s3" {

@@ -30,10 +30,10 @@ pub(super) use spare::SpareFolders;
 
 use super::users::JobUser;
 use crate::spawner::RunAs;
+use aws_lc_rs::rand::{SystemRandom, generate};
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::json_text::{self, Token};
 use removal::remove_tree;
-use ring::rand::{SystemRandom, generate};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};

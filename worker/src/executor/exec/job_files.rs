@@ -7,11 +7,11 @@ pub(super) use cache::FileCache;
 pub(super) use sets::Target;
 
 use super::kept::KeptFiles;
+use aws_lc_rs::digest::{Context, SHA256};
 use futures::future::BoxFuture;
 use relais_copy_spec::LargeFile;
 use relais_protocol::file::{FileHash, JobFile, pieces_of};
 use relais_protocol::ids::{Fence, JobId};
-use ring::digest::{Context, SHA256};
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -2,10 +2,10 @@
 //! content security policy allows their style sheet by its hash.
 
 use crate::http::problem::ProblemKind;
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 use std::fmt::Write as _;
 

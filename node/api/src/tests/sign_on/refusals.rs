@@ -3,7 +3,7 @@
 use super::provider::{DISCOVERY, MockProvider, jwt, signed};
 use super::{CLIENT_SECRET, World, assert_refused, token_of, with};
 use crate::backend::Backend;
-use ring::hmac;
+use aws_lc_rs::hmac;
 use serde_json::json;
 
 #[actix_web::test]

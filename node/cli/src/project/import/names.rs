@@ -4,9 +4,9 @@
 
 use super::passwords;
 use crate::project::crontab::Entry;
+use aws_lc_rs::digest::{SHA256, digest};
 use relais_client::types::Schedule;
 use relais_protocol::redaction::redacted;
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -38,7 +38,7 @@ fn config_with(
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(versions)
-        .expect("ring supports TLS 1.2 and 1.3");
+        .expect("AWS-LC supports TLS 1.2 and 1.3");
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     if server.tls == Tls::Unverified {
         let verifier = AnyCertificate { algorithms: config.crypto_provider().signature_verification_algorithms, proof };
@@ -47,9 +47,8 @@ fn config_with(
     Ok(config)
 }
 
-#[expect(deprecated, reason = "Relais uses ring for all its cryptography")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 //! Contents are added to the folder `new`. When that has half of the limit, it replaces the folder `old`. A content that is used
 //! again moves back to `new`.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use parking_lot::Mutex;
 use relais_protocol::file::JobFile;
-use ring::digest::{SHA256, digest};
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
