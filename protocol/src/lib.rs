@@ -12,6 +12,7 @@ pub mod alert_rule;
 pub mod alert_state;
 pub mod audit;
 pub mod authority;
+pub mod backoff;
 pub mod backup;
 pub mod cluster;
 pub mod codec;

@@ -17,6 +17,7 @@ use crate::request::{Request, Response, RetryPolicy};
 use crate::trust::{Trust, is_unknown_authority};
 use crate::types::{self, Problem};
 use crate::url::Address;
+use relais_protocol::backoff::Backoff;
 use relais_protocol::time::UnixMs;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
@@ -25,8 +26,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Backoff = Backoff { first_ms: 50, longest_ms: 1_000 };
 /// The shortest retry time of commands that wait for jobs: they outlast a failover and a restart of all nodes.
 const MIN_RETRY_FOR_WAITING: Duration = Duration::from_secs(60);
 const TIMED_OUT: &str = "timed out";
@@ -255,7 +255,7 @@ impl Client {
 
         let start = Instant::now();
         let retry_for = request.retry_for.unwrap_or(self.retry_for);
-        let mut delay = FIRST_RETRY_DELAY;
+        let mut delay = RETRY_DELAY.first();
         loop {
             let failure = match self.try_each_node(request, last_event).await {
                 Ok(answer) => return Ok(answer),
@@ -268,7 +268,7 @@ impl Client {
                 return Err(failure);
             }
             sleep(delay).await;
-            delay = (delay * 2).min(MAX_RETRY_DELAY);
+            delay = RETRY_DELAY.after(delay);
         }
     }
 

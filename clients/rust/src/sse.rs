@@ -1,87 +1,57 @@
-//! A parser for server-sent events. It takes bytes as they arrive and returns complete events.
+//! Reads server-sent events from bytes as they arrive.
 
-const MAX_LINE_BYTES: usize = 8 << 20;
+use sse_core::{SseDecoder, SseEvent};
+use std::num::NonZeroUsize;
+
+const MAX_EVENT_BYTES: NonZeroUsize = NonZeroUsize::new(8 << 20).unwrap();
 
 /// One event of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// The `event:` field, or an empty string.
+    /// The `event:` field, or `message` if there is none.
     pub name: String,
     /// The `data:` fields, joined by newlines.
     pub data: String,
 }
 
 /// The state of a stream. It also remembers the last event id, with which the next connection resumes the stream.
-#[derive(Debug, Default)]
-pub struct Parser {
-    line: Vec<u8>,
-    event: Event,
-    has_data: bool,
-    pending_id: Option<String>,
-    last_id: Option<String>,
-}
+#[derive(Debug)]
+pub struct Parser(SseDecoder);
 
-/// The stream has a line of more than 8 MiB.
+/// The stream has an event of more than 8 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a line of the event stream is longer than 8 MiB")]
-pub struct LineTooLong;
+#[error("an event in the stream is longer than 8 MiB")]
+pub struct EventTooLong;
+
+impl Default for Parser {
+    fn default() -> Self {
+        Self(SseDecoder::with_limit(MAX_EVENT_BYTES))
+    }
+}
 
 impl Parser {
     /// Returns the id of the last complete event that had one.
     pub fn last_id(&self) -> Option<&str> {
-        self.last_id.as_deref()
+        self.0.last_event_id().map(AsRef::as_ref)
     }
 
     /// Prepares for a new connection: drops an incomplete event, but keeps [`Parser::last_id`].
     pub fn restart(&mut self) {
-        let last_id = self.last_id.take();
-        *self = Self { last_id, ..Self::default() };
+        self.0.reconnect();
     }
 
     /// Parses the next bytes of the stream and returns the events that they complete.
     ///
     /// # Errors
-    /// If a line is longer than 8 MiB. The stream must then be dropped.
-    pub fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, LineTooLong> {
+    /// If an event is longer than 8 MiB. The stream must then be dropped.
+    pub fn feed(&mut self, mut bytes: &[u8]) -> Result<Vec<Event>, EventTooLong> {
         let mut events = Vec::new();
-        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.line.extend_from_slice(part);
-            if self.line.len() > MAX_LINE_BYTES {
-                return Err(LineTooLong);
-            }
-            if part.ends_with(b"\n") {
-                let line = std::mem::take(&mut self.line);
-                let text = String::from_utf8_lossy(&line);
-                events.extend(self.parse_line(text.trim_end_matches(['\n', '\r'])));
+        while let Some(decoded) = self.0.next(&mut bytes) {
+            if let SseEvent::Message(message) = decoded.map_err(|_| EventTooLong)? {
+                events.push(Event { name: message.event.into_owned(), data: message.data });
             }
         }
         Ok(events)
-    }
-
-    fn parse_line(&mut self, line: &str) -> Option<Event> {
-        if line.is_empty() {
-            let event = std::mem::take(&mut self.event);
-            if let Some(id) = self.pending_id.take() {
-                self.last_id = Some(id);
-            }
-            return std::mem::take(&mut self.has_data).then_some(event);
-        }
-        let (field, value) = line.split_once(':').unwrap_or((line, ""));
-        let value = value.strip_prefix(' ').unwrap_or(value);
-        match field {
-            "event" => self.event.name = value.to_owned(),
-            "id" => self.pending_id = Some(value.to_owned()),
-            "data" => {
-                if self.has_data {
-                    self.event.data.push('\n');
-                }
-                self.event.data.push_str(value);
-                self.has_data = true;
-            }
-            // Comments have an empty field name and keep the connection alive. `retry` is ignored.
-            _ => {}
-        }
-        None
     }
 }
 
@@ -114,13 +84,16 @@ mod tests {
         parser.restart();
         assert_eq!(parser.last_id(), Some("1"));
         assert_eq!(parser.feed(b"data: z\n\n").unwrap()[0].data, "z");
+        parser.feed(b"id: 3\n\n").unwrap();
+        assert_eq!(parser.last_id(), Some("3"), "an id needs no data");
     }
 
     #[test]
-    fn too_long_lines_are_an_error() {
+    fn too_long_events_are_an_error() {
         let mut parser = Parser::default();
+        parser.feed(b"data: ").unwrap();
         let piece = vec![b'x'; 1 << 20];
         let end = (0..9).map(|_| parser.feed(&piece)).find(Result::is_err);
-        assert_eq!(end, Some(Err(LineTooLong)));
+        assert_eq!(end, Some(Err(EventTooLong)));
     }
 }

@@ -31,6 +31,7 @@ pub use types::{Candidate, CandidateStatus, Cause, Effect, ElectionConfig, Fitne
 
 use patience::Patience;
 use prevote::PromisedVote;
+use relais_protocol::backoff::Backoff;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
 use relais_protocol::message::{Heartbeat, LogPosition, PreVoteRequest};
 use relais_protocol::time::Mono;
@@ -528,7 +529,8 @@ impl Election {
     /// Waits before the next try: exponentially longer, and randomized over the upper half so that no two nodes stay in
     /// step.
     fn back_off(&mut self, now: Mono) {
-        let wait = (self.config.backoff_ms << self.failures.min(10)).min(self.config.backoff_max_ms);
+        let backoff = Backoff { first_ms: self.config.backoff_ms, longest_ms: self.config.backoff_max_ms };
+        let wait = backoff.ms(self.failures);
         self.failures += 1;
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let spread = (self.seed >> 33) % (wait / 2 + 1);

@@ -110,7 +110,7 @@ impl MetricsSampler {
     /// See [`MetricsError`].
     pub fn sample(&mut self, now: Mono) -> Result<HostMetrics, MetricsError> {
         let cpu = read_metric("/proc/stat", "cpu line", parse::cpu_ticks)?;
-        let available = read_metric("/proc/meminfo", "MemAvailable", parse::memory_available)?;
+        let available = read_metric("/proc/meminfo", "MemAvailable", |text| parse::memory(text, "MemAvailable"))?;
         let net = read_metric("/proc/net/dev", "interface counters", parse::net_bytes)?;
         let counters = Counters { at: now, cpu, net };
         self.metrics.memory_available_bytes = available;
@@ -185,11 +185,9 @@ pub fn free_bytes(path: &Path) -> Result<u64, MetricsError> {
 }
 
 /// Returns the limit on open file descriptors of this process.
-///
-/// # Errors
-/// See [`MetricsError`].
-pub fn open_files_max() -> Result<u64, MetricsError> {
-    read_metric("/proc/self/limits", "open file limit", parse::open_files_max)
+#[must_use]
+pub fn open_files_max() -> Option<u64> {
+    nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft)
 }
 
 /// Returns whether this process has at most two cores. Then it costs more to wake another thread for a short step than to

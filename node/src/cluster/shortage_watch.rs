@@ -102,7 +102,7 @@ impl ShortageWatch {
     }
 
     fn check_files(&self) {
-        if let (Ok(metrics), Ok(max)) = (process_metrics(), open_files_max()) {
+        if let (Ok(metrics), Some(max)) = (process_metrics(), open_files_max()) {
             let files_short = hardly_any_left(metrics.open_fds, max);
             self.shortages.files_short.store(files_short, Ordering::Relaxed);
 

@@ -24,6 +24,7 @@ use lettre::Address;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;
+use relais_protocol::backoff::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +33,8 @@ use transport::{Progress, Transport};
 
 /// How often the dispatcher looks for messages.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The pause after the first failure of a channel, and the longest one, in ms. It doubles with each failure.
-const PAUSE_MS: u64 = 1_000;
-const PAUSE_MS_MAX: u64 = 60_000;
+/// The pause after a channel fails.
+const RETRY_PAUSE: Backoff = Backoff { first_ms: 1_000, longest_ms: 60_000 };
 /// The longest pause that a receiver can ask for, in ms.
 const ASKED_PAUSE_MS_MAX: u64 = 600_000;
 /// A message is tried for so long, in ms. By then, a reminder follows it if the trouble goes on.
@@ -82,7 +82,7 @@ fn line_of(ledger: &Ledger, name: &str) -> Option<String> {
 /// Sends these messages in order.
 async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
     for name in names {
-        let mut pause_ms = PAUSE_MS;
+        let mut pause = RETRY_PAUSE.first();
         let mut progress = Progress::default();
         loop {
             let (message, is_paused) = {
@@ -143,8 +143,8 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                 // If this fails, the next try stores it.
                 drop(node.commit_here(vec![AlertMessage { error: Some(reason), ..message }.put(&name)]).await);
             }
-            tokio::time::sleep(Duration::from_millis(pause_ms.max(retry_after_ms.min(ASKED_PAUSE_MS_MAX)))).await;
-            pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+            tokio::time::sleep(pause.max(Duration::from_millis(retry_after_ms.min(ASKED_PAUSE_MS_MAX)))).await;
+            pause = RETRY_PAUSE.after(pause);
         }
     }
 }

@@ -20,6 +20,7 @@ use futures::future::join;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use quinn::{Connection, VarInt};
+use relais_protocol::backoff::Backoff;
 use relais_protocol::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +29,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(30);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Backoff = Backoff { first_ms: 30, longest_ms: 500 };
 /// Pauses for peers that are neither `near` nor `urgent`. They are longer, so that many nodes that start together don't
 /// overload each other with handshakes.
-const FAR_FIRST_PAUSE: Duration = Duration::from_secs(2);
-const FAR_LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const FAR_PAUSE: Backoff = Backoff { first_ms: 2_000, longest_ms: 10_000 };
 /// After this time without an answer, an `urgent` peer gets these longer pauses. The line may be a metered one.
 const LONG_OUTAGE: Duration = Duration::from_secs(15);
 const LONG_OUTAGE_PAUSE: Duration = Duration::from_secs(3);
@@ -104,7 +103,7 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
         if waits && tokio::time::timeout(delay, shared.wait_until(peer, true)).await.is_ok() {
             continue;
         }
-        let mut pause = pause_range(&settings.borrow()).0;
+        let mut pause = backoff_for(&settings.borrow()).first();
         while is_far && settings.borrow().near || shared.is_outdated(peer) || shared.link(peer).is_none() {
             let near = settings.borrow().near;
             // Once the hello is sent, the attempt must be completed: the peer may already use the connection.
@@ -117,7 +116,7 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
                 break;
             };
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(pause_range(&settings.borrow()).1);
+            pause = backoff_for(&settings.borrow()).after(pause);
             if replaces && refusal == Refusal::Duplicate {
                 // The peer keeps a connection that it prefers.
                 is_far = false;
@@ -131,9 +130,8 @@ fn is_hurried(settings: &Peer) -> bool {
     settings.near || settings.urgent
 }
 
-/// Returns the first and the longest pause between attempts.
-fn pause_range(settings: &Peer) -> (Duration, Duration) {
-    if is_hurried(settings) { (FIRST_PAUSE, LONGEST_PAUSE) } else { (FAR_FIRST_PAUSE, FAR_LONGEST_PAUSE) }
+fn backoff_for(settings: &Peer) -> Backoff {
+    if is_hurried(settings) { PAUSE } else { FAR_PAUSE }
 }
 
 /// Starts new attempts after each pause, and at once if the settings change, until one completes its TLS handshake.
@@ -167,7 +165,7 @@ async fn first_connected(
                 Ok(()) = settings.changed() => break,
             }
         }
-        *pause = (*pause * 2).min(pause_range(&settings.borrow()).1);
+        *pause = backoff_for(&settings.borrow()).after(*pause);
     }
 }
 

@@ -14,21 +14,20 @@ use crate::tls;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, VarInt};
+use relais_protocol::backoff::Backoff;
 use relais_protocol::ids::NodeId;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 use tokio::sync::watch;
 
-/// The first and the longest pause after a check has failed.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// The pause after a failed check.
+const PAUSE: Backoff = Backoff { first_ms: 100, longest_ms: 15_000 };
 
 /// Checks each new link that the peer has dialled, until the check succeeds.
 pub(super) async fn keep_checked(dialler: Dialler, peer: NodeId, mut settings: watch::Receiver<Peer>) {
     let mut checked = Weak::<Link>::new();
-    let mut pause = FIRST_PAUSE;
+    let mut pause = PAUSE.first();
     loop {
         let needs_check = |link: &Arc<Link>| link.dialled_by == peer && !checked.ptr_eq(&Arc::downgrade(link));
         let link = Arc::downgrade(&dialler.shared.wait_for_link(peer, needs_check).await);
@@ -36,14 +35,14 @@ pub(super) async fn keep_checked(dialler: Dialler, peer: NodeId, mut settings: w
 
         if check_any(&dialler, peer, addrs).await {
             checked = link;
-            pause = FIRST_PAUSE;
+            pause = PAUSE.first();
             continue;
         }
 
         // A new link or a new address is worth a check at once.
         tokio::select! {
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(LONGEST_PAUSE),
-            _ = dialler.shared.wait_for_link(peer, |new| !link.ptr_eq(&Arc::downgrade(new))) => pause = FIRST_PAUSE,
+            () = tokio::time::sleep(pause) => pause = PAUSE.after(pause),
+            _ = dialler.shared.wait_for_link(peer, |new| !link.ptr_eq(&Arc::downgrade(new))) => pause = PAUSE.first(),
             Ok(()) = settings.changed() => {}
         }
     }

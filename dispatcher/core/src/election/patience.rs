@@ -7,13 +7,13 @@
 //! Between voters that are far apart, even the first election needs time. Its winner is heard only some round trips after
 //! the vote.
 
+use relais_protocol::backoff::Backoff;
 use relais_protocol::time::Mono;
 
 /// The number of elections that may fail without an effect. A lost packet or a split vote is no reason to wait.
 const FREE_ELECTIONS: u32 = 3;
 /// The time for the first election after those, and the longest time, in ms.
-const FIRST_WAIT_MS: u64 = 500;
-const LONGEST_WAIT_MS: u64 = 16_000;
+const EXTRA_WAIT: Backoff = Backoff { first_ms: 500, longest_ms: 16_000 };
 
 /// The elections since there last was a dispatcher.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,7 +44,7 @@ impl Patience {
         self.elections = self.elections.saturating_add(1);
 
         let doublings = self.elections.checked_sub(FREE_ELECTIONS + 1);
-        let more_ms = doublings.map_or(0, |doublings| (FIRST_WAIT_MS << doublings.min(10)).min(LONGEST_WAIT_MS));
+        let more_ms = doublings.map_or(0, |doublings| EXTRA_WAIT.ms(doublings));
         self.until = now.plus(election_ms + more_ms);
     }
 

@@ -6,6 +6,7 @@ use crate::output::humanize::format_bytes;
 use nix::sys::statvfs::statvfs;
 use relais_host::config::StartConfig;
 use relais_host::data_dir::latest_damaged_journal;
+use relais_host::metrics::open_files_max;
 use std::path::Path;
 
 /// A node with a few hundred clients and jobs needs this many open files.
@@ -17,8 +18,7 @@ const MIN_FREE_PERCENT: u64 = 5;
 
 /// Runs all checks.
 pub(super) fn check(data_dir: &Path) -> Vec<Finding> {
-    let mut findings =
-        vec![check_settings(), check_open_files(std::fs::read_to_string("/proc/self/limits").ok().as_deref())];
+    let mut findings = vec![check_settings(), check_open_files(open_files_max())];
     findings.extend(check_disk(data_dir));
     findings
         .extend(latest_damaged_journal(&data_dir.join("journal")).map(|damaged| damaged_journal(data_dir, &damaged)));
@@ -52,17 +52,15 @@ fn check_settings() -> Finding {
 }
 
 /// Checks the limit on open files. `limits` is the text of `/proc/self/limits`.
-fn check_open_files(limits: Option<&str>) -> Finding {
-    let line = limits.and_then(|text| text.lines().find(|line| line.starts_with("Max open files")));
-    let soft = line.and_then(|line| line.split_whitespace().nth(3)).map(|word| word.parse::<u64>());
-    match soft {
-        Some(Ok(limit)) if limit < MIN_OPEN_FILES => Finding::warning(
+fn check_open_files(limit: Option<u64>) -> Finding {
+    match limit {
+        Some(limit) if limit < MIN_OPEN_FILES => Finding::warning(
             "open files",
             format!("the limit is {limit}, but a busy node needs {MIN_OPEN_FILES}"),
             "raise it with `ulimit -n 65536`, or with LimitNOFILE=65536 in the systemd unit",
         ),
-        Some(Ok(limit)) => Finding::good("open files", format!("the limit is {limit}")),
-        Some(Err(_)) => Finding::good("open files", "there is no limit"),
+        Some(u64::MAX) => Finding::good("open files", "there is no limit"),
+        Some(limit) => Finding::good("open files", format!("the limit is {limit}")),
         None => Finding::warning("open files", "can't read the limit", "check it with `ulimit -n`"),
     }
 }
@@ -115,10 +113,8 @@ mod tests {
 
     #[test]
     fn low_limits_on_open_files_are_warnings() {
-        let text =
-            |limit: &str| format!("Limit  Soft Limit  Hard Limit  Units\nMax open files  {limit}  524288  files\n");
-        for (limit, level) in [("1024", Level::Warning), ("65536", Level::Good), ("unlimited", Level::Good)] {
-            assert_eq!(check_open_files(Some(&text(limit))).level, level, "{limit}");
+        for (limit, level) in [(1_024, Level::Warning), (65_536, Level::Good), (u64::MAX, Level::Good)] {
+            assert_eq!(check_open_files(Some(limit)).level, level, "{limit}");
         }
         assert_eq!(check_open_files(None).level, Level::Warning);
     }

@@ -10,6 +10,7 @@ use crate::output::{Format, Printer};
 use relais_client::sse::{Event, Parser};
 use relais_client::types::{LogEnd, LogGap, LogMissing, LogOutput};
 use relais_client::{Client, Request, types};
+use relais_protocol::backoff::Backoff;
 use relais_worker::output::LineStamper;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// If a stream has no bytes for this long, the connection is considered broken. Keep-alive comments count as bytes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
-const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(100);
-const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Backoff = Backoff { first_ms: 100, longest_ms: 1_000 };
 
 const NOT_AT_ITS_NODE: &str = "the node that ran this attempt is unreachable or has deleted the output";
 /// The most bytes of an attempt's output that are stored with its job.
@@ -123,7 +123,7 @@ impl LogFollower {
     }
 
     async fn print_events(&mut self, client: &Client, request: &Request) -> Result<String, Failure> {
-        let mut delay = FIRST_RECONNECT_DELAY;
+        let mut delay = RECONNECT_DELAY.first();
         let mut last_received = Instant::now();
         loop {
             let last_id = self.parser.last_id().map(str::to_owned);
@@ -137,14 +137,14 @@ impl LogFollower {
                 StreamEnd::JobEnded(state) => return Ok(state),
                 StreamEnd::Disconnected { received_bytes: true } => {
                     last_received = Instant::now();
-                    delay = FIRST_RECONNECT_DELAY;
+                    delay = RECONNECT_DELAY.first();
                 }
                 StreamEnd::Disconnected { .. } if last_received.elapsed() > client.retry_for_waiting() => {
                     return Err(Failure::Local(
                         "the nodes keep closing the job's output stream; check them with `relais nodes`".to_owned(),
                     ));
                 }
-                StreamEnd::Disconnected { .. } => delay = (delay * 2).min(MAX_RECONNECT_DELAY),
+                StreamEnd::Disconnected { .. } => delay = RECONNECT_DELAY.after(delay),
             }
             client.switch_node();
             self.parser.restart();

@@ -1,6 +1,6 @@
 //! The memory available to this process: that of the machine, or less if a control group limits it.
 
-use super::{MetricsError, read_metric};
+use super::{MetricsError, parse, read_metric};
 use std::path::{Path, PathBuf};
 
 /// The mount point of control groups, version 2.
@@ -13,18 +13,11 @@ const CGROUP_V1_LIMIT: &str = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
 /// # Errors
 /// See [`MetricsError`].
 pub fn memory_total() -> Result<u64, MetricsError> {
-    let all = read_metric("/proc/meminfo", "MemTotal", total)?;
+    let all = read_metric("/proc/meminfo", "MemTotal", |text| parse::memory(text, "MemTotal"))?;
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let files = limit_files(Path::new(CGROUP_ROOT), &own).into_iter().chain([PathBuf::from(CGROUP_V1_LIMIT)]);
     let limits = files.filter_map(|file| limit(&std::fs::read_to_string(file).ok()?));
     Ok(limits.fold(all, u64::min))
-}
-
-/// Parses `MemTotal` in `/proc/meminfo` and returns it in bytes.
-fn total(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kilobytes.checked_mul(1024)
 }
 
 /// Returns the files with the limits of the group in `/proc/self/cgroup` and of all its parents.
@@ -58,7 +51,7 @@ mod tests {
 
     #[test]
     fn total_memory_is_read() {
-        assert_eq!(total("MemTotal:       16 kB\nMemFree: 1 kB\n"), Some(16 << 10));
+        assert_eq!(parse::memory("MemTotal:       16 kB\nMemFree: 1 kB\n", "MemTotal"), Some(16 << 10));
         assert!(memory_total().unwrap() > 1 << 20);
     }
 }

@@ -1,6 +1,11 @@
-//! Parsers for files in `/proc`.
+//! Extracts metrics from files in `/proc`.
+//!
+//! Single lines of `meminfo` and `stat` are read here, because procfs rejects the whole file if an unrelated line is missing.
 
 use super::{CpuTicks, NetBytes};
+use procfs_core::FromRead;
+use procfs_core::net::InterfaceDeviceStatus;
+use procfs_core::process::{Stat, StatM};
 
 /// Parses the totals of all cores in `/proc/stat`.
 pub(super) fn cpu_ticks(text: &str) -> Option<CpuTicks> {
@@ -13,48 +18,32 @@ pub(super) fn cpu_ticks(text: &str) -> Option<CpuTicks> {
     Some(CpuTicks { busy: total - idle, total })
 }
 
-/// Parses `MemAvailable` in `/proc/meminfo` and returns it in bytes.
-pub(super) fn memory_available(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+/// Returns an amount from `/proc/meminfo` in bytes.
+pub(super) fn memory(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kilobytes.checked_mul(1024)
 }
 
-/// Parses `/proc/net/dev` and returns the sum of all interfaces but the loopback. After two header lines, each line is
-/// `name: received-bytes (7 more) sent-bytes (7 more)`.
+/// Sums the traffic of all interfaces in `/proc/net/dev`, except the loopback.
 pub(super) fn net_bytes(text: &str) -> Option<NetBytes> {
-    let mut sum = NetBytes { received: 0, sent: 0 };
-    for line in text.lines().skip(2) {
-        let (name, counters) = line.split_once(':')?;
-        if name.trim() == "lo" {
-            continue;
-        }
-        let mut fields = counters.split_whitespace().map(str::parse::<u64>);
-        sum.received = sum.received.saturating_add(fields.next()?.ok()?);
-        sum.sent = sum.sent.saturating_add(fields.nth(7)?.ok()?);
-    }
-    Some(sum)
-}
-
-/// Parses the soft limit on open files in `/proc/self/limits`.
-pub(super) fn open_files_max(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    let soft = line.split_whitespace().next()?;
-    if soft == "unlimited" { Some(u64::MAX) } else { soft.parse().ok() }
+    let mut interfaces = InterfaceDeviceStatus::from_read(text.as_bytes()).ok()?.0;
+    interfaces.remove("lo");
+    let received = interfaces.values().map(|interface| interface.recv_bytes).fold(0, u64::saturating_add);
+    let sent = interfaces.values().map(|interface| interface.sent_bytes).fold(0, u64::saturating_add);
+    Some(NetBytes { received, sent })
 }
 
 /// Parses the number of resident pages in `/proc/self/statm`.
 pub(super) fn resident_pages(text: &str) -> Option<u64> {
-    text.split_whitespace().nth(1)?.parse().ok()
+    Some(StatM::from_read(text.as_bytes()).ok()?.resident)
 }
 
 /// Parses `/proc/self/stat`. Returns the processor time in ticks, the number of threads, and the start time in ticks
-/// since boot. The program's name in that file may contain any character, even a closing parenthesis.
+/// since boot.
 pub(super) fn process_ticks(text: &str) -> Option<(u64, u64, u64)> {
-    let (_, rest) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    Some((field(14)?.checked_add(field(15)?)?, field(20)?, field(22)?))
+    let stat = Stat::from_read(text.as_bytes()).ok()?;
+    Some((stat.utime.checked_add(stat.stime)?, stat.num_threads.try_into().ok()?, stat.starttime))
 }
 
 /// Parses the boot time in `/proc/stat`, in seconds since 1970.
@@ -79,12 +68,12 @@ mod tests {
         let stat = "cpu  10 5 20 100 7 1 2 3 4 0\ncpu0 9 9 9 9\nintr 12\n";
         assert_eq!(cpu_ticks(stat), Some(CpuTicks { busy: 41, total: 148 }));
         let memory = "MemTotal:  100 kB\nMemFree:  1 kB\nMemAvailable:   20 kB\n";
-        assert_eq!(memory_available(memory), Some(20 * 1024));
+        assert_eq!(super::memory(memory, "MemAvailable"), Some(20 * 1024));
         let net = "Inter-| Receive\n face |bytes\n    lo: 9 1 0 0 0 0 0 0 9 1 0 0 0 0 0 0\n  \
-                   eth0:100 2 0 0 0 0 0 0 40 2 0 0 0 0 0 0\n wlan0: 1 2 0 0 0 0 0 0 2 2 0 0 0 0 0 0\n";
+                   eth0: 100 2 0 0 0 0 0 0 40 2 0 0 0 0 0 0\n wlan0: 1 2 0 0 0 0 0 0 2 2 0 0 0 0 0 0\n";
         assert_eq!(net_bytes(net), Some(NetBytes { received: 101, sent: 42 }));
-        let own = "7 (re) lais) S 1 7 7 0 -1 4 5 6 7 8 120 30 0 0 20 0 9 0 4321 99";
-        assert_eq!(process_ticks(own), Some((150, 9, 4321)));
+        let own = format!("7 (re) lais) S 1 7 7 0 -1 4 5 6 7 8 120 30 0 0 20 0 9 0 4321{}", " 0".repeat(30));
+        assert_eq!(process_ticks(&own), Some((150, 9, 4321)));
         assert_eq!(booted_at("intr 12\nbtime 1700000000\n"), Some(1_700_000_000));
         assert_eq!(resident_pages("900 321 100 1 0 90 0\n"), Some(321));
     }
@@ -103,7 +92,7 @@ mod tests {
     proptest! {
         #[test]
         fn invalid_text_never_panics(text in "(cpu |MemAvailable:|a:)?[ 0-9a-zB:\n]{0,80}") {
-            let _ = (cpu_ticks(&text), memory_available(&text), net_bytes(&text), resident_pages(&text));
+            let _ = (cpu_ticks(&text), memory(&text, "MemAvailable"), net_bytes(&text), resident_pages(&text));
             let _ = (process_ticks(&text), booted_at(&text));
         }
     }

@@ -6,6 +6,7 @@
 use super::requests::{Request, Sorting};
 use super::{ANSWER_LIMIT, JOBS_AT_ONCE, JobOutput};
 use relais_core::ledger::Ledger;
+use relais_protocol::backoff::Backoff;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -20,9 +21,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The pause after a round, so that many short jobs share a request.
 const GROUP_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after a failed round doubles between these two. It begins short, because a busy queue can push out unsorted output.
-const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(25);
-const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(3);
+/// The pause after a failed round begins short, because a busy queue can push out unsorted output.
+const RETRY_PAUSE: Backoff = Backoff { first_ms: 25, longest_ms: 3_000 };
 /// Kept output is looked up again after this time, and a little later for each attempt.
 const KEPT_INTERVAL_MS: u64 = 10_000;
 const INTERVAL_PER_ATTEMPT_MS: u64 = 20;
@@ -79,10 +79,10 @@ impl JobOutput {
         }
 
         loop {
-            let mut pause = RETRY_INTERVAL_MIN;
+            let mut pause = RETRY_PAUSE.first();
             while self.sort_what_is_due(&mut reviews).await.is_none() {
                 sleep(pause).await;
-                pause = (pause * 2).min(RETRY_INTERVAL_MAX);
+                pause = RETRY_PAUSE.after(pause);
             }
             sleep(GROUP_INTERVAL).await;
             self.wait_for_output().await;

@@ -2,14 +2,13 @@
 
 use parking_lot::Mutex;
 use relais_host::clock::Clock;
+use relais_protocol::backoff::Backoff;
 use relais_protocol::ids::JobId;
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::DeliveryProgress;
 use std::collections::BTreeMap;
 
-/// The pause after the first failed try, and the longest one. It doubles with each try.
-const FIRST_WAIT_MS: u64 = 1_000;
-const LONGEST_WAIT_MS: u64 = 600_000;
+const RETRY_PAUSE: Backoff = Backoff { first_ms: 1_000, longest_ms: 600_000 };
 
 /// The tries for one job.
 struct Tries {
@@ -53,7 +52,7 @@ impl DeliveryTries {
     /// Ends a try that failed. The next one follows after `wait_ms` or later.
     pub(super) fn fail(&self, job: JobId, error: Option<String>, wait_ms: u64, now: Mono) {
         if let Some(tries) = self.0.lock().get_mut(&job) {
-            let pause = FIRST_WAIT_MS.saturating_mul(1 << tries.failed.min(20)).min(LONGEST_WAIT_MS);
+            let pause = RETRY_PAUSE.ms(tries.failed);
             tries.failed += 1;
             tries.error = error;
             tries.next = now.plus(pause.max(wait_ms));

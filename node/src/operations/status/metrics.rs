@@ -18,7 +18,7 @@ fn put_process(page: &mut Page) {
         page.gauge("process_resident_memory_bytes", "Resident memory of this process.", process.resident_bytes as f64);
         page.gauge("process_open_fds", "Open file descriptors of this process.", process.open_fds as f64);
     }
-    if let Ok(max) = open_files_max() {
+    if let Some(max) = open_files_max() {
         page.gauge("process_max_fds", "Maximum number of open file descriptors.", max as f64);
     }
     if let Ok(times) = process_times() {

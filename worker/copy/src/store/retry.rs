@@ -1,6 +1,7 @@
 //! Repeats requests that failed for a reason that can pass.
 
 use crate::error::{Kind, Result};
+use relais_protocol::backoff::Backoff;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 const TRIES: u32 = 10;
 /// For a server that never answered: its address is probably wrong.
 const TRIES_IF_UNKNOWN: u32 = 3;
+const PAUSE: Backoff = Backoff { first_ms: 100, longest_ms: 10_000 };
 
 #[derive(Default)]
 pub(super) struct Retry {
@@ -30,7 +32,7 @@ impl Retry {
             if tries >= if is_unknown { TRIES_IF_UNKNOWN } else { TRIES } {
                 return Err(Kind::Failed.because(format!("after {tries} tries, {}", error.message)));
             }
-            tokio::time::sleep(Duration::from_millis((50 << tries).min(10_000))).await;
+            tokio::time::sleep(Duration::from_millis(PAUSE.ms(tries - 1))).await;
         }
     }
 }

@@ -4,14 +4,15 @@
 //! hold it. If the node may not see who holds a new socket, it takes that for the instance's.
 
 use crate::executor::exec::blocking;
+use procfs_core::net::{TcpNetEntries, TcpState};
+use procfs_core::process::Stat;
+use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI};
 use relais_protocol::ids::JobId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::{fs, io};
 use tokio::task::spawn_blocking;
 
-/// The state of a listening socket in the kernel's tables.
-const LISTEN: &str = "0A";
 /// A command like `docker run` has these programs listen for it.
 const CONTAINER_DAEMONS: [&str; 5] = ["dockerd", "containerd-shim", "rootlesskit", "rootlessport", "conmon"];
 /// Bounds the way up through parents, which can change while they are read.
@@ -91,28 +92,14 @@ fn precedence(address: IpAddr) -> Option<u8> {
 }
 
 fn listeners(port: u16) -> BTreeMap<Inode, IpAddr> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    tables.iter().flat_map(|table| table.lines()).filter_map(|line| listener(line, port)).collect()
-}
+    // Only the byte order matters for these tables.
+    let is_little_endian = cfg!(target_endian = "little");
+    let system = ExplicitSystemInfo { boot_time_secs: 0, ticks_per_second: 0, page_size: 0, is_little_endian };
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| TcpNetEntries::from_file(path, &system));
 
-fn listener(line: &str, port: u16) -> Option<(Inode, IpAddr)> {
-    let columns: Vec<&str> = line.split_whitespace().collect();
-    let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = columns[..] else { return None };
-    let (host, own_port) = local.split_once(':')?;
-    if u16::from_str_radix(own_port, 16) != Ok(port) {
-        return None;
-    }
-
-    // The kernel prints each four bytes of an address as a number of this machine.
-    let mut bytes = Vec::new();
-    for start in (0..host.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(host.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let address = match <[u8; 4]>::try_from(bytes) {
-        Ok(short) => IpAddr::from(short),
-        Err(long) => IpAddr::from(<[u8; 16]>::try_from(long).ok()?),
-    };
-    Some((inode.parse().ok()?, address))
+    let sockets = tables.into_iter().flatten().flat_map(|table| table.0);
+    let listening = sockets.filter(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port);
+    listening.map(|socket| (socket.inode, socket.local_address.ip())).collect()
 }
 
 /// Returns the processes that have a socket open, of those that this user may inspect.
@@ -133,8 +120,6 @@ fn job_of(pid: u32) -> Option<JobId> {
 }
 
 fn name_and_parent(pid: u32) -> Option<(String, u32)> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-    Some((name.to_owned(), rest.split_whitespace().nth(1)?.parse().ok()?))
+    let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+    Some((stat.comm, stat.ppid.try_into().ok()?))
 }
