@@ -2,6 +2,7 @@
 //! [`AlertState`](crate::alert_state::AlertState) for each piece of work. All are [documents](crate::document) with JSON.
 
 use crate::ids::JobId;
+use crate::reason::StoredReason;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +121,7 @@ impl AlertEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
     /// The error, or another sentence about it.
-    pub text: String,
+    pub text: StoredReason,
     /// The last lines of the job's output, with its secrets masked.
     pub output: String,
     /// The job or group.

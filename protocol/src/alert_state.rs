@@ -3,6 +3,7 @@
 use crate::alert::{Alert, AlertEvent, Cause, Subject};
 use crate::alert_jobs::JobsWithoutSuccess;
 use crate::ids::JobId;
+use crate::reason::StoredReason;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -131,8 +132,8 @@ pub struct Closure {
     pub at: UnixMs,
     /// Why.
     pub reason: ClosedBy,
-    /// The note of a dismissal, or a sentence of the ledger.
-    pub note: String,
+    /// The note of a dismissal, or why the ledger closed the alert.
+    pub note: StoredReason,
 }
 
 /// What has ended an alert.

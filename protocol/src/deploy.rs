@@ -4,6 +4,7 @@
 //! rollback needs nothing that retention could have deleted.
 
 use crate::ids::JobId;
+use crate::reason::StoredReason;
 use crate::service::Service;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ pub enum DeployState {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DeployFailure {
     /// The error.
-    pub error: String,
+    pub error: StoredReason,
     /// The last lines of the instance's output, with its secrets masked.
     pub output: String,
     /// The job of the instance, if it had one.

@@ -101,6 +101,8 @@ pub enum Feature {
     UntrustedWorkers,
     /// Stored reasons and alert details use clearer wording.
     RewordedReasons,
+    /// Reasons are stored as [codes](crate::reason) instead of sentences.
+    ReasonCodes,
 }
 
 impl Feature {
@@ -140,6 +142,7 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
+            Self::ReasonCodes => 10,
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Epoch, Fence, Index, JobId, LeaseRequestId, NodeId};
+use crate::reason::{Code, StoredReason};
 use crate::spec::JobSpec;
 use crate::state::{JobState, StateName};
 use crate::time::UnixMs;
@@ -131,9 +132,9 @@ impl Job {
     pub fn has_unknown_outcome(&self) -> bool {
         let Some(error) = &self.error else { return false };
         let may_have_run = match (&self.state, error.kind) {
-            // Releases before 0.9.0 didn't write the prefix.
+            // Releases before 0.9.0 didn't store this reason.
             (JobState::Failed, ErrorKind::Lost | ErrorKind::LostTooOften) => {
-                error.message.starts_with(JobError::OUTCOME_UNKNOWN) || self.lost_attempt().is_some()
+                error.message.code() == Some(Code::OutcomeUnknown) || self.lost_attempt().is_some()
             }
             // The cancellation may never have reached the node. Other jobs are safe to repeat anyway.
             (JobState::Cancelled, _) => self.runs_at_most_once() && self.lost_attempt().is_some(),
@@ -269,34 +270,15 @@ impl AttemptOutcome {
 pub struct Cancel {
     /// When it was committed.
     pub at: UnixMs,
-    /// The reason that the client gave.
-    pub reason: String,
+    /// Why it was requested. Empty if the client gave no reason.
+    pub reason: StoredReason,
 }
 
 impl Cancel {
-    /// The reason of a run that has timed out.
-    pub const TIMED_OUT: &str = "the run exceeded its `timeout`";
-    /// [`Self::TIMED_OUT`] as 0.8.0 and earlier releases store it.
-    pub const RELEASED_TIMED_OUT: &str = "its timeout has passed";
-    /// The reason of the steps of such a run.
-    pub const RUN_TIMED_OUT: &str = "its run has timed out";
-    /// The reason of the members of a group with too many failures begins with this.
-    pub const GROUP_ABORTED: &str = "its group was aborted";
-    /// [`Self::GROUP_ABORTED`] as 0.8.0 and earlier releases store it.
-    pub const RELEASED_GROUP_ABORTED: &str = "its group was given up";
-
-    /// Returns whether nobody has asked for it, and it only follows from a failure. The released formats say that by the reason
-    /// alone.
+    /// Returns whether nobody asked for it, and it only follows from a failure.
     #[must_use]
     pub fn follows_failure(&self) -> bool {
-        let reasons = [
-            Self::TIMED_OUT,
-            Self::RELEASED_TIMED_OUT,
-            Self::RUN_TIMED_OUT,
-            Self::GROUP_ABORTED,
-            Self::RELEASED_GROUP_ABORTED,
-        ];
-        reasons.iter().any(|own| self.reason.starts_with(own))
+        matches!(self.reason.code(), Some(Code::RunTimedOut | Code::StoppedByRunTimeout | Code::GroupAborted))
     }
 }
 
@@ -319,17 +301,7 @@ pub struct JobError {
     /// The type of error.
     pub kind: ErrorKind,
     /// The error message.
-    pub message: String,
-}
-
-impl JobError {
-    const OUTCOME_UNKNOWN: &str = "outcome unknown";
-
-    /// Returns the error of a job that [may have done its work](Job::has_unknown_outcome).
-    #[must_use]
-    pub fn outcome_unknown(kind: ErrorKind, why: &str) -> Self {
-        Self { kind, message: format!("{}: {why}", Self::OUTCOME_UNKNOWN) }
-    }
+    pub message: StoredReason,
 }
 
 /// The type of an error: `error.type` in the API.

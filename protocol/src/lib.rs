@@ -55,6 +55,7 @@ pub mod patience;
 pub mod probation;
 pub mod queue;
 mod queue_name;
+pub mod reason;
 pub mod record;
 pub mod redaction;
 pub mod retention;

@@ -19,6 +19,7 @@ use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
 use crate::queue::{Purged, QueueChange};
+use crate::reason::StoredReason;
 use crate::schedule::{DueSchedule, ScheduleName, ScheduleSet};
 use crate::spec::JobSpec;
 use crate::state::StateName;
@@ -87,7 +88,7 @@ pub enum Record {
         /// The job.
         job: JobId,
         /// The reason.
-        reason: String,
+        reason: StoredReason,
     },
     /// Runs a job again that did not succeed.
     Retry {
@@ -214,7 +215,7 @@ pub enum Record {
         /// The group.
         group: GroupId,
         /// The reason.
-        reason: String,
+        reason: StoredReason,
     },
     /// Sets the ledger's time back because it was ahead of the wall clocks. It must be the
     /// first record of its entry.
@@ -515,7 +516,9 @@ impl Finish {
     #[must_use]
     pub fn bounded(mut self) -> Self {
         if let Some(error) = &mut self.error {
-            error.message.truncate(error.message.floor_char_boundary(MESSAGE_BYTES_MAX));
+            // Only text is kept, so that a worker-only node can't forge the ledger's own reasons.
+            let text = error.message.text();
+            error.message = text[..text.floor_char_boundary(MESSAGE_BYTES_MAX)].into();
         }
         self
     }

@@ -2,6 +2,7 @@
 
 use crate::history::Stamp;
 use crate::ids::JobId;
+use crate::reason::StoredReason;
 use crate::state::StateName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -77,7 +78,7 @@ pub struct RunSummary {
     /// The time in which at least one step was executing.
     pub duration_ms: Option<u64>,
     /// The beginning of its error.
-    pub error: Option<String>,
+    pub error: Option<StoredReason>,
     /// The steps that were decided, by name.
     pub steps: BTreeMap<String, StepSummary>,
     /// The change that has stored it.

@@ -7,6 +7,7 @@
 use crate::fields::{Fields, field, of};
 use crate::history::Stamp;
 use crate::ids::JobId;
+use crate::reason::{Reason, why};
 use crate::run::Health;
 use crate::spec::JobSpec;
 use crate::time::UnixMs;
@@ -314,19 +315,15 @@ pub enum FiringOutcome {
     Refused,
 }
 
-/// Why a scheduled time was skipped, and what to do about it.
-pub const KEY_HELD_ELSEWHERE: &str =
-    "a job in another queue held the same unique key; add `scope: queue` to `unique`, or choose another key";
-
 impl Firing {
-    /// Returns the job that has prevented a skipped time, unless that is in another queue, and the reason in words.
+    /// Returns the job that has prevented a skipped time, unless that is in another queue, and the reason.
     #[must_use]
-    pub fn skipped_for(&self) -> Option<(Option<JobId>, &'static str)> {
+    pub fn skipped_for(&self) -> Option<(Option<JobId>, Reason)> {
         let FiringOutcome::Skipped(job) = self.outcome else { return None };
         Some(match self.fields.key_held() {
-            None => (Some(job), "an earlier run hadn't finished"),
-            Some(false) => (Some(job), "another job held the same unique key"),
-            Some(true) => (None, KEY_HELD_ELSEWHERE),
+            None => (Some(job), why::earlier_run_open()),
+            Some(false) => (Some(job), why::unique_key_was_held()),
+            Some(true) => (None, why::unique_key_was_held_elsewhere()),
         })
     }
 

@@ -5,6 +5,7 @@
 
 use crate::history::Stamp;
 use crate::ids::NodeId;
+use crate::reason::StoredReason;
 use serde::{Deserialize, Serialize};
 
 /// The most instances that `count` can ask for.
@@ -76,7 +77,7 @@ pub struct Past {
     /// How many jobs have failed in a row.
     pub failures: u32,
     /// Why the last one has failed.
-    pub error: Option<String>,
+    pub error: Option<StoredReason>,
     /// The node of the last job, if that had one.
     pub node: Option<NodeId>,
     /// Whether any other node is better than that one.

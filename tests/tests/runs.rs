@@ -88,7 +88,7 @@ fn a_mistake_with_all_results_fails_its_step_with_a_short_error() {
 
     for run in runs {
         let error = job(&cluster, run).error.expect("an error").message;
-        assert!(error.starts_with("step `b` failed") && error.len() < 500, "{error:.1000}");
+        assert!(error.text().starts_with("step `b` failed") && error.text().len() < 500, "{error:.1000}");
     }
 }
 
@@ -129,7 +129,7 @@ fn a_long_keep_is_not_copied_into_a_thousand_jobs_at_once() {
     let group = cluster.ledger.group(step_ids(run, 0, "long").0).expect("a group");
     assert!((1..=25).contains(&group.row.window), "{} items are queued at once", group.row.window);
     let error = step(&cluster, run, "too_long").error.expect("an error");
-    assert!(error.message.contains("list their parent directory"), "{error:?}");
+    assert!(error.message.text().contains("list their parent directory"), "{error:?}");
 }
 
 #[test]

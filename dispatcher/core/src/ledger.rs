@@ -5,10 +5,7 @@
 //! - It reads no clock. Each batch carries a timestamp.
 //! - It draws no random numbers. The jitter of a retry is a hash of the job and the attempt.
 //! - It iterates only over ordered maps.
-//!
-//! The rows include the error messages of jobs. Changing such a message changes the rows, so replicas of different
-//! releases would no longer be equal. Like any other change of the results, it needs a new version of the rules; see
-//! [`crate::wording`].
+//! - It stores [reasons](relais_protocol::reason) as codes, so rewording a message doesn't change any row.
 //!
 //! Changes that others must learn of are returned as [`Event`]s. They exist only after their batch is committed, so no
 //! client or worker can be notified too early.

@@ -18,4 +18,3 @@ pub mod rows;
 pub mod takeover;
 pub mod timetable;
 pub mod voters;
-mod wording;

@@ -221,8 +221,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
             ProblemKind::Unauthorized,
             "this request requires a login or an API token; sign in with `relais login ADDRESS`, or send an API token",
         ))),
-        _ => Err(refused(Problem::new(
-            ProblemKind::Unauthorized,
+        _ => Err(refused(Problem::token_required(
             "this request requires an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token create \
              --role admin|submit|run|read` on the machine that runs the node. If you have lost all admin tokens, add \
              `--data-dir` with the node's data directory, and run the command as root or as the user that the node runs as",

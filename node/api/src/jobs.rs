@@ -41,6 +41,7 @@ use relais_core::ledger::{CountBy, JobFilter, JobSearch, Ledger};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
+use relais_protocol::reason::StoredReason;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::spec::{QueueName, split_label};
@@ -317,12 +318,12 @@ pub(crate) struct CancelBody {
 
 impl CancelBody {
     /// The reason, if it is not too long.
-    pub(crate) fn reason(self) -> Result<String, Problem> {
+    pub(crate) fn reason(self) -> Result<StoredReason, Problem> {
         let reason = self.reason.unwrap_or_default();
         if reason.chars().count() > REASON_CHARS_MAX {
             return Err(Problem::invalid_field("/reason", "is longer than 500 characters"));
         }
-        Ok(reason)
+        Ok(reason.into())
     }
 }
 

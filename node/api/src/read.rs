@@ -140,7 +140,8 @@ pub(crate) fn find_job(api: &Api, text: &str, freshness: Freshness) -> Result<(J
 /// The problem if `id` is a job or a run of which retention has left only a small row.
 pub(crate) fn deleted_by_retention(ledger: &Ledger, id: &str) -> Option<Problem> {
     let id: JobId = id.parse().ok()?;
-    let detail = if ledger.stored_summary(id).is_some() {
+    let has_summary = ledger.stored_summary(id).is_some();
+    let detail = if has_summary {
         format!(
             "run {id} was deleted by the retention policy; its summary is still available from `relais runs history` or GET \
              /v1/runs:history"
@@ -152,7 +153,8 @@ pub(crate) fn deleted_by_retention(ledger: &Ledger, id: &str) -> Option<Problem>
              `retention_count`"
         )
     };
-    Some(Problem::new(ProblemKind::NotFound, detail))
+    let problem = Problem::new(ProblemKind::NotFound, detail);
+    Some(if has_summary { problem.with_code("only_summary") } else { problem })
 }
 
 /// The problem if `text` can stand for several jobs.

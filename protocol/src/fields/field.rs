@@ -20,6 +20,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::inline_output::OutputPart;
 use crate::queue_name::QueuePattern;
+use crate::reason::StoredReason;
 use crate::time::UnixMs;
 use crate::{
     deploy, failure_streak, grant, limits, link, pace, probation, run, service, step, trial, units, usage, watch,
@@ -279,7 +280,7 @@ fields! {
     /// Of a group for every node, and of its members: it fails if a matching node takes no jobs.
     pub NeedsEveryNode(()) as needs_every_node, of [JobSpec];
     /// Of a group for every node: the matching nodes that have got no member, each with the reason.
-    pub LeftOutNodes(Vec<(NodeId, String)>) as left_out_nodes, of [JobSpec];
+    pub LeftOutNodes(Vec<(NodeId, StoredReason)>) as left_out_nodes, of [JobSpec];
     /// Of a group for every node: those of its nodes that are ephemeral. Their rows may be gone before it ends.
     pub EphemeralNodes(Vec<NodeId>) as ephemeral_nodes, of [JobSpec];
     /// Of a step for every node whose run was continued: the nodes without a success, each with the index of its first member.

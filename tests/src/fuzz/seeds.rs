@@ -126,7 +126,7 @@ fn lives() -> Vec<Record> {
     vec![
         Record::Submit(Box::new(submit)),
         Record::Finish(Box::new(finish())),
-        Record::Cancel { job: JobId(7), reason: "no more".to_owned() },
+        Record::Cancel { job: JobId(7), reason: "no more".into() },
         Record::retry(JobId(7)),
         Record::Delete { job: JobId(7) },
     ]
@@ -191,7 +191,7 @@ fn groups() -> Vec<Record> {
         body_hash: 9,
         submitted_by: "somebody".to_owned(),
     };
-    vec![Record::SubmitGroup(Box::new(submit)), Record::CancelGroup { group: id, reason: "no more".to_owned() }]
+    vec![Record::SubmitGroup(Box::new(submit)), Record::CancelGroup { group: id, reason: "no more".into() }]
 }
 
 pub(crate) fn records() -> Seeds {

@@ -91,7 +91,10 @@ fn a_run_that_has_acted_on_the_failure_waits_for_a_person() {
         assert_eq!(finish(&mut cluster), [""; 0]);
         assert_eq!(step(&cluster, run, "pay").state.name(), StateName::Succeeded);
         let error = job(&cluster, run).error.unwrap().message;
-        assert!(error.contains("`pay` succeeded, but its result arrived after the failure handler `undo`"), "{error}");
+        assert!(
+            error.text().contains("`pay` succeeded, but its result arrived after the failure handler `undo`"),
+            "{error}"
+        );
 
         retry(&mut cluster, run);
         let repeated = finish(&mut cluster);
@@ -105,11 +108,11 @@ fn a_run_that_has_acted_on_the_failure_waits_for_a_person() {
 #[test]
 fn a_late_failure_gives_the_run_its_real_error() {
     let (mut cluster, run, _) = lose_payment(json!({"ship": {"run": ":", "needs": ["pay"]}}));
-    assert!(job(&cluster, run).error.unwrap().message.contains("outcome unknown"));
+    assert!(job(&cluster, run).error.unwrap().message.text().contains("outcome unknown"));
 
     cluster.apply(vec![RunsInMemory::end_of(&step(&cluster, run, "pay"), AttemptOutcome::Failed, None)]);
     assert_eq!(finish(&mut cluster), [""; 0]);
-    assert!(job(&cluster, run).error.unwrap().message.ends_with("it failed"));
+    assert!(job(&cluster, run).error.unwrap().message.text().ends_with("it failed"));
     assert_eq!(retry(&mut cluster, run), [""; 0]);
 }
 
@@ -133,7 +136,7 @@ fn a_cancelled_run_does_not_repeat_a_lost_payment_without_a_warning() {
         let run = start(&mut cluster, &json!({"pay": payment(&[]), "ship": {"run": ":", "needs": ["pay"]}}));
         cluster.decide_all();
         let attempt = cluster.running().remove(0);
-        cluster.apply(vec![Record::Cancel { job: run, reason: String::new() }]);
+        cluster.apply(vec![Record::Cancel { job: run, reason: "".into() }]);
         cluster.decide_all();
         cluster.apply(vec![Record::LeasesExpired(vec![(attempt.id, attempt.attempts[0].fence)])]);
         assert_eq!(finish(&mut cluster), [""; 0]);

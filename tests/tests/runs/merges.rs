@@ -172,7 +172,7 @@ fn a_cancel_stops_the_steps_of_the_other_side() {
     let steps = json!({"a": {"run": ":"}});
     for cancelling in [0, 1] {
         let (mut sides, run) = split(&steps);
-        sides[cancelling].apply(vec![Record::Cancel { job: run, reason: String::new() }]);
+        sides[cancelling].apply(vec![Record::Cancel { job: run, reason: "".into() }]);
         sides.iter_mut().for_each(RunsInMemory::decide_all);
 
         let [loser, mut winner] = sides;

@@ -15,7 +15,7 @@ pub(super) fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResul
         Outcome::Cancelled => AttemptOutcome::Cancelled,
         Outcome::NodeFault => AttemptOutcome::Lost,
     };
-    let error = ended.error.map(|(kind, message)| JobError { kind, message });
+    let error = ended.error.map(|(kind, message)| JobError { kind, message: message.into() });
     Finish {
         job,
         fence,

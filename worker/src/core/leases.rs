@@ -112,7 +112,7 @@ pub(super) fn lost_result(node: NodeId, (job, fence): (JobId, Fence), why: &str)
         outcome: AttemptOutcome::Lost,
         exit_code: None,
         signal: None,
-        error: Some(JobError { kind: ErrorKind::Lost, message: why.to_owned() }),
+        error: Some(JobError { kind: ErrorKind::Lost, message: why.into() }),
         result: None,
         progress: None,
         output_tail: Vec::new(),

@@ -436,10 +436,10 @@ mod tests {
     #[test]
     fn proposals_that_do_not_fit_go_into_the_next_batch() {
         let cancel = |bytes: usize| {
-            let empty = Record::Cancel { job: relais_protocol::ids::JobId(1), reason: String::new() };
+            let empty = Record::Cancel { job: relais_protocol::ids::JobId(1), reason: "".into() };
             Record::Cancel {
                 job: relais_protocol::ids::JobId(1),
-                reason: "x".repeat(bytes - codec::encoded_len(&empty)),
+                reason: "x".repeat(bytes - codec::encoded_len(&empty)).into(),
             }
         };
         let mut batches = Batches::default();

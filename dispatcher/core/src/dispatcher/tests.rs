@@ -446,7 +446,7 @@ fn with_low_disk_space_only_new_jobs_are_rejected() {
         "the end of a job is committed at once"
     );
     let setting = Record::Setting { key: "retention".into(), value: "1h".into() };
-    let cancel = Record::Cancel { job: JobId(2), reason: String::new() };
+    let cancel = Record::Cancel { job: JobId(2), reason: "".into() };
     for (ticket, record) in [(6, cancel), (7, Record::Delete { job }), (8, setting)] {
         fixture.effects.clear();
         fixture.input(Input::Propose(Ticket(ticket), vec![record]));

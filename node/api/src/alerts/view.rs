@@ -1,5 +1,6 @@
 //! Alerts and their messages, as the API shows them.
 
+use crate::reason::{Details, code_and_details};
 use crate::schema::{self, Id, Time};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_message::AlertMessage;
@@ -36,6 +37,11 @@ pub(crate) struct AlertView {
     count: u64,
     /// The most recent error.
     error: String,
+    /// Identifies the error regardless of its wording. `null` if it is free text.
+    code: Option<&'static str>,
+    /// The values that the error mentions, by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    details: Details,
     job: Option<Id>,
     channels: Vec<String>,
     #[schema(value_type = schema::AlertWork)]
@@ -79,6 +85,7 @@ impl AlertView {
     pub(super) fn of(ledger: &Ledger, state: &AlertState, group_total: usize) -> Self {
         let AlertState { alert, work, facts, closure, .. } = state;
         let local_time = ledger.local_time_of_alert(state);
+        let (code, details) = code_and_details(alert.cause.text.decoded());
 
         Self {
             id: state.id(),
@@ -89,7 +96,9 @@ impl AlertView {
             local_summary: state.headline(local_time.as_deref()),
             since: Time(alert.since),
             count: alert.count,
-            error: alert.cause.text.clone(),
+            error: alert.cause.text.to_string(),
+            code,
+            details,
             job: alert.cause.job.map(Id),
             channels: state.to.clone(),
             work: work.kind.as_str(),
@@ -109,7 +118,7 @@ impl AlertView {
             command: ledger.next_command_for(state),
             closed_at: closure.as_ref().map(|closure| Time(closure.at)),
             dismissed_by: state.dismissed_by().map(str::to_owned),
-            note: closure.as_ref().map(|closure| closure.note.clone()),
+            note: closure.as_ref().map(|closure| closure.note.to_string()),
             output: None,
         }
     }

@@ -48,8 +48,7 @@ async fn identify(api: &Api, worker: NodeId, request: &Request, token: Option<&s
     let status = token_status(api, token.map(hash_of)).await?;
     match status.token {
         Some((name, role)) => Ok(Caller { name, role, details: status.details.unwrap_or_default() }),
-        None if status.any_token => Err(Problem::new(
-            ProblemKind::Unauthorized,
+        None if status.any_token => Err(Problem::token_required(
             "requests through a worker-only node require a valid API token; send `Authorization: Bearer TOKEN`",
         )),
         None => role_without_tokens(api, worker, request).map(unnamed),

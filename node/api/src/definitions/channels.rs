@@ -83,7 +83,7 @@ pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> Handler
     super::find(&api.backend.ledger(), &request.caller, &id)?;
 
     let (at, text) = (api.backend.now(), "Alerts sent to this channel will appear here.".to_owned());
-    let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text, ..Cause::default() });
+    let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text: text.into(), ..Cause::default() });
     let alert = Alert { subject, event: AlertEvent::Test, since: at, count: 1, cause };
     let name = format!("{:013}-test-{:016x}", at.0, api.backend.random() as u64);
     let message = AlertMessage {

@@ -40,6 +40,7 @@ struct ProblemData {
     retry_after_s: Option<u64>,
     allow: Option<String>,
     data_dir: Option<String>,
+    code: Option<&'static str>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -50,6 +51,11 @@ pub(crate) struct ProblemDocument<'a> {
     title: &'a str,
     status: u16,
     detail: &'a str,
+    /// `token_required` if the request has no API token, or `only_summary` if a run was deleted but its summary remains. Not included
+    /// for other problems.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<&'static str>,
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<&'a str>,
@@ -82,7 +88,19 @@ impl Problem {
             retry_after_s: retry_after_s(kind),
             allow: None,
             data_dir: None,
+            code: None,
         }))
+    }
+
+    /// A request without a usable token. Clients that send the header for their users can replace the advice in `detail`.
+    pub(crate) fn token_required(detail: &str) -> Self {
+        Self::new(ProblemKind::Unauthorized, detail).with_code("token_required")
+    }
+
+    /// Adds a code for a case that clients treat differently from other problems of the same kind.
+    pub(crate) fn with_code(mut self, code: &'static str) -> Self {
+        self.0.code = Some(code);
+        self
     }
 
     /// A body with invalid fields. `errors` must not be empty.
@@ -243,6 +261,7 @@ impl Problem {
             title: kind.title(),
             status: kind.status(),
             detail: &self.0.detail,
+            code: self.0.code,
             instance: instance.as_deref(),
             data_dir: self.0.data_dir.as_deref(),
             errors,

@@ -311,9 +311,7 @@ fn check_keys(batch: &Batch) -> Result<(), Problem> {
 async fn cancel_submitted(api: &Api, outcomes: &[Outcome]) -> Result<(), Problem> {
     let reason = "another job of the same atomic batch was refused";
     let made = outcomes.iter().filter_map(|outcome| match outcome {
-        Outcome::Submitted { id, deduplicated: false, .. } => {
-            Some(Record::Cancel { job: *id, reason: reason.to_owned() })
-        }
+        Outcome::Submitted { id, deduplicated: false, .. } => Some(Record::Cancel { job: *id, reason: reason.into() }),
         _ => None,
     });
     premises::without(propose(api, made.collect(), &[])).await.map(drop)

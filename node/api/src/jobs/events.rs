@@ -58,7 +58,7 @@ struct JobEvent<'a> {
     outcome: Option<&'static str>,
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
+    reason: Option<String>,
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<ErrorView<'a>>,
@@ -98,8 +98,10 @@ impl<'a> JobEvent<'a> {
 
 /// All events of the job, ordered by time.
 fn events<'a>(job: &'a Job, names: &NodeNames) -> Vec<JobEvent<'a>> {
-    let mut events =
-        vec![JobEvent { reason: non_empty(&job.submitted_by), ..JobEvent::new(job.created_at, "submitted") }];
+    let mut events = vec![JobEvent {
+        reason: non_empty(&job.submitted_by).map(str::to_owned),
+        ..JobEvent::new(job.created_at, "submitted")
+    }];
     for attempt in &job.attempts {
         events.push(JobEvent::of_attempt(attempt.started_at, "attempt_started", attempt, names));
         if let Some(end) = &attempt.end {
@@ -111,7 +113,10 @@ fn events<'a>(job: &'a Job, names: &NodeNames) -> Vec<JobEvent<'a>> {
         }
     }
     if let Some(cancel) = &job.cancel {
-        events.push(JobEvent { reason: non_empty(&cancel.reason), ..JobEvent::new(cancel.at, "cancel_requested") });
+        events.push(JobEvent {
+            reason: cancel.reason.non_empty().map(ToString::to_string),
+            ..JobEvent::new(cancel.at, "cancel_requested")
+        });
     }
     for ending in &job.endings {
         let state = Some(ending.state.as_str());

@@ -87,7 +87,7 @@ fn never_retried(job: &Job) -> &'static str {
 /// Explains the states that mean something else for this role than for a plain job.
 fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
     let state = job.state.name();
-    let error = message(job).unwrap_or_default();
+    let error = message(job, "");
     match job.role() {
         JobRole::Plain(_) | JobRole::Scan(_) => None,
         JobRole::Run(_) => match state {
@@ -142,7 +142,8 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
 
 /// Explains a failed or cancelled job or run that may have done its work, so that nobody retries it without checking.
 fn explanation_of_unknown_outcome(api: &Api, job: &Job, names: &NodeNames) -> Option<String> {
-    let error = message(job).filter(|_| matches!(job.state, JobState::Failed | JobState::Cancelled))?;
+    let error =
+        job.error.as_ref().filter(|_| matches!(job.state, JobState::Failed | JobState::Cancelled))?.message.text();
     let unknown = if job.has_unknown_outcome() { job.id } else { api.backend.ledger().unknown_outcome_in(job.id)? };
     let whole = job.role().step().map_or(job.id, |step| step.run.id);
     let advice = format!("before you run `relais retry {whole}`, check whether the work was already done");
@@ -220,7 +221,7 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         },
         JobState::Failed => how_it_failed(job, names),
         JobState::Cancelled => how_it_was_cancelled(job),
-        JobState::Expired => message(job).unwrap_or("it did not start in time").to_owned(),
+        JobState::Expired => message(job, "it did not start in time"),
         JobState::Blocked if api.backend.ledger().waits_for_turn(job) => {
             "it is waiting for the schedule's earlier runs, because of the `overlap` setting".to_owned()
         }
@@ -234,8 +235,8 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     }
 }
 
-fn message(job: &Job) -> Option<&str> {
-    job.error.as_ref().map(|error| error.message.as_str())
+fn message(job: &Job, default: &str) -> String {
+    job.error.as_ref().map_or_else(|| default.to_owned(), |error| error.message.to_string())
 }
 
 /// For example `attempt 2 on n1`.
@@ -250,7 +251,7 @@ fn attempt_name(attempt: &Attempt, names: &NodeNames) -> String {
 fn last_end(job: &Job, names: &NodeNames) -> String {
     let Some(last) = job.attempts.last() else { return "it never started".to_owned() };
     let error = last.end.as_ref().and_then(|end| end.error.as_ref());
-    format!("{} in {}", error.map_or("it failed", |error| &error.message), attempt_name(last, names))
+    format!("{} in {}", error.map_or("it failed".into(), |error| error.message.text()), attempt_name(last, names))
 }
 
 fn counts(job: &Job) -> String {
@@ -267,7 +268,7 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
             .attempts
             .last()
             .map_or_else(String::new, |last| format!("; {} was the most recent", attempt_name(last, names)));
-        return format!("{}{last}; {again}", message(job).unwrap_or("it failed"));
+        return format!("{}{last}; {again}", message(job, "it failed"));
     }
     let was_given_up = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_none());
     let is_final = match job.failures < policy.max_attempts {
@@ -284,8 +285,8 @@ fn how_it_was_cancelled(job: &Job) -> String {
         return format!("it was replaced by job {other}, which has the same {key} key");
     }
     match &job.cancel {
-        Some(cancel) if cancel.reason.is_empty() => format!("it was cancelled at {}", cancel.at),
+        Some(cancel) if cancel.reason.text().is_empty() => format!("it was cancelled at {}", cancel.at),
         Some(cancel) => format!("it was cancelled at {}: {}", cancel.at, cancel.reason),
-        None => message(job).unwrap_or("it was cancelled").to_owned(),
+        None => message(job, "it was cancelled"),
     }
 }

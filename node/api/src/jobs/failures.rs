@@ -42,7 +42,7 @@ impl FailureId {
         let error = job.error.as_ref()?;
         let spec = &job.spec;
         let work = name_of(job).map_or_else(|| pattern_of(&describe(spec.kind(), &spec.payload)), str::to_owned);
-        let key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message));
+        let key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message.text()));
         Some(Self(xxh3_64(key.as_bytes())))
     }
 
@@ -104,7 +104,7 @@ fn title_of(job: &Job, names: &NodeNames) -> String {
 impl FailureGroup {
     fn empty(id: FailureId, newest: &Job, names: &NodeNames) -> Self {
         let name = name_of(newest).map_or_else(|| title_of(newest, names), str::to_owned);
-        let error = newest.error.as_ref().map_or("", |error| &error.message);
+        let error = newest.error.as_ref().map(|error| error.message.text()).unwrap_or_default();
         let failed_at = newest.finished_at.unwrap_or(newest.created_at);
         Self {
             id: format!("{:016x}", id.0),

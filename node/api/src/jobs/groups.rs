@@ -53,7 +53,7 @@ pub(crate) struct GroupDetails<'a> {
     #[schema(value_type = schema::State)]
     state: &'static str,
     /// Why the remaining jobs won't run, if the group was stopped.
-    reason: Option<&'a str>,
+    reason: Option<String>,
     /// When the group was cancelled, either by a user or because too many of its jobs failed.
     halted_at: Option<Time>,
     total: u32,
@@ -221,7 +221,7 @@ fn details<'a>(api: &Api, view: &'a GroupView) -> GroupDetails<'a> {
         kind: &spec.kind,
         queue: spec.queue.as_str(),
         state: view.state.as_str(),
-        reason: row.halt.as_ref().and_then(|halt| non_empty(&halt.wish.reason)),
+        reason: row.halt.as_ref().and_then(|halt| halt.wish.reason.non_empty().map(ToString::to_string)),
         halted_at: row.halt.as_ref().map(|halt| Time(halt.wish.at)),
         total: row.count,
         counts: StateName::ALL.iter().zip(view.counts).map(|(state, count)| (state.as_str(), count)).collect(),

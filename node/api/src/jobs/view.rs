@@ -12,10 +12,12 @@ use crate::Api;
 use crate::backend::Backend;
 use crate::jobs::progress::Progress;
 use crate::read::NodeNames;
+use crate::reason::{Details, code_and_details};
 use crate::schema::{self, Id, Time};
 use relais_core::ledger::Ledger;
 use relais_protocol::group::GroupId;
 use relais_protocol::job::{Attempt, Ending, Job, JobError};
+use relais_protocol::job::{Cancel, ErrorKind};
 use relais_protocol::message::AttemptInput;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::{Dependency, Origin, StartTime};
@@ -199,14 +201,33 @@ pub(crate) struct ErrorView<'a> {
     #[schema(value_type = schema::ErrorType)]
     #[serde(rename = "type")]
     kind: &'static str,
-    message: &'a str,
+    #[schema(value_type = String)]
+    message: Cow<'a, str>,
+    /// Identifies the reason regardless of its wording. `null` if it is free text.
+    code: Option<&'static str>,
+    /// The values that the reason mentions, by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    details: Details,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = CancelRequested)]
 struct CancelView<'a> {
     at: Time,
-    reason: &'a str,
+    #[schema(value_type = String)]
+    reason: Cow<'a, str>,
+    /// Identifies the reason regardless of its wording. `null` if it is free text.
+    code: Option<&'static str>,
+    /// The values that the reason mentions, by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    details: Details,
+}
+
+impl<'a> CancelView<'a> {
+    fn of(cancel: &'a Cancel) -> Self {
+        let (code, details) = code_and_details(cancel.reason.decoded());
+        Self { at: Time(cancel.at), reason: cancel.reason.text(), code, details }
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -257,7 +278,11 @@ pub(crate) fn stored_json(text: &str) -> &RawValue {
 }
 
 pub(crate) fn error(error: &JobError) -> ErrorView<'_> {
-    ErrorView { kind: error.kind.as_str(), message: &error.message }
+    let (code, details) = code_and_details(match error.kind {
+        ErrorKind::Worker | ErrorKind::WorkerFinal => error.message.decoded_report(),
+        _ => error.message.decoded(),
+    });
+    ErrorView { kind: error.kind.as_str(), message: error.message.text(), code, details }
 }
 
 /// The name of the external worker that runs an attempt.
@@ -366,10 +391,7 @@ impl<'a> JobView<'a> {
             progress: last.and_then(|last| last.end.as_ref()?.progress.as_deref()).map(Cow::Borrowed),
             result: job.result.as_deref().map(stored_json),
             error: job.error.as_ref().map(error),
-            cancel_requested: job
-                .cancel
-                .as_ref()
-                .map(|cancel| CancelView { at: Time(cancel.at), reason: &cancel.reason }),
+            cancel_requested: job.cancel.as_ref().map(CancelView::of),
             durability,
             submitted_by: non_empty(&job.submitted_by),
             attempts: job.attempts.iter().map(|one| attempt(one, names)).collect(),

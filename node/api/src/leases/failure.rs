@@ -5,6 +5,7 @@ use super::input;
 use crate::Api;
 use crate::http::problem::Problem;
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::reason::{Reason, why};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -28,16 +29,13 @@ pub(super) struct RawError {
 
 impl RawError {
     /// Returns the message of the job's error. Secrets are masked first, since the mask would miss a changed one.
-    pub(super) async fn into_message(self, api: &Api, job: JobId, fence: Fence) -> Result<String, Problem> {
+    pub(super) async fn into_message(self, api: &Api, job: JobId, fence: Fence) -> Result<Reason, Problem> {
         let bounded = |text: String| shortened(text, MASKED_CHARS_MAX);
         let kind = input::masked(api, job, fence, self.kind.map(bounded)).await?;
         let message = input::masked(api, job, fence, self.message.map(bounded)).await?;
 
         let message = shortened(message.unwrap_or_else(|| NO_MESSAGE.to_owned()), MESSAGE_CHARS_MAX);
-        Ok(match kind.as_deref().and_then(plain_type) {
-            Some(kind) => format!("{kind}: {message}"),
-            None => message,
-        })
+        Ok(why::worker_failed(kind.as_deref().and_then(plain_type), message))
     }
 }
 

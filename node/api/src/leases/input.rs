@@ -27,7 +27,9 @@ pub(super) async fn of(
     }
     let how = match api.backend.ask_dispatcher(Call::AttemptInput(job.id, fence)).await {
         Ok(Reply::AttemptInput(Ok(input))) => return Ok(Some(*input)),
-        Ok(Reply::AttemptInput(Err(message))) => LeaseOutcome::Failed(JobError { kind: ErrorKind::Spawn, message }),
+        Ok(Reply::AttemptInput(Err(message))) => {
+            LeaseOutcome::Failed(JobError { kind: ErrorKind::Spawn, message: message.into() })
+        }
         // A repetition at another node may have brought the job to the worker, so it must not be released.
         _ if is_repeatable => {
             let detail = "the dispatcher didn't send the input for one of the jobs; repeat the request \

@@ -10,7 +10,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::{ErrorKind, JobError};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::lease::{
     EndDetails, HeartbeatAnswer, LeaseEnd, LeaseHeartbeat, LeaseOutcome, PROGRESS_BYTES_MAX, RESULT_BYTES_MAX,
 };
@@ -216,7 +216,7 @@ async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End,
 
     let message = raw.error.unwrap_or_default().into_message(api, job, fence).await?;
     let kind = if raw.retryable == Some(false) { ErrorKind::WorkerFinal } else { ErrorKind::Worker };
-    let error = JobError { kind, message };
+    let error = api.backend.ledger().job_error(kind, message);
 
     // A failure is never refused, so a result that can't be stored is left out.
     let result = raw.result.map(|result| result.get().to_owned()).filter(|text| text.len() <= RESULT_BYTES_MAX);

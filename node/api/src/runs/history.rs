@@ -107,7 +107,7 @@ impl RunSummary {
             started_at: run.started_at.map(Time),
             finished_at: run.finished_at.map(Time),
             duration_ms: run.duration_ms,
-            error: run.error,
+            error: run.error.map(|error| error.to_string()),
             steps: run.steps.into_iter().map(|(name, step)| (name, StepSummary::of(step))).collect(),
         }
     }

@@ -216,7 +216,7 @@ impl WorkflowRun {
             waited_ms: summary.map(|summary| whole_ms.saturating_sub(summary.duration_ms.unwrap_or(0))),
             finished_at: run.finished_at.map(Time),
             cancel_requested: run.cancel.is_some(),
-            error: run.error.as_ref().map(|error| error.message.clone()),
+            error: run.error.as_ref().map(|error| error.message.to_string()),
             warnings: Vec::new(),
             steps: Vec::new(),
         }

@@ -254,7 +254,7 @@ struct FiringView<'a> {
     /// Why the scheduled time was skipped.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'static str>,
+    reason: Option<String>,
     /// `true` if the scheduled time was skipped because another job held the unique key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     key_held: bool,
@@ -398,7 +398,7 @@ fn firing(one: &Firing, state: Option<StateName>) -> FiringView<'_> {
         duration_ms: one.fields.ended().and_then(|end| Some(end.finished_at.since(end.started_at?))),
         job,
         running: running.flatten().map(Id),
-        reason,
+        reason: reason.map(|reason| reason.to_string()),
         key_held: one.fields.key_held().is_some(),
         missed,
         triggered: by.is_some(),

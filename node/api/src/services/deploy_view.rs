@@ -53,7 +53,7 @@ impl DeployView {
             cause,
             restores,
             started_at: Time(deploy.started_at),
-            error: failure.map(|failure| failure.error.clone()),
+            error: failure.map(|failure| failure.error.to_string()),
             output: failure.map(|failure| failure.output.clone()),
             job: failure.and_then(|failure| failure.job).map(Id),
             definition: None,

@@ -164,7 +164,7 @@ impl ServiceView {
             Some(InstanceView {
                 number: instance.number,
                 state: state.as_str(),
-                reason: (state != InstanceState::Healthy).then(|| ledger.why_instance_is_down(&job)),
+                reason: (state != InstanceState::Healthy).then(|| ledger.why_instance_is_down(&job).to_string()),
                 job: Id(job.id),
                 node: attempt.and_then(|attempt| Some(ledger.node(attempt.node)?.name.clone())),
                 address: address(ledger, &job),
@@ -174,7 +174,7 @@ impl ServiceView {
                 proven: job.is_proven(),
                 outdated_secrets: outdated_secrets(ledger, &job),
                 failures: instance.past.failures,
-                error: instance.past.error.clone(),
+                error: instance.past.error.as_ref().map(ToString::to_string),
             })
         };
         let (schedule, mut definition) = (&row.schedule, definition(&row.schedule));

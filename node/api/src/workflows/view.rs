@@ -221,7 +221,7 @@ impl WorkflowView {
             backfill_runs,
             failed_scan: backend.ledger().failed_scan(schedule).map(|scan| FailedScan {
                 job: Id(scan.id),
-                error: scan.error.map(|error| error.message).unwrap_or_default(),
+                error: scan.error.map(|error| error.message).unwrap_or_default().to_string(),
             }),
             warnings: Vec::new(),
         })

@@ -23,14 +23,14 @@ pub(super) fn describe(problem: &Problem) -> String {
     let detail = problem.detail.trim();
     // What follows the cause is the API's next step. For a token, that is about a header.
     let cause = ["; ", ". "].iter().filter_map(|end| detail.find(end)).min().map(|end| &detail[..end]);
-    let is_about_header = problem.status == 401 && detail.contains("Authorization");
+    let is_about_header = problem.code.as_deref() == Some("token_required");
     let shown = cause.filter(|_| is_about_header).unwrap_or(detail);
     let title = if shown.is_empty() { problem.title.clone() } else { String::new() };
     let said = Problem { title, detail: shown.to_owned(), ..problem.clone() }.to_string();
     let said = COMMANDS.iter().fold(said, |said, (route, command)| replace_word(&said, route, command));
     let has_next_step =
         cause.is_some() && !is_about_header || problem.errors.iter().any(|error| error.detail.contains("; "));
-    let if_lost = if is_about_header && detail.contains("--data-dir") { LOST_TOKEN } else { "" };
+    let if_lost = if is_about_header { LOST_TOKEN } else { "" };
     if has_next_step { said } else { format!("{said}; {}{if_lost}", next_step(problem)) }
 }
 
@@ -75,14 +75,17 @@ mod tests {
             ),
             (429, "too many", "too many; wait a moment and try again"),
             (429, "", "the title; wait a moment and try again"),
-            (
-                401,
-                "a token is required. Send `Authorization: Bearer TOKEN`; an admin creates tokens",
-                "a token is required; set a valid API token in RELAIS_TOKEN or with --token-file",
-            ),
         ] {
             let body = serde_json::json!({"title": "the title", "detail": detail}).to_string();
             assert_eq!(describe(&Problem::parse(status, body.as_bytes())), expected);
         }
+    }
+
+    #[test]
+    fn advice_about_the_header_is_replaced_with_advice_for_the_cli() {
+        let body = serde_json::json!({"code": "token_required", "detail": "a token is required. Send a header"});
+        let said = describe(&Problem::parse(401, body.to_string().as_bytes()));
+        let expected = "a token is required; set a valid API token in RELAIS_TOKEN or with --token-file, or run";
+        assert!(said.starts_with(expected), "{said}");
     }
 }

@@ -115,7 +115,7 @@ impl Entry {
     }
 
     fn in_brief(&self) -> String {
-        let error = self.state.current().cause.text;
+        let error = self.state.current().cause.text.to_string();
         let mut lines = vec![format!("Also: {:.BRIEF_CHARS$}", self.headline())];
         lines.push(format!("{:.BRIEF_CHARS$}", self.question.as_ref().unwrap_or(&error).replace('\n', " ")));
         lines.extend(self.error_line.as_ref().map(|line| format!("Cause: {line}")));
@@ -172,7 +172,7 @@ fn shortened(mut message: AlertMessage, extent: Extent) -> AlertMessage {
             alert.cause.output = LEFT_OUT.to_owned();
         }
         if extent == Extent::Headlines {
-            alert.cause.text = LEFT_OUT.to_owned();
+            alert.cause.text = LEFT_OUT.into();
         }
     };
 
@@ -181,7 +181,7 @@ fn shortened(mut message: AlertMessage, extent: Extent) -> AlertMessage {
         shorten(&mut state.alert);
         if extent == Extent::Headlines {
             state.facts.params = None;
-            state.closure.iter_mut().for_each(|closure| closure.note.clear());
+            state.closure.iter_mut().for_each(|closure| closure.note = "".into());
         }
     }
     message
@@ -217,7 +217,7 @@ impl Notice {
     /// Returns the error of the first alert, the facts of its work, and since when the trouble lasts.
     pub(super) fn details(&self) -> String {
         let Alert { event, since, count, cause, .. } = &self.message.alert;
-        let mut lines = vec![cause.text.clone()];
+        let mut lines = vec![cause.text.to_string()];
         lines.extend(self.entries.first().into_iter().flat_map(Entry::facts));
         lines.push(match (event, count) {
             (AlertEvent::Test | AlertEvent::Closed, _) => String::new(),

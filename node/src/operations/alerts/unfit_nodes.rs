@@ -82,7 +82,7 @@ fn describe_suspension(ledger: &Ledger, row: &NodeRow) -> Option<String> {
     let mut errors = attempts.filter(|attempt| attempt.node == row.id).filter_map(|attempt| attempt.end?.error);
     if let Some(error) = errors.next_back() {
         text.push_str(&format!(". Last error (job {}): ", streak.last_job));
-        text.extend(error.message.chars().take(ERROR_CHARS));
+        text.extend(error.message.text().chars().take(ERROR_CHARS));
     }
     Some(text)
 }

@@ -13,7 +13,8 @@ use crate::run::work::Decision;
 use relais_core::planted::is_planted;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, Job};
+use relais_protocol::job::Job;
+use relais_protocol::reason::why;
 use relais_protocol::record::Record;
 use relais_protocol::workflow::{RunChange, Skip, step_ids};
 use relais_spec::json::Json;
@@ -74,7 +75,8 @@ impl OpenRun {
             let state = StepState::read(&source.ledger(), &job, step);
             if state.progress == Progress::Open && job.cancels() > u8::from(step.cleans_up()) {
                 let reason =
-                    if job.has_timed_out() { Cancel::RUN_TIMED_OUT } else { "its run was cancelled" }.to_owned();
+                    if job.has_timed_out() { why::stopped_by_run_timeout() } else { why::stopped_by_run_cancel() };
+                let reason = source.ledger().stored_reason(reason);
                 match (&state.group, &state.job) {
                     (Some(group), _) if group.row.halt.is_some() && step.wait().is_some() => {}
                     (Some(group), _) => decisions.push(Record::CancelGroup { group: group.row.id, reason }),

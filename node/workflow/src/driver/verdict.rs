@@ -6,6 +6,7 @@ use crate::run::failure;
 use crate::run::rules::is_unfinished_in;
 use crate::run::state::{Progress, Source, StepState};
 use relais_protocol::job::ErrorKind;
+use relais_protocol::reason::why;
 use relais_protocol::state::StateName;
 use relais_protocol::time::duration_text;
 use relais_protocol::workflow::{Skip, Verdict};
@@ -28,9 +29,9 @@ impl OpenRun {
             && let Some(stopped) = unfinished.iter().find(is_by_cancel)
         {
             let timeout = duration_text(self.job.spec.fields.timeout().copied().unwrap_or_default());
-            let mut message =
-                format!("timed out after {timeout}; step `{}` had not finished", workflow.steps[*stopped].name);
-            message.extend(failed.first().map(|at| format!(", and `{}` failed", workflow.steps[**at].name)));
+            let failed_step = failed.first().map(|at| &workflow.steps[**at].name);
+            let reason = why::steps_timed_out(timeout, &workflow.steps[*stopped].name, failed_step);
+            let message = source.ledger().stored_reason(reason);
             let error = Some(failure::error(ErrorKind::Timeout, message));
             return Verdict { state: StateName::Failed, error, output_tail: Vec::new() };
         }
@@ -43,8 +44,7 @@ impl OpenRun {
             let Some(cancel) = self.job.cancel.as_ref().filter(|_| !unfinished.is_empty()) else {
                 return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
             };
-            let message =
-                if cancel.reason.is_empty() { "cancelled".to_owned() } else { format!("cancelled: {}", cancel.reason) };
+            let message = source.ledger().stored_reason(why::cancelled(cancel.reason.non_empty()));
             let error = Some(failure::error(ErrorKind::Cancelled, message));
             return Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() };
         };
@@ -52,25 +52,18 @@ impl OpenRun {
         let state = StepState::read(&source.ledger(), &self.job, step);
         let job = state.failed_job(&source.ledger());
         let attempt = job.as_ref().and_then(|job| job.attempts.last());
-        let place =
-            attempt.and_then(|last| source.ledger().node(last.node).map(|row| format!(" on node {}", row.name)));
-        let place = place.unwrap_or_default();
+        let node = attempt.and_then(|last| Some(source.ledger().node(last.node)?.name.clone()));
         let handler = workflow.position(&step.name).ok().and_then(|at| self.handled_failures.get(&at));
-        let mut message = match state.progress {
-            Progress::Succeeded if let Some(handler) = handler => format!(
-                "step `{}` succeeded, but its result arrived after the failure handler `{}` had already started; \
-                 check what the handler did before you retry the run",
-                step.name, workflow.steps[*handler].name
-            ),
-            Progress::Skipped(_) if self.job.only_step().is_some() => {
-                format!("step `{}` didn't run, because its `if` is false", step.name)
+        let failures = Some(failed.len()).filter(|count| *count > 1);
+        let reason = match state.progress {
+            Progress::Succeeded if let Some(handler) = handler => {
+                why::step_result_too_late(&step.name, &workflow.steps[*handler].name, failures)
             }
-            Progress::Skipped(_) => {
-                format!("step `{}` should have run, but was skipped on one side of a cluster split", step.name)
-            }
-            _ => format!("step `{}` failed{place}: {}", step.name, state.reason(job.as_ref()).unwrap_or_default()),
+            Progress::Skipped(_) if self.job.only_step().is_some() => why::step_condition_false(&step.name, failures),
+            Progress::Skipped(_) => why::step_skipped_during_split(&step.name, failures),
+            _ => why::step_failed(&step.name, node, state.reason(job.as_ref()).unwrap_or_default(), failures),
         };
-        message.extend((failed.len() > 1).then(|| format!(" ({} steps failed in total)", failed.len())));
+        let message = source.ledger().stored_reason(reason);
         let end = job.and_then(|mut job| job.attempts.pop()?.end);
         let kind = if state.is_rejected() { ErrorKind::Rejected } else { ErrorKind::Dependency };
         let error = Some(failure::error(kind, message));

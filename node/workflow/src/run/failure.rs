@@ -2,6 +2,7 @@
 
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, JobError};
+use relais_protocol::reason::StoredReason;
 use relais_protocol::record::{Record, Submit};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
@@ -11,11 +12,12 @@ use relais_protocol::workflow::{RunChange, RunRecord, Step, Verdict, WaitChange}
 const MESSAGE_BYTES_MAX: usize = 20 << 10;
 
 /// Returns an error whose message is cut off, if it is too long.
-pub(crate) fn error(kind: ErrorKind, mut message: String) -> JobError {
-    if message.len() > MESSAGE_BYTES_MAX {
-        message = format!("{}…", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
-    }
-    JobError { kind, message }
+pub(crate) fn error(kind: ErrorKind, message: impl Into<StoredReason>) -> JobError {
+    let shorten = |text: &str| match text.len() {
+        ..=MESSAGE_BYTES_MAX => text.to_owned(),
+        _ => format!("{}…", &text[..text.floor_char_boundary(MESSAGE_BYTES_MAX)]),
+    };
+    JobError { kind, message: message.into().shortened(&shorten) }
 }
 
 /// Returns the end of a step or a run that can't go on.

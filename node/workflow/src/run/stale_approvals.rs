@@ -23,8 +23,7 @@ pub(crate) fn cancel_stale_approvals(source: &impl Source) -> Vec<Record> {
     let mut before = None;
     loop {
         let (jobs, next) = source.ledger().list(&filter, before, JOBS_PER_READ, JOBS_PER_READ);
-        let cancel =
-            |job: &Job| Record::Cancel { job: job.id, reason: "the run no longer needs this approval".to_owned() };
+        let cancel = |job: &Job| Record::Cancel { job: job.id, reason: "the run no longer needs this approval".into() };
         records.extend(jobs.iter().filter(is_stale).map(cancel));
         before = next;
         if before.is_none() {

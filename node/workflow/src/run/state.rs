@@ -141,7 +141,7 @@ impl StepState {
     /// Says why it has failed, was skipped, has left nodes out or was marked as done. `job` is its [failed job](Self::failed_job).
     #[must_use]
     pub fn reason(&self, job: Option<&Job>) -> Option<String> {
-        let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
+        let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.to_string());
         match (self.progress, &self.group) {
             (Progress::Broken, _) if self.id().is_none() => Some("its job was deleted".to_owned()),
             (Progress::Broken, _) => {
@@ -158,8 +158,8 @@ impl StepState {
             (Progress::Failed | Progress::Cancelled | Progress::Skipped(_), None) => of_job,
             (Progress::Succeeded, None) => self.mark().map(Mark::to_string),
             (Progress::Succeeded, Some(group)) => {
-                let reasons: Vec<&str> =
-                    group.spec.spec.fields.left_out_nodes()?.iter().map(|(_, why)| why.as_str()).collect();
+                let reasons: Vec<String> =
+                    group.spec.spec.fields.left_out_nodes()?.iter().map(|(_, why)| why.to_string()).collect();
                 Some(format!("it didn't run on every node: {}", reasons.join(", ")))
             }
             _ => None,

@@ -103,7 +103,7 @@ impl<S: Source> Decision<'_, S> {
     }
 
     pub(crate) fn skip(&self, skip: Skip, why: &str) -> RunChange {
-        let error = JobError { kind: ErrorKind::Dependency, message: format!("skipped, because {why}") };
+        let error = JobError { kind: ErrorKind::Dependency, message: format!("skipped, because {why}").into() };
         self.no_work(StateName::Cancelled, Some(error), Some(skip))
     }
 

@@ -24,7 +24,7 @@ from ..current import CurrentJob, running
 from ..errors import Cancelled, RelaisError, Unreachable
 from ..execution import RELEASE, End, failure
 from ..values import Json, duration, encode
-from . import delivery, messages, outcomes, publishing, records, scheduled, task_states
+from . import delivery, messages, outcomes, publishing, records, scheduled
 from .backend import STORED_BYTES_MAX
 from .chords import CHORD_TASK, Chord
 from .client import Client
@@ -253,7 +253,8 @@ class Execution:
 
     def _hand_over(self, message: Message, traceback: str = "") -> End:
         id = publishing.submit(self.client, message)
-        return self._cancel_job(f"{task_states.HANDED_OVER} {id}")._replace(note=traceback)
+        # The cluster stores this exact reason with the code `handed_over`.
+        return self._cancel_job(f"its retry is the job {id}")._replace(note=traceback)
 
     def _cancel_job(self, reason: str) -> End:
         """Cancels the job by requesting cancellation and then releasing the job.

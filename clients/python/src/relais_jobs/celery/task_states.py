@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from celery import states
 
-from ..errors import RequestRefused
+from ..errors import RelaisError, RequestRefused
 from ..jobs import ENDED
 from ..values import Json
 from .client import Client, label_filter, list_jobs
@@ -22,8 +22,6 @@ from .records import RECORD_TASK
 
 FIELDS = "fields=state,queue,requires,labels,metadata,result,error,cancel_requested,created_at,finished_at"
 WAITING = "blocked,scheduled,queued,retrying"
-# The reason for which a job cancels itself when its retry needs another job.
-HANDED_OVER = "its retry is the job"
 # The key under which an intermediate state has the time at which its task stored it, by the cluster's clock.
 STORED_AT = "stored_at"
 PENDING: Json = {"status": states.PENDING, "result": None}
@@ -125,10 +123,12 @@ def _stored_in(job: Json) -> Json:
         is_final = stored is not None and stored["status"] in states.READY_STATES
         return stored if stored and is_final else _raised(states.FAILURE, "relais_jobs.errors", "RelaisError", error)
     if state in ENDED:
-        reason = job["cancel_requested"]["reason"] if job["cancel_requested"] else ""
-        if reason.startswith(HANDED_OVER):
-            return _raised(states.RETRY, "celery.exceptions", "Retry", reason)
-        return _revoked(reason or error)
+        cancel = job["cancel_requested"] or {"code": None, "reason": ""}
+        if "code" not in cancel:
+            raise RelaisError("this library needs nodes that run Relais 0.10.0 or later; upgrade the cluster first")
+        if cancel["code"] == "handed_over":
+            return _raised(states.RETRY, "celery.exceptions", "Retry", cancel["reason"])
+        return _revoked(cancel["reason"] or error)
 
     if state == "running" and (reported := _reported(job.get("progress"))):
         return reported

@@ -59,8 +59,7 @@ def raised_error(error: BaseException) -> Any:
 
 
 def _stored_error(error: Json, traceback: str) -> Any:
-    """When a task raises an exception, the error message starts with the exception's class path."""
-    name = error["message"].partition(":")[0] if error["type"].startswith("worker") else UNKNOWN_ERROR
+    name = error.get("details", {}).get("class", UNKNOWN_ERROR)
     path = _importable(name, f"builtins.{name}", f"relais_jobs.errors.{name}")
     return base.TaskError(exception_class_path=path, traceback=traceback or error["message"])
 

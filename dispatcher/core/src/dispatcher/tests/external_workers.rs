@@ -146,7 +146,7 @@ fn a_lease_that_is_not_renewed_is_lost_one_second_after_its_end() {
     fixture.ask(2, 2, 0, false);
     assert!(fixture.lease(1).fence > lease.fence);
     assert_eq!(fixture.heartbeat(lease), HeartbeatAnswer::Over);
-    fixture.input(Input::Propose(Ticket(5), vec![Record::Cancel { job: JobId(1), reason: String::new() }]));
+    fixture.input(Input::Propose(Ticket(5), vec![Record::Cancel { job: JobId(1), reason: "".into() }]));
     let second = fixture.lease(1);
     assert!(matches!(fixture.heartbeat(second), HeartbeatAnswer::Held { cancel: true, .. }));
 }

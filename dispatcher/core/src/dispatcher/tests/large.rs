@@ -31,7 +31,7 @@ fn proposals_that_fit_into_no_entry_are_rejected() {
     let mut fixture = Fixture::new();
     fixture.effects.clear();
     let reason = "x".repeat(5 << 20);
-    fixture.input(Input::Propose(Ticket(7), vec![Record::Cancel { job: JobId(1), reason }]));
+    fixture.input(Input::Propose(Ticket(7), vec![Record::Cancel { job: JobId(1), reason: reason.into() }]));
     assert_eq!(fixture.effects, [Effect::Reply(Ticket(7), Err(Rejection::TooLong))]);
 }
 

@@ -195,7 +195,7 @@ fn a_cancelled_job_whose_unit_is_taken_ends_without_a_start() {
     });
     let rows = vec![MergeRow::Job(Box::new(other.ledger.job(JobId(2)).unwrap()))];
     let merge = Merge { from: DispatcherTerm::default(), since: Stamp::default(), rows, last: true, now: UnixMs(0) };
-    let cancel = Record::Cancel { job: JobId(2), reason: String::new() };
+    let cancel = Record::Cancel { job: JobId(2), reason: "".into() };
     own.input(Input::Propose(Ticket(7), vec![Record::Merge(Box::new(merge)), cancel]));
     assert_eq!([1, 2].map(|job| own.state_of(job)), [StateName::Running; 2]);
 

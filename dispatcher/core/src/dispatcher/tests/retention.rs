@@ -18,7 +18,7 @@ fn wait(fixture: &mut Fixture, ms: u64) {
 
 fn end(fixture: &mut Fixture, id: u128) {
     fixture.submit(id);
-    fixture.input(Input::Propose(Ticket(78), vec![Record::Cancel { job: JobId(id), reason: String::new() }]));
+    fixture.input(Input::Propose(Ticket(78), vec![Record::Cancel { job: JobId(id), reason: "".into() }]));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use relais_protocol::alert::{AlertEvent, Cause, Subject};
 use relais_protocol::alert_state::{Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::job::Job;
+use relais_protocol::reason::why;
 
 /// The most jobs that the alert about duplicates lists.
 const LISTED_MAX: u64 = 100;
@@ -32,14 +33,17 @@ impl Ledger {
         let subject = Subject::Majority;
         let work = Work::identified(WorkKind::Duplicates, &self.dispatcher_term().generation.to_string());
 
-        let text = match self.open_alert_of(&subject, &work).map(|state| state.alert) {
-            None => format!("check whether these jobs did their work twice: {}", job.id),
-            Some(alert) if alert.count < LISTED_MAX => format!("{}, {}", alert.cause.text, job.id),
-            Some(alert) if alert.count == LISTED_MAX => format!("{}, and more", alert.cause.text),
-            Some(alert) => alert.cause.text,
+        let reason = match self.open_alert_of(&subject, &work).map(|state| state.alert) {
+            None => why::duplicate_jobs(job.id),
+            Some(alert) if alert.count < LISTED_MAX => {
+                let earlier = alert.cause.text.decoded().and_then(|coded| coded.details.get("jobs").cloned());
+                why::duplicate_jobs(format!("{}, {}", earlier.unwrap_or_default(), job.id))
+            }
+            Some(alert) if alert.count == LISTED_MAX => why::and_more(alert.cause.text),
+            Some(alert) => alert.cause.text.into(),
         };
         let target = Target::new(subject.clone(), work.clone(), self.settings().alert_to.clone());
-        self.open_alert(target, AlertEvent::Failed, Cause { text, output: String::new(), job: Some(job.id) });
+        self.open_alert(target, AlertEvent::Failed, Cause { job: Some(job.id), ..self.alert_cause(reason) });
 
         if let Some(mut state) = self.open_alert_of(&subject, &work) {
             state.told.held_until = self.now().plus(HOLD_MS);

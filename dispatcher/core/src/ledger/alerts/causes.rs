@@ -5,6 +5,7 @@ use crate::ledger::jobs::JobFilter;
 use relais_protocol::alert::Cause;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::reason::why;
 use relais_protocol::state::StateName;
 
 /// A message has so many lines of output, so many characters of them, and so many of the error.
@@ -15,10 +16,11 @@ const ERROR_CHARS: usize = 500;
 const MEMBERS_SEARCHED: usize = 1_000;
 
 pub(super) fn cause_of(job: &Job) -> Cause {
-    let error = job.error.as_ref().map_or("", |error| &error.message);
+    let error =
+        job.error.as_ref().map(|error| error.message.shortened(&|text| text.chars().take(ERROR_CHARS).collect()));
     let end = job.attempts.last().and_then(|last| last.end.as_ref());
     Cause {
-        text: error.chars().take(ERROR_CHARS).collect(),
+        text: error.unwrap_or_default(),
         output: end.map(|end| last_lines(&end.output_tail)).unwrap_or_default(),
         job: Some(job.id),
     }
@@ -46,17 +48,12 @@ impl Ledger {
         let failed: u64 = states.iter().map(|state| group.counts[*state as usize]).sum();
         let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
 
-        let count = group.row.count;
-        let mut text = self
-            .wording()
-            .pick(format!("{failed} of {count} jobs have failed"), format!("{failed} of {count} jobs failed"));
-        let Some(member) = self.list_without_index(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
-            text.extend(group.row.halt.map(|halt| format!("; {}", halt.wish.reason)));
-            return Cause { text, output: String::new(), job: Some(id) };
-        };
+        let member = self.list_without_index(&filter, None, 1, MEMBERS_SEARCHED).0.pop();
+        let example = member.as_ref().map(cause_of);
+        let halt = group.row.halt.filter(|_| example.is_none()).map(|halt| halt.wish.reason);
+        let reason = why::members_failed(failed, group.row.count, example.as_ref().map(|cause| &cause.text), halt);
 
-        let one = cause_of(&member);
-        let label = self.wording().pick("one of them", "example error");
-        Cause { text: format!("{text}; {label}: {}", one.text), ..one }
+        let cause = example.unwrap_or(Cause { job: Some(id), ..Cause::default() });
+        Cause { text: self.stored_reason(reason), ..cause }
     }
 }

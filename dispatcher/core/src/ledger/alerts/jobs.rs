@@ -4,13 +4,14 @@ use super::causes::cause_of;
 use super::timing::DAY_MS;
 use super::work::Target;
 use crate::ledger::Ledger;
-use relais_protocol::alert::{AlertEvent, Cause, to_text};
+use relais_protocol::alert::{AlertEvent, to_text};
 use relais_protocol::alert_jobs::JobsWithoutSuccess;
 use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 use serde_json::Value;
@@ -43,10 +44,13 @@ fn hash_variables_and_files(spec: &JobSpec) -> u64 {
 }
 
 /// Describes the jobs that an alert gives up on when it expires.
-pub(super) fn expiry_note(jobs: &JobsWithoutSuccess) -> String {
-    let mut ids: Vec<String> = jobs.ids().map(|id| id.to_string()).collect();
-    ids.extend(jobs.has_unlisted().then(|| "earlier jobs".to_owned()));
-    format!("no new failures for three days; these jobs never succeeded: {}", ids.join(", "))
+pub(super) fn expiry_note(jobs: &JobsWithoutSuccess) -> Reason {
+    let listed = jobs.ids().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
+    if jobs.has_unlisted() {
+        why::alert_expired_with_unlisted(Some(listed).filter(|listed| !listed.is_empty()))
+    } else {
+        why::alert_expired(listed)
+    }
 }
 
 impl Ledger {
@@ -90,7 +94,7 @@ impl Ledger {
         let has_changed = state.jobs.remove(id, self.input_hash(spec, id), was_reported);
 
         if state.jobs.is_empty() {
-            self.close_alert(state, ClosedBy::Recovery(Some(id)), "");
+            self.close_alert(state, ClosedBy::Recovery(Some(id)), Reason::default());
         } else if has_changed || state.mended_at.is_none() {
             state.mended_at = Some(state.failed_at.plus(EXPIRY_MS));
             self.store_with_remaining_job(state);
@@ -108,7 +112,7 @@ impl Ledger {
         if !state.jobs.is_empty() {
             self.store_with_remaining_job(state);
         } else if state.alert.event == AlertEvent::Late {
-            self.close_alert(state, ClosedBy::Lapse, "it was cancelled or rejected");
+            self.close_alert(state, ClosedBy::Lapse, why::cancelled_or_rejected());
         }
     }
 
@@ -122,7 +126,7 @@ impl Ledger {
             state.jobs.remove(id, None, false);
         }
         if state.jobs.is_empty() {
-            self.close_alert(state, ClosedBy::Recovery(Some(last)), "");
+            self.close_alert(state, ClosedBy::Recovery(Some(last)), Reason::default());
         } else {
             self.store_with_remaining_job(state);
         }
@@ -140,10 +144,7 @@ impl Ledger {
                     state.alert.cause = cause_of(&job);
                 }
                 _ if newest.is_some() => state.alert.cause.job = newest,
-                _ => {
-                    let text = "the most recent jobs have succeeded, but earlier ones still haven't".to_owned();
-                    state.alert.cause = Cause { text, ..Cause::default() };
-                }
+                _ => state.alert.cause = self.alert_cause(why::earlier_jobs_unresolved()),
             }
         }
         self.store_alert(&state);

@@ -8,6 +8,7 @@ use relais_protocol::alert_jobs::JobsWithoutSuccess;
 use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::feature::Feature;
+use relais_protocol::reason::Reason;
 use relais_protocol::record::Outcome;
 use relais_protocol::run::ALERT_TIMES_MAX;
 use relais_protocol::time::UnixMs;
@@ -18,10 +19,8 @@ const GROUP_MAX_WHEN_FULL: usize = 20;
 /// How long a client has to dismiss a failure that it showed at a terminal. If the client is gone, the message is sent after all.
 const FOLLOWER_GRACE_MS: u64 = 10_000;
 
-/// Returns the target that counts the failures for which a group has no room. Its error names the last of them.
-fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
-    cause.text = format!("most recently, {}: {}", super::overflow::describe_problem(&target, event), cause.text);
-
+/// Returns the target that counts the failures for which a group has no room.
+fn overflow(target: Target) -> Target {
     let subject = match target.subject {
         Subject::Job { queue, .. } => Subject::Queue(queue),
         other => other,
@@ -61,7 +60,8 @@ impl Ledger {
     /// Notes trouble of a piece of work.
     pub(super) fn open_alert(&mut self, mut target: Target, event: AlertEvent, mut cause: Cause) {
         if !self.make_room_for(&target) {
-            target = overflow(target, event, &mut cause);
+            cause.text = self.stored_reason(super::overflow::latest_problem(&target, event, &cause.text));
+            target = overflow(target);
         }
         let mut state = self.going_on(&target).unwrap_or_else(|| self.new_alert(&target, event));
 
@@ -158,22 +158,22 @@ impl Ledger {
         true
     }
 
-    pub(super) fn close_alert(&mut self, mut state: AlertState, reason: ClosedBy, note: &str) {
+    pub(super) fn close_alert(&mut self, mut state: AlertState, reason: ClosedBy, note: Reason) {
         // Nobody must be asked for an answer that is there, or be told of what a person has dismissed.
         if state.work.kind == WorkKind::Approval || matches!(reason, ClosedBy::Dismissal(_)) {
             state.told.is_news = false;
         }
 
         state.mended_at = None;
-        state.closure = Some(Closure { at: self.now(), reason, note: note.to_owned() });
+        state.closure = Some(Closure { at: self.now(), reason, note: self.stored_reason(note) });
         self.store_alert(&state);
     }
 
     /// Closes the alerts of a subject that is gone. An approval still waits, since its run goes on.
-    pub(in crate::ledger) fn close_alerts_of(&mut self, subject: &Subject, note: &str) {
+    pub(in crate::ledger) fn close_alerts_of(&mut self, subject: &Subject, note: &Reason) {
         let open = self.open_alerts_of(subject).filter(|state| state.work.kind != WorkKind::Approval);
         for state in open.cloned().collect::<Vec<_>>() {
-            self.close_alert(state, ClosedBy::Lapse, note);
+            self.close_alert(state, ClosedBy::Lapse, note.clone());
         }
     }
 
@@ -182,7 +182,7 @@ impl Ledger {
             let Some(state) = self.alerts.states.get(id).filter(|state| state.is_open()).cloned() else { continue };
             let subject = state.alert.subject.clone();
             let is_of_times = state.work == Work::only(WorkKind::ScheduledRuns);
-            self.close_alert(state, ClosedBy::Dismissal(by.to_owned()), note);
+            self.close_alert(state, ClosedBy::Dismissal(by.to_owned()), note.to_owned().into());
 
             let (Subject::Schedule(name) | Subject::Workflow(name)) = &subject else { continue };
             if is_of_times {

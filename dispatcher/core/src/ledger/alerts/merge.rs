@@ -7,6 +7,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::document::{DocumentKind, DocumentRow};
 use relais_protocol::feature::Feature;
 use relais_protocol::node::NodeState;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::state::StateName;
 
 /// Joins two copies of an alert. An end counts only if its side has had the last failure.
@@ -84,15 +85,14 @@ impl Ledger {
             (WorkKind::Subject, Subject::Node(name))
                 if self.nodes().any(|row| row.name == *name && row.node_state == NodeState::Online) =>
             {
-                self.close_alert(state, ClosedBy::Recovery(None), "");
+                self.close_alert(state, ClosedBy::Recovery(None), Reason::default());
             }
             (WorkKind::Subject, Subject::Service(name)) if self.service(name).is_none() => {
-                self.close_alert(state, ClosedBy::Lapse, "it was deleted");
+                self.close_alert(state, ClosedBy::Lapse, why::deleted());
             }
             (WorkKind::Subject, Subject::Service(_)) => self.services.review_all(),
             (WorkKind::Approval, _) if state_of(state.alert.cause.job).is_none_or(StateName::is_terminal) => {
-                let note = self.wording().pick("it no longer waits", "the approval is no longer pending");
-                self.close_alert(state, ClosedBy::Lapse, note);
+                self.close_alert(state, ClosedBy::Lapse, why::approval_ended());
             }
             (WorkKind::OnNode, _) if state_of(state.alert.cause.job) == Some(StateName::Succeeded) => {
                 let member = state.alert.cause.job;
@@ -109,11 +109,7 @@ impl Ledger {
                 self.recover_run(state, whole, time);
             }
             (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if self.is_overruled(&state) => {
-                let note = self.wording().pick(
-                    "only one side of a split has seen it fail",
-                    "the failure was overridden by a result that arrived late, or by a merge after a network split",
-                );
-                self.close_alert(state, ClosedBy::Lapse, note);
+                self.close_alert(state, ClosedBy::Lapse, why::failure_overridden());
             }
             _ => {}
         }

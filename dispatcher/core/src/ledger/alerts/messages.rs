@@ -8,6 +8,7 @@ use relais_protocol::alert::{AlertEvent, to_text};
 use relais_protocol::alert_message::{AlertMessage, Contents};
 use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
 use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::reason::Reason;
 use std::collections::BTreeSet;
 
 /// A message names so many alerts, and counts the others.
@@ -73,9 +74,9 @@ impl Ledger {
                 (ClosedBy::Lapse, expiry_note(&state.jobs))
             } else {
                 let instance = state.alert.subject.name().and_then(|name| self.instances(name).pop());
-                (ClosedBy::Recovery(instance.map(|(job, _)| job.id)), String::new())
+                (ClosedBy::Recovery(instance.map(|(job, _)| job.id)), Reason::default())
             };
-            state.closure = Some(Closure { at: now, reason, note });
+            state.closure = Some(Closure { at: now, reason, note: self.stored_reason(note) });
             self.store_alert(state);
         }
 

@@ -5,6 +5,7 @@ use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::reason::{Reason, StoredReason, why};
 use relais_protocol::run::{ALERT_TIMES_MAX, MissedRuns};
 use relais_protocol::schedule::ScheduleName;
 
@@ -38,22 +39,16 @@ impl Ledger {
         self.store_alert(&state);
     }
 
-    fn describe_missed_runs(&self, state: &AlertState) -> String {
+    fn describe_missed_runs(&self, state: &AlertState) -> StoredReason {
         let (count, times) = (state.alert.count, &state.failed_times);
         let runs = match times.first().zip(times.last()) {
-            Some((time, _)) if count == 1 => format!("the run for {time}"),
-            Some((first, last)) if count <= times.len() as u64 => format!("{count} runs between {first} and {last}"),
-            Some((_, last)) => format!("{count} runs up to {last}"),
-            None => format!("{count} earlier runs"),
+            Some((time, _)) if count == 1 => why::one_run(time),
+            Some((first, last)) if count <= times.len() as u64 => why::runs_between(count, first, last),
+            Some((_, last)) => why::runs_up_to(count, last),
+            None => why::earlier_runs(count),
         };
-        if times.first().is_some_and(|first| self.is_before_restore(*first)) {
-            format!(
-                "{runs} didn't start in the restored cluster; check whether the old cluster did this work after the \
-                backup was taken"
-            )
-        } else {
-            format!("{runs} couldn't start on time, because the cluster was down or had no dispatcher")
-        }
+        let is_by_restore = times.first().is_some_and(|first| self.is_before_restore(*first));
+        self.stored_reason(if is_by_restore { why::runs_missed_by_restore(runs) } else { why::runs_missed(runs) })
     }
 
     /// Handles a successful run. A later run closes the alert, but only a run for the missed time counts as a recovery.
@@ -64,14 +59,14 @@ impl Ledger {
 
         if state.failed_times.remove(&time) {
             if state.alert.count <= 1 {
-                return self.close_alert(state, ClosedBy::Recovery(success.facts.whole), "");
+                return self.close_alert(state, ClosedBy::Recovery(success.facts.whole), Reason::default());
             }
             state.alert.count -= 1;
             state.alert.cause.text = self.describe_missed_runs(&state);
             self.store_alert(&state);
         } else if Some(time) > state.facts.time {
-            let note = format!("a later run succeeded, but {}", state.alert.cause.text);
-            self.close_alert(state, ClosedBy::Lapse, &note);
+            let note = why::later_run_succeeded(&state.alert.cause.text);
+            self.close_alert(state, ClosedBy::Lapse, note);
         }
     }
 }

@@ -10,6 +10,7 @@ use relais_protocol::alert_state::{LOST_NODES, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 
@@ -57,7 +58,7 @@ impl Ledger {
             if has_alert && row.node_state == NodeState::Online {
                 records.push(condition(row, WorkKind::Subject, None));
             } else if !has_alert && missed_at(row).is_some_and(|at| Some(at) <= report_until) {
-                records.push(condition(row, WorkKind::Subject, Some(self.describe_absence(row))));
+                records.push(condition(row, WorkKind::Subject, Some(self.describe_absence(row).to_string())));
             }
 
             let has_alert = is_reported(row, WorkKind::Drain);
@@ -75,27 +76,14 @@ impl Ledger {
         records
     }
 
-    fn describe_absence(&self, row: &NodeRow) -> String {
-        let NodeRow { name, since, .. } = row;
-        let advice = format!("Start it, or run `relais node delete {name}` if it is permanently gone");
-        let mut text = match row.node_state {
-            NodeState::Left => format!("it shut down at {since} and hasn't come back. {advice}"),
-            NodeState::Joining => format!("it joined the cluster at {since} but never started. {advice}"),
-            _ => self
-                .wording()
-                .pick(
-                    "it has not answered for a lease; its jobs run again on other nodes, if any fit",
-                    "it is down or unreachable; its jobs are reassigned to other nodes where possible",
-                )
-                .to_owned(),
+    fn describe_absence(&self, row: &NodeRow) -> Reason {
+        let absence = match row.node_state {
+            NodeState::Left => why::node_not_back(row.since, &row.name),
+            NodeState::Joining => why::node_never_started(row.since, &row.name),
+            _ => why::node_down(),
         };
-        if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
-            text.push_str(self.wording().pick(
-                ". A merge is due: any jobs that it has accepted alone are unknown here until it is back",
-                ". A merge is pending: any jobs that it accepted on its own won't appear here until it is back",
-            ));
-        }
-        text
+        let awaits_merge = self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row);
+        if awaits_merge { why::merge_pending(absence) } else { absence }
     }
 
     /// Handles a node that went offline, or came back.

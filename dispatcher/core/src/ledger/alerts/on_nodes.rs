@@ -9,6 +9,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::group::{GroupId, GroupSpec};
 use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::reason::why;
 use relais_protocol::state::StateName;
 
 impl Ledger {
@@ -87,7 +88,7 @@ impl Ledger {
         let on_node: Vec<AlertState> =
             open.filter(|state| state.facts.node.as_deref() == Some(name)).cloned().collect();
         for state in on_node {
-            self.close_alert(state, ClosedBy::Lapse, "its node was removed");
+            self.close_alert(state, ClosedBy::Lapse, why::node_removed());
         }
     }
 }

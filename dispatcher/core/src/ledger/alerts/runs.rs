@@ -14,6 +14,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::ErrorKind;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::run::{ALERT_TIMES_MAX, Run};
 use relais_protocol::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
@@ -21,20 +22,17 @@ use relais_protocol::time::UnixMs;
 /// A recovery names so many times that still have no success.
 const TIMES_NAMED: usize = 20;
 
-fn times_without_success(state: &AlertState) -> String {
+fn times_without_success(state: &AlertState) -> Option<Reason> {
     let count = state.failed_times.len();
     if count == 0 {
-        return String::new();
+        return None;
     }
 
     let unnamed = count.saturating_sub(TIMES_NAMED);
     let named: Vec<String> = state.failed_times.iter().skip(unnamed).map(UnixMs::to_string).collect();
-    let mut text = format!("these times still have no successful run: {}", named.join(", "));
-    if unnamed > 0 {
-        let at_least = if count + 1 >= ALERT_TIMES_MAX { "at least " } else { "" };
-        text += &format!(", and {at_least}{unnamed} earlier ones");
-    }
-    text
+    let earlier = (unnamed > 0).then_some(unnamed);
+    let (exactly, at_least) = if count + 1 >= ALERT_TIMES_MAX { (None, earlier) } else { (earlier, None) };
+    Some(why::times_without_success(named.join(", "), exactly, at_least))
 }
 
 impl Ledger {
@@ -131,7 +129,7 @@ impl Ledger {
             && let Some(state) = self.open_alert_of(&target.subject, &target.work)
             && state.alert.event == AlertEvent::Late
         {
-            self.close_alert(state, ClosedBy::Lapse, "it was paused");
+            self.close_alert(state, ClosedBy::Lapse, why::paused());
         }
     }
 
@@ -142,8 +140,8 @@ impl Ledger {
             && (state.alert.event, state.alert.cause.job) == (AlertEvent::Late, Some(run.id))
             && !self.is_still_late(&state, &target)
         {
-            let note = format!("the late run was cancelled; {}", times_without_success(&state));
-            self.close_alert(state, ClosedBy::Lapse, note.trim_end_matches([';', ' ']));
+            let note = why::late_run_cancelled(times_without_success(&state));
+            self.close_alert(state, ClosedBy::Lapse, note);
         }
     }
 
@@ -154,7 +152,7 @@ impl Ledger {
             && state.alert.event == AlertEvent::Late
             && !self.is_still_late(&state, &target)
         {
-            self.close_alert(state, ClosedBy::Lapse, "its approval was rejected");
+            self.close_alert(state, ClosedBy::Lapse, why::approval_rejected());
         }
     }
 
@@ -233,7 +231,7 @@ impl Ledger {
     /// Closes an alert because of a job, or of the run for `time`.
     pub(super) fn recover_run(&mut self, mut state: AlertState, by: Option<JobId>, time: Option<UnixMs>) {
         state.failed_times.retain(|failed| Some(*failed) != time);
-        let note = times_without_success(&state);
-        self.close_alert(state, ClosedBy::Recovery(by), &note);
+        let note = times_without_success(&state).unwrap_or_default();
+        self.close_alert(state, ClosedBy::Recovery(by), note);
     }
 }

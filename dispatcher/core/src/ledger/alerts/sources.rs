@@ -9,6 +9,7 @@ use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Outcome;
 use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Reporter;
@@ -57,16 +58,11 @@ impl Ledger {
         job.changed = self.stamp();
         self.jobs.put(job.clone());
 
-        let text = if let JobRole::Instance(_) = job.role() {
-            self.why_instance_is_down(&job)
-        } else {
-            let state = job.state.name().as_str();
-            self.wording().pick(
-                format!("it has not succeeded in time, and is {state}"),
-                format!("it should have succeeded by now, but is still {state}"),
-            )
+        let reason = match job.role() {
+            JobRole::Instance(_) => self.why_instance_is_down(&job),
+            _ => why::late(job.state.name().as_str()),
         };
-        let cause = Cause { text, output: String::new(), job: Some(whole_of(&job)) };
+        let cause = Cause { job: Some(whole_of(&job)), ..self.alert_cause(reason) };
 
         match job.spec.reporter() {
             Reporter::Definition(name) if self.is_deploy_stuck_at(&job) => self.fail_deploy(name, cause),
@@ -155,7 +151,7 @@ impl Ledger {
             && state.alert.count == 1
             && (target.facts.whole.is_some_and(|id| state.facts.whole == Some(id)) || self.is_debounced_work(spec))
         {
-            self.close_alert(state, ClosedBy::Lapse, "it was cancelled or rejected");
+            self.close_alert(state, ClosedBy::Lapse, why::cancelled_or_rejected());
         }
     }
 
@@ -227,8 +223,8 @@ impl Ledger {
         if job.state.name() == StateName::Running {
             self.open_alert(target, AlertEvent::Waiting, Cause { job: Some(job.id), ..Cause::default() });
         } else if let Some(state) = self.open_alert_of(&target.subject, &target.work) {
-            let note = if job.error.is_some() { cause_of(job).text } else { "approved".to_owned() };
-            self.close_alert(state, ClosedBy::Lapse, &note);
+            let note = if job.error.is_some() { cause_of(job).text.into() } else { why::approved() };
+            self.close_alert(state, ClosedBy::Lapse, note);
         }
     }
 
@@ -274,7 +270,7 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn note_backups(&mut self, why_overdue: Option<String>) -> Outcome {
-        self.note_condition(Subject::Backup, WorkKind::Subject, why_overdue)
+        self.note_condition(Subject::Backup, WorkKind::Subject, why_overdue.map(Into::into))
     }
 
     /// Returns whether lasting trouble was reported, and its end was not. A dismissal does not end it.
@@ -290,20 +286,20 @@ impl Ledger {
         &mut self,
         subject: Subject,
         kind: WorkKind,
-        trouble: Option<String>,
+        trouble: Option<Reason>,
     ) -> Outcome {
         let is_known = self.alerts_by_work() && self.has_condition(&subject, kind);
         match trouble {
             Some(_) if is_known => {}
-            Some(text) => {
+            Some(reason) => {
                 let has_failed = matches!(kind, WorkKind::Subject | WorkKind::Fitness);
                 let event = if has_failed { AlertEvent::Failed } else { AlertEvent::Late };
                 if let Some(target) = self.target_of_condition(subject, kind) {
-                    self.report(target, event, Cause { text, ..Cause::default() });
+                    self.report(target, event, self.alert_cause(reason));
                 }
             }
             None => match self.alert_of(&subject, &Work::only(kind)) {
-                Some(state) if is_known => self.close_alert(state.clone(), ClosedBy::Recovery(None), ""),
+                Some(state) if is_known => self.close_alert(state.clone(), ClosedBy::Recovery(None), Reason::default()),
                 _ => self.resolve(&subject, None),
             },
         }
@@ -339,13 +335,9 @@ impl Ledger {
             return Outcome::Done;
         }
 
-        let whole_seconds = duration_text(ms / 1_000 * 1_000);
-        let text = self.wording().pick(
-            format!("for {whole_seconds}, it had no dispatcher, so it took no jobs and started none"),
-            format!("it had no dispatcher for {whole_seconds}, so no jobs were accepted or started"),
-        );
+        let reason = why::no_dispatcher(duration_text(ms / 1_000 * 1_000));
         let since = UnixMs(now.0.saturating_sub(ms));
-        let cause = Cause { text: text.clone(), ..Cause::default() };
+        let cause = self.alert_cause(reason.clone());
         let alert = Alert { subject: Subject::Majority, event: AlertEvent::Failed, since, count: 1, cause };
         if !self.alerts_by_work() {
             self.tell_past_incident(Alert { event: AlertEvent::Recovered, ..alert }, to, ms);
@@ -357,7 +349,7 @@ impl Ledger {
         if last_end.is_none_or(|end| now.since(end.at) >= ms / 2) {
             let mut state = AlertState::new(alert, work, Facts::default(), to.clone());
             state.told.channels.extend(to);
-            self.close_alert(state, ClosedBy::Recovery(None), &text);
+            self.close_alert(state, ClosedBy::Recovery(None), reason);
         }
         Outcome::Done
     }

@@ -51,7 +51,7 @@ impl Ledger {
             }
             None => work_of(&alert.subject),
         };
-        let closure = healed_at.map(|at| Closure { at, reason: ClosedBy::Recovery(None), note: String::new() });
+        let closure = healed_at.map(|at| Closure { at, reason: ClosedBy::Recovery(None), note: "".into() });
         AlertState { told, closure, ..AlertState::new(alert, work, facts, to) }
     }
 }

@@ -11,7 +11,8 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::reason::why;
 use relais_protocol::record::Outcome;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -108,8 +109,7 @@ impl Ledger {
     }
 
     fn expire(&mut self, mut job: Job) {
-        let message = "it was not started before its `expires_at`".to_owned();
-        job.error = Some(JobError { kind: ErrorKind::Expired, message });
+        job.error = Some(self.job_error(ErrorKind::Expired, why::expired()));
         self.change_state(job, JobState::Expired);
     }
 

@@ -1,6 +1,7 @@
 //! Hands each kind of record to the subject that applies it.
 
 use crate::ledger::Ledger;
+use crate::ledger::cluster::reasons::client_reason;
 use relais_protocol::job::JobPosition;
 use relais_protocol::record::{Outcome, Record};
 
@@ -14,7 +15,7 @@ impl Ledger {
             Record::Promote { node, incarnation } => self.promote(node, incarnation),
             Record::Submit(submit) => self.submit(position, *submit),
             Record::Finish(finish) => self.finish_attempt(*finish),
-            Record::Cancel { job, reason } => self.cancel(job, reason),
+            Record::Cancel { job, reason } => self.cancel(job, client_reason(reason)),
             Record::Retry { job, fields } if fields.from_start().is_some() => self.retry_from_start(job),
             Record::Retry { job, .. } => self.retry(job),
             Record::StartNow(job) => self.start_now(job),
@@ -61,7 +62,7 @@ impl Ledger {
             Record::LeasesExpired(attempts) => self.expire_leases(&attempts),
             Record::LeaseOutputAt(job, fence, node) => self.note_output_node(job, fence, node),
             Record::SubmitGroup(submit) => self.submit_group(position, *submit),
-            Record::CancelGroup { group, reason } => self.cancel_group(group, reason),
+            Record::CancelGroup { group, reason } => self.cancel_group(group, client_reason(reason)),
             Record::CorrectClock { to, since } => self.correct_clock(to, since),
             Record::FilePiece(piece) => self.store_file_piece(*piece),
             Record::NodeRemoved(node) => self.remove_node(node),
@@ -76,7 +77,9 @@ impl Ledger {
             Record::BackupOverdue(why) => self.note_backups(why),
             Record::AlertsDismissed { ids, by, note } => self.dismiss_alerts(&ids, &by, &note),
             Record::Silenced(silence) => self.set_silence(&silence),
-            Record::AlertCondition(subject, kind, trouble) => self.note_condition(*subject, kind, trouble),
+            Record::AlertCondition(subject, kind, trouble) => {
+                self.note_condition(*subject, kind, trouble.map(Into::into))
+            }
             Record::MajorityWasLost(ms) => self.note_lost_majority(ms),
             Record::Run(record) => self.change_workflow_run(position, *record),
             Record::Approval(answer) => self.answer_approval(*answer),

@@ -7,6 +7,7 @@ mod head;
 pub(in crate::ledger) mod isolation;
 mod lineage;
 mod metadata;
+pub(super) mod reasons;
 mod restore;
 mod settings;
 mod tokens;

@@ -20,6 +20,7 @@ use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index,
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::merge::Merge;
 use relais_protocol::node::NodeState;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Batch, Record};
 use relais_protocol::role::JobRole;
 use relais_protocol::schedule::{FiringLog, Missed, ScheduleRow};
@@ -74,11 +75,6 @@ fn scheduled_time(job: &Job) -> Option<UnixMs> {
     (job.submitted_by.strip_prefix("schedule/") == Some(&run.schedule)).then_some(run.time)
 }
 
-fn may_have_run_error() -> JobError {
-    let why = "the old cluster may have run it after the backup, so it wasn't started again";
-    JobError::outcome_unknown(ErrorKind::Lost, why)
-}
-
 fn may_have_run_by(job: &Job, time: UnixMs) -> bool {
     let is_work = matches!(job.role(), JobRole::Plain(_) | JobRole::Step(_));
     let is_due = match job.state {
@@ -89,6 +85,10 @@ fn may_have_run_by(job: &Job, time: UnixMs) -> bool {
 }
 
 impl Ledger {
+    fn may_have_run_error(&self) -> JobError {
+        self.job_error(ErrorKind::Lost, why::outcome_unknown(why::maybe_run_before_restore()))
+    }
+
     /// Returns the work in doubt if this ledger is restored at the wall-clock time `time`.
     #[must_use]
     pub fn work_in_doubt(&self, time: UnixMs) -> WorkInDoubt {
@@ -148,7 +148,7 @@ impl Ledger {
                 continue;
             }
 
-            job.error = Some(may_have_run_error());
+            job.error = Some(self.may_have_run_error());
             self.change_state(job, JobState::Failed);
         }
 
@@ -182,7 +182,7 @@ impl Ledger {
         if !(is_catching_up || job.runs_at_most_once() && self.follows_from_backup(job, restore)) {
             return state;
         }
-        job.error = Some(may_have_run_error());
+        job.error = Some(self.may_have_run_error());
         JobState::Failed
     }
 

@@ -6,7 +6,6 @@
 //! The state is in the table of the settings, under names that nobody can set, because the earlier version reads it there.
 
 use crate::ledger::Ledger;
-use crate::wording::Wording;
 use relais_protocol::feature::{Feature, OLDEST_PEER_RULES, RULES, rules_of, version_of};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::record::Record;
@@ -63,12 +62,6 @@ impl Ledger {
     /// Returns whether the entry that is being applied may use a feature.
     pub(in crate::ledger) fn entry_has(&self, feature: Feature) -> bool {
         feature.is_in(self.cluster.entry_rules)
-    }
-
-    /// Returns the wording for the entry that is being applied. Reads always get the current wording.
-    pub(in crate::ledger) fn wording(&self) -> Wording {
-        let is_older_entry = self.cluster.is_applying && !self.entry_has(Feature::RewordedReasons);
-        if is_older_entry { Wording::Released } else { Wording::Current }
     }
 
     /// Returns whether an entry with these rules may have this record.

@@ -18,7 +18,8 @@ use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::reason::{Detail, why};
 use relais_protocol::record::Refusal;
 use relais_protocol::spec::{Condition, Dependency, Origin};
 use relais_protocol::state::{JobState, StateName};
@@ -144,7 +145,7 @@ impl Ledger {
             {
                 self.cancel_unmet(job, parent, state.as_str());
             } else if let Some(parent) = self.deleted_parent(&job) {
-                self.cancel_unmet(job, parent, "deleted on the other side of a split");
+                self.cancel_unmet(job, parent, why::deleted_during_split());
             } else if counts.unfinished == 0
                 && let Some(earlier) = self.open_run_before(&job)
             {
@@ -194,14 +195,10 @@ impl Ledger {
         }
     }
 
-    fn cancel_unmet(&mut self, mut job: Job, parent: JobId, state: &str) {
+    fn cancel_unmet(&mut self, mut job: Job, parent: JobId, state: impl Detail) {
         let on = job.spec.options().depends_on.iter().find(|dependency| dependency.job == parent);
         let on = on.map_or("", |dependency| dependency.on.as_str());
-        let message = self.wording().pick(
-            format!("job {parent}, which it depends on, ended as {state}, not as {on}"),
-            format!("its dependency on job {parent} wasn't met (required: {on}; actual: {state})"),
-        );
-        job.error = Some(JobError { kind: ErrorKind::Dependency, message });
+        job.error = Some(self.job_error(ErrorKind::Dependency, why::dependency_unmet(parent, on, state)));
         self.change_state(job, JobState::Cancelled);
     }
 

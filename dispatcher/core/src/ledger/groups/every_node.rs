@@ -9,6 +9,7 @@ use relais_protocol::group::{GroupId, GroupSpec};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::spec::{JobSpec, OnDisconnect};
 use relais_protocol::state::{JobState, StateName};
 
@@ -25,13 +26,13 @@ pub struct NodeOutcome {
     pub reason: Option<String>,
 }
 
-/// Says why a node takes no jobs, unless it has only been silent for a moment. The words follow the node's name.
-fn why_absent(row: &NodeRow) -> Option<&'static str> {
+/// Says why a node takes no jobs, unless it has only been silent for a moment.
+fn why_absent(row: &NodeRow) -> Option<Reason> {
     match row.node_state {
-        NodeState::Offline => Some("was offline"),
-        NodeState::Left | NodeState::Leaving => Some("was shut down"),
-        _ if row.draining => Some("was drained"),
-        _ if row.facts.fields.unhealthy().is_some() => Some("was unfit"),
+        NodeState::Offline => Some(why::node_was_offline(&row.name)),
+        NodeState::Left | NodeState::Leaving => Some(why::node_was_shut_down(&row.name)),
+        _ if row.draining => Some(why::node_was_drained(&row.name)),
+        _ if row.facts.fields.unhealthy().is_some() => Some(why::node_was_unfit(&row.name)),
         _ => None,
     }
 }
@@ -77,8 +78,8 @@ impl Ledger {
                 // Its member fails, and can be retried when the node is back.
                 nodes.push(row.id);
             } else {
-                let why = why_absent(row).unwrap_or(self.wording().pick("did not answer", "wasn't responding"));
-                left_out.push((row.id, format!("node {} {why}", row.name)));
+                let reason = why_absent(row).unwrap_or_else(|| why::node_was_silent(&row.name));
+                left_out.push((row.id, self.stored_reason(reason)));
             }
         }
         if !left_out.is_empty() {
@@ -90,15 +91,14 @@ impl Ledger {
     /// Returns the state and the error with which a member ends instead of waiting for its node.
     fn end_without_node(&self, member: &Job) -> Option<(JobState, JobError)> {
         let node = member.spec.options().requires.node?;
-        let message = if let Some(removed) = self.removed_node_of(member) {
-            format!("node {} was removed", removed.name)
+        let reason = if let Some(removed) = self.removed_node_of(member) {
+            why::node_was_removed(&removed.name)
         } else {
             let row = self.node(node)?;
             let has_changed = !is_match(row, &self.needs_of(&member.spec));
-            let why = why_absent(row).or(has_changed.then_some("no longer met the requirements"))?;
-            format!("node {} {why}", row.name)
+            why_absent(row).or_else(|| has_changed.then(|| why::node_was_unsuitable(&row.name)))?
         };
-        let error = JobError { kind: ErrorKind::Lost, message };
+        let error = self.job_error(ErrorKind::Lost, reason);
 
         let template = self.group_spec(GroupId::of(member.id))?.spec;
         if template.fields.ephemeral_nodes().is_some_and(|nodes| nodes.contains(&node)) {
@@ -221,12 +221,12 @@ impl Ledger {
             node,
             job: Some(member.id),
             state: (!is_left_out(&member)).then(|| member.state.name()),
-            reason: member.error.map(|error| error.message),
+            reason: member.error.map(|error| error.message.to_string()),
         };
         let mut outcomes: Vec<NodeOutcome> = self.members_by_node(group).into_iter().map(of_member).collect();
 
         for (node, reason) in group.spec.fields.left_out_nodes().into_iter().flatten() {
-            outcomes.push(NodeOutcome { node: *node, job: None, state: None, reason: Some(reason.clone()) });
+            outcomes.push(NodeOutcome { node: *node, job: None, state: None, reason: Some(reason.to_string()) });
         }
         outcomes
     }

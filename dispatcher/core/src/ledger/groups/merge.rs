@@ -1,12 +1,11 @@
 //! Exports and merges groups after a split.
 
-use super::tasks::halt_text;
+use super::tasks::halt_reason;
 use super::{Entry, Groups};
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::join_groups;
 use crate::ledger::merge::{Affected, ChunkBuilder, Findings, MergeOrder, Split};
 use crate::rows::tables;
-use crate::wording::Wording;
 use relais_protocol::group::{GroupId, GroupInputs, GroupRow, GroupSpec};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
@@ -22,9 +21,9 @@ impl Groups {
     }
 
     /// Returns the cancel for a member that arrives after its group was stopped.
-    pub(in crate::ledger) fn cancel_of_member(&self, id: JobId, wording: Wording) -> Option<Cancel> {
+    pub(in crate::ledger) fn cancel_of_member(&self, id: JobId, rules: u16) -> Option<Cancel> {
         let halt = self.entry_of(id)?.row.halt.as_ref()?;
-        Some(Cancel { at: halt.wish.at, reason: halt_text(halt, wording) })
+        Some(Cancel { at: halt.wish.at, reason: halt_reason(halt).stored(rules) })
     }
 }
 
@@ -49,7 +48,10 @@ impl Ledger {
         let (changed, own) = (self.stamp(), self.groups.entries.get(&id));
         let mut entry = match own {
             Some(own) => {
-                let joined = GroupRow { changed: own.row.changed, ..join_groups(&own.row, &row, split.order) };
+                let joined = GroupRow {
+                    changed: own.row.changed,
+                    ..join_groups(&own.row, &row, split.order, self.rules_in_force())
+                };
                 if joined == own.row {
                     return;
                 }

@@ -4,13 +4,13 @@ use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::merge::TombstoneId;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
@@ -189,8 +189,8 @@ impl Ledger {
         any
     }
 
-    fn halt(&mut self, id: GroupId, reason: String, aborted: bool) {
-        let halt = GroupCancellation { wish: Cancel { at: self.now(), reason }, aborted };
+    fn halt(&mut self, id: GroupId, reason: Reason, aborted: bool) {
+        let halt = GroupCancellation { wish: self.cancel_request(reason), aborted };
         let stamp = self.stamp();
         self.groups.change(id, stamp, |row| row.halt = Some(halt));
         self.events.push(Event::Group(id));
@@ -199,18 +199,13 @@ impl Ledger {
     fn abort(&mut self, id: GroupId) {
         let Some(entry) = self.groups.entries.get(&id) else { return };
         let most = entry.row.max_failures.unwrap_or(0);
-        let failed = entry.failed();
-        let reason = self.wording().pick(
-            format!("{failed} of its members failed, `max_failures` is {most}"),
-            format!("{failed} of its members failed, and `max_failures` is {most}"),
-        );
-        self.halt(id, reason, true);
+        self.halt(id, why::too_many_failures(entry.failed(), most), true);
     }
 
     /// Cancels the next members of a stopped group.
     fn cancel_members(&mut self, id: GroupId, left: &mut u32) {
         let Some(entry) = self.groups.entries.get(&id) else { return };
-        let reason = entry.row.halt.as_ref().map(|halt| halt_text(halt, self.wording())).unwrap_or_default();
+        let reason = entry.row.halt.as_ref().map(halt_reason).unwrap_or_default();
         let rest = entry.unfinished.range((Excluded(entry.row.swept), Unbounded));
         let some: Vec<JobId> = rest.take(*left as usize).copied().collect();
         let is_all = some.len() < *left as usize;
@@ -229,21 +224,13 @@ impl Ledger {
         let room = u64::from(entry.row.window).saturating_sub(entry.waiting()) as u32;
         let (row, count) = (entry.row.clone(), room.min(*left).min(entry.remaining()));
         let Some(spec) = self.group_spec(id) else {
-            let reason = self
-                .wording()
-                .pick("what its members are made from is not in the record", "the template for its members is missing");
-            self.halt(id, reason.to_owned(), true);
+            self.halt(id, why::template_missing(), true);
             return;
         };
         let mut template = member(&row, &spec, 0, None);
         self.forget_deleted_parents(&mut template);
         if let Some((parent, state)) = self.failed_parent(&template) {
-            let state = state.as_str();
-            let reason = self.wording().pick(
-                format!("job {parent}, which it depends on, ended as {state}"),
-                format!("its dependency on job {parent} wasn't met (final state: {state})"),
-            );
-            self.halt(id, reason, true);
+            self.halt(id, why::group_dependency_unmet(parent, state.as_str()), true);
             return;
         }
         let must_wait = self.has_unfinished_parent(&template);
@@ -285,8 +272,7 @@ impl Ledger {
         let mut job = member(&entry.row, &spec, index, input);
         if let Some(halt) = &entry.row.halt {
             job.state = JobState::Cancelled;
-            let message = format!("not created: {}", halt_text(halt, self.wording()));
-            job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
+            job.error = Some(self.job_error(ErrorKind::Cancelled, why::not_created(halt_reason(halt))));
             job.finished_at = Some(halt.wish.at);
             job.cancel = Some(halt.wish.clone());
         } else if !self.has_unfinished_parent(&job) {
@@ -295,7 +281,7 @@ impl Ledger {
         Some(job)
     }
 
-    pub(in crate::ledger) fn cancel_group(&mut self, id: GroupId, reason: String) -> Outcome {
+    pub(in crate::ledger) fn cancel_group(&mut self, id: GroupId, reason: Reason) -> Outcome {
         let Some(entry) = self.groups.entries.get(&id) else { return Outcome::Refused(Refusal::NoSuchGroup) };
         // During a merge, the end and the abort of one side may not hold.
         let is_in_doubt = entry.row.healing && self.entry_has(Feature::MergeKeepsWork);
@@ -348,10 +334,9 @@ impl Ledger {
     }
 }
 
-pub(super) fn halt_text(halt: &GroupCancellation, wording: Wording) -> String {
-    let aborted = wording.pick(Cancel::RELEASED_GROUP_ABORTED, Cancel::GROUP_ABORTED);
-    let what = if halt.aborted { aborted } else { "its group was cancelled" };
-    if halt.wish.reason.is_empty() { what.to_owned() } else { format!("{what}: {}", halt.wish.reason) }
+pub(super) fn halt_reason(halt: &GroupCancellation) -> Reason {
+    let reason = halt.wish.reason.non_empty();
+    if halt.aborted { why::group_aborted(reason) } else { why::group_cancelled(reason) }
 }
 
 /// Returns a new member in the state `Blocked`.

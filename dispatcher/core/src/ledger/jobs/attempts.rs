@@ -6,6 +6,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{Jitter, OnLost, RetryPolicy};
@@ -49,7 +50,7 @@ impl Ledger {
             if let Some(error) = &mut finish.error {
                 error.kind = ErrorKind::Lost;
                 if self.nodes.row(finish.node).is_some_and(|row| row.fields.deadline().is_some()) {
-                    "stopped because its node was drained with a deadline".clone_into(&mut error.message);
+                    error.message = self.stored_reason(why::drain_deadline());
                 }
             }
         }
@@ -95,7 +96,7 @@ impl Ledger {
             return;
         };
         let now = self.now();
-        let message = self.why_lost(node, incarnation).to_owned();
+        let error = self.job_error(ErrorKind::Lost, self.why_lost(node, incarnation));
         if let Some(attempt) = job.attempts.last_mut() {
             self.metrics.attempt_ended(now, attempt.started_at, AttemptOutcome::Lost);
             attempt.end = Some(AttemptEnd {
@@ -103,7 +104,7 @@ impl Ledger {
                 outcome: AttemptOutcome::Lost,
                 exit_code: None,
                 signal: None,
-                error: Some(JobError { kind: ErrorKind::Lost, message }),
+                error: Some(error),
                 progress: None,
                 output_tail: Vec::new(),
             });
@@ -137,17 +138,11 @@ impl Ledger {
         if job.cancel.is_some() {
             self.end_cancelled(job);
         } else if policy.on_lost == OnLost::Fail {
-            self.fail_as_lost(job, ErrorKind::Lost, "its attempt was lost, and `on_lost` is `fail`");
+            self.fail_as_lost(job, ErrorKind::Lost, why::lost_without_retry());
         } else if job.losses > policy.max_lost {
             let last = job.attempts.last().and_then(|attempt| attempt.end.as_ref()?.error.as_ref());
-            let label = self.wording().pick("of the last", "last error");
-            let last = last.map_or_else(String::new, |error| format!("; {label}: {}", error.message));
-            let (losses, max_lost) = (job.losses, policy.max_lost);
-            let message = self.wording().pick(
-                format!("{losses} attempts were lost, `max_lost` is {max_lost}{last}"),
-                format!("too many attempts were lost ({losses}, but `max_lost` is {max_lost}){last}"),
-            );
-            self.fail_as_lost(job, ErrorKind::LostTooOften, &message);
+            let reason = why::lost_too_often(job.losses, policy.max_lost, last.map(|error| &error.message));
+            self.fail_as_lost(job, ErrorKind::LostTooOften, reason);
         } else {
             self.change_state(job, JobState::Queued);
         }
@@ -164,7 +159,7 @@ impl Ledger {
         let ends_job = end.as_ref().is_some_and(|end| is_final(&policy, end.error.as_ref(), end.exit_code));
         if job.failures >= policy.max_attempts || ends_job {
             job.ended_by = job.attempts.last().map(|attempt| attempt.fence);
-            self.fail(job, final_error(end.and_then(|end| end.error)));
+            self.fail(job, self.final_error(end.and_then(|end| end.error)));
             return;
         }
         let (kept, number) = (job.attempts.len(), job.attempts.last().map_or(0, |last| last.number));
@@ -193,23 +188,20 @@ impl Ledger {
         if !(waits && is_spent && self.numbers_all_attempts()) {
             return state;
         }
-        let message = self.wording().pick(
-            format!("it had {} attempts, and no job can have more; submit it anew", u16::MAX),
-            format!("it reached the limit of {} attempts; submit it as a new job", u16::MAX),
-        );
-        job.error = Some(JobError { kind: ErrorKind::LostTooOften, message });
+        job.error = Some(self.job_error(ErrorKind::LostTooOften, why::out_of_attempts(u16::MAX)));
         JobState::Failed
     }
 
-    fn fail_as_lost(&mut self, job: Job, kind: ErrorKind, why: &str) {
+    fn fail_as_lost(&mut self, job: Job, kind: ErrorKind, reason: Reason) {
         let accepts_late_result =
             self.entry_has(Feature::AtMostOnce) && !job.role().merge_rule().is_replaced_when_it_ends;
-        let error = if accepts_late_result {
-            JobError::outcome_unknown(kind, why)
-        } else {
-            JobError { kind, message: why.to_owned() }
-        };
-        self.fail(job, error);
+        let reason = if accepts_late_result { why::outcome_unknown(reason) } else { reason };
+        self.fail(job, self.job_error(kind, reason));
+    }
+
+    /// Returns the error of a job whose last attempt failed with `reported`.
+    pub(super) fn final_error(&self, reported: Option<JobError>) -> JobError {
+        reported.unwrap_or_else(|| self.job_error(ErrorKind::Exit, why::failed()))
     }
 
     fn fail(&mut self, mut job: Job, error: JobError) {
@@ -254,11 +246,6 @@ impl Ledger {
     }
 }
 
-/// Returns the error of a job whose last attempt failed with `reported`.
-pub(super) fn final_error(reported: Option<JobError>) -> JobError {
-    reported.unwrap_or(JobError { kind: ErrorKind::Exit, message: "it failed".into() })
-}
-
 pub(super) fn is_final(policy: &RetryPolicy, says: Option<&JobError>, exit_code: Option<i32>) -> bool {
     if is_planted("final-end-retried") {
         return false;
@@ -269,7 +256,7 @@ pub(super) fn is_final(policy: &RetryPolicy, says: Option<&JobError>, exit_code:
     policy.non_retryable.iter().any(|rule| match rule.strip_prefix("exit:") {
         Some(code) => exit_code.is_some_and(|exit| code == exit.to_string()),
         None => says.is_some_and(|error| match rule.strip_prefix("worker:") {
-            Some(name) => error.kind == ErrorKind::Worker && error.message.split(": ").next() == Some(name),
+            Some(name) => error.kind == ErrorKind::Worker && error.message.error_class().as_deref() == Some(name),
             None => error.kind.as_str() == rule,
         }),
     })

@@ -5,15 +5,14 @@
 //! run, unless the next submit replaces them.
 
 use crate::ledger::Ledger;
-use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, ErrorKind, Job, JobError};
+use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::reason::why;
 use relais_protocol::record::Submit;
 use relais_protocol::spec::{JobSpec, StartTime};
 use relais_protocol::state::JobState;
-use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 
 /// The jobs that could still run, if need be by a retry, each after its queue, its share and its key.
@@ -43,11 +42,6 @@ impl Replaceable {
         let Some(key) = key_of(spec) else { return Vec::new() };
         self.0.range((key.clone(), JobId(0))..=(key, JobId(u128::MAX))).map(|(_, id)| *id).collect()
     }
-}
-
-fn cancel_for(new: JobId, now: UnixMs, wording: Wording) -> Cancel {
-    let key = wording.pick("its debounce key", "the same debounce key");
-    Cancel { at: now, reason: format!("replaced by job {new}, which has {key}") }
 }
 
 impl Ledger {
@@ -83,7 +77,7 @@ impl Ledger {
                 due_since = due_since.into_iter().chain(old.debounced_until()).min();
             }
             failures = failures.max(old.failures);
-            old.cancel = Some(cancel_for(submit.id, now, self.wording()));
+            old.cancel = Some(self.cancel_request(why::debounced(submit.id)));
             self.end_cancelled(old);
         }
 
@@ -116,9 +110,8 @@ impl Ledger {
             }
         }
 
-        let cancel = cancel_for(new, self.now(), self.wording());
-        job.error = Some(JobError { kind: ErrorKind::Cancelled, message: format!("cancelled: {}", cancel.reason) });
-        job.cancel = Some(cancel);
+        job.error = Some(self.job_error(ErrorKind::Cancelled, why::cancelled(why::debounced(new))));
+        job.cancel = Some(self.cancel_request(why::debounced(new)));
         JobState::Cancelled
     }
 }

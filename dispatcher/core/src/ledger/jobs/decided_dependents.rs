@@ -87,7 +87,8 @@ impl Ledger {
             return is_unmet || self.has_unfinished_parent(child);
         }
 
-        let is_stopped = child.cancel.is_some() || self.groups.cancel_of_member(child.id, self.wording()).is_some();
+        let is_stopped =
+            child.cancel.is_some() || self.groups.cancel_of_member(child.id, self.rules_in_force()).is_some();
         let is_superseded = child.replaced_by.is_some() || self.conflicting_key_holder(child).is_some();
         !(is_unmet || is_stopped || is_superseded)
     }

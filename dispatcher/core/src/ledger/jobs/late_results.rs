@@ -3,7 +3,6 @@
 //! The result replaces the failure, however late it is. Everything that followed from the failure then goes through the same
 //! [review](crate::ledger::merge) as after a merge. A late failure is final, because a person may have done the work by now.
 
-use super::attempts::final_error;
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
@@ -102,7 +101,7 @@ impl Ledger {
             JobState::Succeeded
         } else {
             job.failures += 1;
-            job.error = Some(final_error(finish.error));
+            job.error = Some(self.final_error(finish.error));
             self.uncount_failure(&job);
             JobState::Failed
         };

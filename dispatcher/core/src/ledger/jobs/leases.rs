@@ -5,13 +5,13 @@
 
 use super::attempts::is_final;
 use crate::ledger::{Event, Ledger};
-use crate::wording::Wording;
-use relais_protocol::feature::Feature;
+use relais_protocol::feature::{Feature, RULES};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::kind::JobKind;
 use relais_protocol::lease::{EndDetails, LeaseEnd, LeaseOutcome};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::JobSpec;
@@ -70,7 +70,8 @@ impl Ledger {
         let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
             && job.role().takes_slot();
         if !runs {
-            let late = Finish { output_tail: details.output_tail, ..finish_from_lease(end.clone(), self.wording()) };
+            let late =
+                Finish { output_tail: details.output_tail, ..finish_from_lease(end.clone(), self.rules_in_force()) };
             let was_leased = job.attempts.last().is_some_and(|last| last.external_worker.is_some());
             if was_leased && self.is_late_result(&job, &late) {
                 self.accept_late_result(job, late);
@@ -88,10 +89,10 @@ impl Ledger {
             return outcome;
         }
         let id = job.id;
-        let mut finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end, self.wording()) };
+        let mut finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end, self.rules_in_force()) };
         if self.entry_has(Feature::ReportedTimeouts)
             && has_reached_timeout(&job, self.now())
-            && let Some(error) = as_timeout(&job, &finish, self.wording())
+            && let Some(error) = as_timeout(&job, &finish, self.rules_in_force())
         {
             finish.outcome = AttemptOutcome::TimedOut;
             finish.error = Some(error);
@@ -159,11 +160,11 @@ impl Ledger {
             let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
                 continue;
             };
-            let message = match job.role() {
-                JobRole::Approval(_) => format!("not answered within its timeout of {}", duration_text(ms)),
-                _ => timeout_text(ms, self.wording()),
+            let reason = match job.role() {
+                JobRole::Approval(_) => why::unanswered(duration_text(ms)),
+                _ => why::timed_out(duration_text(ms), None::<Reason>),
             };
-            let error = JobError { kind: ErrorKind::Timeout, message };
+            let error = self.job_error(ErrorKind::Timeout, reason);
             self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
         }
     }
@@ -218,11 +219,6 @@ impl Ledger {
     }
 }
 
-fn timeout_text(timeout_ms: u64, wording: Wording) -> String {
-    let timeout = duration_text(timeout_ms);
-    wording.pick(format!("not done within its timeout of {timeout}"), format!("exceeded its timeout of {timeout}"))
-}
-
 fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
     Finish {
         progress: None,
@@ -239,23 +235,14 @@ fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
     }
 }
 
-fn finish_from_lease(end: LeaseEnd, wording: Wording) -> Finish {
-    let new_error = |kind, message: &str| Some(JobError { kind, message: message.to_owned() });
+fn finish_from_lease(end: LeaseEnd, rules: u16) -> Finish {
+    let new_error = |kind, reason: Reason| Some(JobError { kind, message: reason.stored(rules) });
     let (outcome, error, result) = match end.how {
         LeaseOutcome::Completed { result } => (AttemptOutcome::Succeeded, None, result),
         LeaseOutcome::Failed(error) => (AttemptOutcome::Failed, Some(error), None),
         LeaseOutcome::FailedWithResult(error, result) => (AttemptOutcome::Failed, Some(error), Some(result)),
-        LeaseOutcome::Released => {
-            let message = wording.pick("given back by its worker", "released by its worker");
-            (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, message), None)
-        }
-        LeaseOutcome::Expired => {
-            let message = wording.pick(
-                "its lease was over: its worker was not heard of in time",
-                "its lease expired because the worker didn't send a heartbeat in time",
-            );
-            (AttemptOutcome::Lost, new_error(ErrorKind::Lost, message), None)
-        }
+        LeaseOutcome::Released => (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, why::released()), None),
+        LeaseOutcome::Expired => (AttemptOutcome::Lost, new_error(ErrorKind::Lost, why::lease_expired()), None),
     };
     Finish { error, result, ..new_finish(end.job, end.fence, outcome) }
 }
@@ -268,30 +255,29 @@ fn has_reached_timeout(job: &Job, now: UnixMs) -> bool {
 
 /// Returns the error for a failure that a worker reports at the time-out. A final failure stays as it is, because a
 /// time-out may be retried.
-fn as_timeout(job: &Job, reported: &Finish, wording: Wording) -> Option<JobError> {
+fn as_timeout(job: &Job, reported: &Finish, rules: u16) -> Option<JobError> {
     let options = job.spec.options();
     let error = reported.error.as_ref().filter(|error| error.kind == ErrorKind::Worker)?;
     if is_final(&options.retry, Some(error), None) {
         return None;
     }
 
-    let timed_out = timeout_text(options.timeout_ms?, wording);
-    let message = format!("{timed_out}; its worker reported: {}", error.message);
-    Some(JobError { kind: ErrorKind::Timeout, message })
+    let reason = why::timed_out(duration_text(options.timeout_ms?), &error.message);
+    Some(JobError { kind: ErrorKind::Timeout, message: reason.stored(rules) })
 }
 
 /// Returns whether the job's row already contains exactly this result.
 fn is_repeated(job: &Job, end: &LeaseEnd) -> bool {
     // The first report may have been stored before an upgrade.
-    Wording::ALL.into_iter().any(|wording| is_stored_as(job, end, wording))
+    (Feature::ReportedTimeouts.rules()..=RULES).any(|rules| is_stored_as(job, end, rules))
 }
 
-fn is_stored_as(job: &Job, end: &LeaseEnd, wording: Wording) -> bool {
+fn is_stored_as(job: &Job, end: &LeaseEnd, rules: u16) -> bool {
     let attempt = job.attempts.iter().find(|attempt| attempt.fence == end.fence && attempt.external_worker.is_some());
     let Some(known) = attempt.and_then(|attempt| attempt.end.as_ref()) else { return false };
-    let reported = finish_from_lease(end.clone(), wording);
+    let reported = finish_from_lease(end.clone(), rules);
     if known.outcome == AttemptOutcome::TimedOut {
-        return as_timeout(job, &reported, wording).is_some_and(|error| known.error == Some(error));
+        return as_timeout(job, &reported, rules).is_some_and(|error| known.error == Some(error));
     }
 
     let is_same_result = match end.how {

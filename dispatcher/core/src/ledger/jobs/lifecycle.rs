@@ -11,8 +11,9 @@ use crate::rows::Rows;
 use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::merge::TombstoneId;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::role::rules::Repeat;
 use relais_protocol::state::JobState;
@@ -120,9 +121,9 @@ impl Ledger {
         if let Some(Outcome::Refused(refusal)) = answer { Some(refusal) } else { None }
     }
 
-    pub(in crate::ledger) fn cancel(&mut self, id: JobId, reason: String) -> Outcome {
+    pub(in crate::ledger) fn cancel(&mut self, id: JobId, reason: Reason) -> Outcome {
         let Some(mut job) = self.take_job(id) else { return self.missing_job(id) };
-        let request = Cancel { at: self.now(), reason };
+        let request = self.cancel_request(reason);
         match job.state {
             JobState::Running { node, fence, .. } => {
                 let takes_no_slot = !job.role().takes_slot();
@@ -158,9 +159,8 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn end_cancelled(&mut self, mut job: Job) {
-        let reason = job.cancel.as_ref().map_or("", |request| &request.reason);
-        let message = if reason.is_empty() { "cancelled".to_owned() } else { format!("cancelled: {reason}") };
-        job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
+        let reason = job.cancel.as_ref().and_then(|request| request.reason.non_empty());
+        job.error = Some(self.job_error(ErrorKind::Cancelled, why::cancelled(reason)));
         self.change_state(job, JobState::Cancelled);
     }
 

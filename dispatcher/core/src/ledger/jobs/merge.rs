@@ -9,8 +9,9 @@ use relais_protocol::group::completion_of;
 use relais_protocol::history::Stamp;
 use relais_protocol::idempotency::HashedKey;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, Job, KeyRow};
+use relais_protocol::job::{Job, KeyRow};
 use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::reason::why;
 use relais_protocol::spec::{Condition, Dependency, Origin};
 use relais_protocol::state::{JobState, StateName};
 
@@ -69,13 +70,13 @@ impl Ledger {
                 (incoming, 0)
             }
         };
-        end_superseded_attempts(&mut job, self.now(), self.wording());
+        end_superseded_attempts(&mut job, self.now(), self.rules_in_force());
         job.changed = self.stamp();
         merged.jobs += 1;
         merged.duplicates += job.duplicate_executions().saturating_sub(duplicates);
         self.groups.mark_healing(id, job.changed);
         if split.order == MergeOrder::WorkFirst && job.rerun == 0 && job.cancel.is_none() && !job.state.is_terminal() {
-            job.cancel = self.groups.cancel_of_member(id, self.wording());
+            job.cancel = self.groups.cancel_of_member(id, self.rules_in_force());
         }
         self.keep_waiting(&job);
         self.index_and_store(job);
@@ -170,7 +171,7 @@ impl Ledger {
         let mut job =
             Job { rerun, state: JobState::Blocked, failures: 0, losses: 0, error: None, finished_at: None, ..job };
 
-        end_superseded_attempts(&mut job, self.now(), self.wording());
+        end_superseded_attempts(&mut job, self.now(), self.rules_in_force());
         self.enter_state(job, JobState::Blocked);
     }
 
@@ -253,11 +254,7 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = self.wording().pick(
-            format!("job {} had been submitted under its key on the other side of a split", owner.job),
-            format!("job {} was submitted with the same idempotency key during a network split", owner.job),
-        );
-        job.cancel = Some(Cancel { at: self.now(), reason });
+        job.cancel = Some(self.cancel_request(why::duplicate_idempotency_key(owner.job)));
         self.end_cancelled(job);
     }
 

@@ -49,7 +49,7 @@ impl JobSearch {
             || job.spec.options().requires.fields.task().is_some_and(|task| self.is_in(task))
             // A reader must not be able to guess a hidden value letter by letter.
             || arguments(job).is_some_and(|json| self.is_in_json(json) && self.is_in_json(&redacted(json)))
-            || errors(job).any(|error| self.is_in(&error.message))
+            || errors(job).any(|error| self.is_in(&error.message.text()))
     }
 
     fn is_in(&self, text: &str) -> bool {

@@ -11,8 +11,9 @@ use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, Job};
+use relais_protocol::job::Job;
 use relais_protocol::merge::Merged;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::spec::{JobSpec, OnConflict, Unique};
 use relais_protocol::state::{JobState, StateName};
@@ -151,11 +152,7 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = self.wording().pick(
-            format!("replaced by job {new}, which has its unique key now"),
-            format!("replaced by job {new}, which has the same unique key"),
-        );
-        job.cancel.get_or_insert(Cancel { at: self.now(), reason });
+        job.cancel.get_or_insert_with(|| self.cancel_request(why::replaced(new)));
         if let JobState::Running { node, fence, .. } = job.state {
             self.jobs.put(job);
             self.events.push(Event::CancelRequested { job: old, node, fence });
@@ -224,11 +221,7 @@ impl Ledger {
             self.jobs.put(job);
             return;
         }
-        let reason = self.wording().pick(
-            format!("job {} had its unique key on the other side of a split", first.id),
-            format!("job {} was submitted with the same unique key during a network split", first.id),
-        );
-        job.cancel.get_or_insert(Cancel { at: self.now(), reason });
+        job.cancel.get_or_insert_with(|| self.cancel_request(why::duplicate_unique_key(first.id)));
         self.end_cancelled(job);
     }
 

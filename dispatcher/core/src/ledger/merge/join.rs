@@ -5,7 +5,6 @@
 //! ends superseded attempts.
 
 use super::order::{MergeOrder, running_attempt};
-use crate::wording::Wording;
 use relais_protocol::codec;
 use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::fields::field;
@@ -15,6 +14,7 @@ use relais_protocol::ids::Fence;
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, Cancel, Ending, ErrorKind, Job, JobError, KeyRow};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::queue::QueueRow;
+use relais_protocol::reason::{StoredReason, why};
 use relais_protocol::schedule::{
     FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, ScheduleRow, UNFINISHED_JOBS_MAX,
 };
@@ -98,8 +98,8 @@ impl Stop {
     }
 }
 
-fn cancel_order(cancel: Option<&Cancel>, order: MergeOrder) -> (Stop, Option<(UnixMs, &str)>) {
-    (Stop::of(cancel.map(Cancel::follows_failure), order), cancel.map(|cancel| (cancel.at, cancel.reason.as_str())))
+fn cancel_order(cancel: Option<&Cancel>, order: MergeOrder) -> (Stop, Option<(UnixMs, &StoredReason)>) {
+    (Stop::of(cancel.map(Cancel::follows_failure), order), cancel.map(|cancel| (cancel.at, &cancel.reason)))
 }
 
 fn join_attempts(a: &[Attempt], b: &[Attempt], order: MergeOrder) -> Vec<Attempt> {
@@ -148,7 +148,7 @@ fn join_endings(a: &Job, b: &Job, winner: &Job) -> Vec<Ending> {
 /// Ends the attempts that are not running according to the joined state. Results for them are no longer accepted. If
 /// another retry of the job has a higher fencing token, the running attempt is superseded, too, and the job is queued
 /// again.
-pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs, wording: Wording) {
+pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs, rules: u16) {
     if let JobState::Running { fence, .. } = job.state
         && job.attempts.last().is_some_and(|latest| latest.fence > fence)
     {
@@ -159,17 +159,13 @@ pub(in crate::ledger) fn end_superseded_attempts(job: &mut Job, now: UnixMs, wor
         JobState::Running { fence, .. } => Some(fence),
         _ => None,
     };
-    let message = wording.pick(
-        "it ran on one side of a split while the job went on at the other",
-        "the attempt was superseded when the cluster merged after a network split",
-    );
     for attempt in job.attempts.iter_mut().filter(|attempt| Some(attempt.fence) != current && attempt.end.is_none()) {
         attempt.end = Some(AttemptEnd {
             finished_at: now,
             outcome: AttemptOutcome::Lost,
             exit_code: None,
             signal: None,
-            error: Some(JobError { kind: ErrorKind::Lost, message: message.to_owned() }),
+            error: Some(JobError { kind: ErrorKind::Lost, message: why::superseded().stored(rules) }),
             progress: None,
             output_tail: Vec::new(),
         });
@@ -301,11 +297,11 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
 
 /// Joins two versions of a group. Whether the group has ended is decided again after the last row of the merge.
 #[must_use]
-pub(in crate::ledger) fn join_groups(a: &GroupRow, b: &GroupRow, order: MergeOrder) -> GroupRow {
+pub(in crate::ledger) fn join_groups(a: &GroupRow, b: &GroupRow, order: MergeOrder, rules: u16) -> GroupRow {
     let first = if (a.submit_stamp, a.place) <= (b.submit_stamp, b.place) { a } else { b };
     // Only the group of a step can have other members on each side.
     let contested = (a.body_hash != b.body_hash).then(|| {
-        let reason = "the two sides of a split have given it different items".to_owned();
+        let reason = why::different_items().stored(rules);
         GroupCancellation { wish: Cancel { at: UnixMs(0), reason }, aborted: true }
     });
     let halt_order = |halt: &Option<&GroupCancellation>| {

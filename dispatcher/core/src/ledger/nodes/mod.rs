@@ -26,6 +26,7 @@ use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::node::{NODE_LABEL, NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{OnDisconnect, QueueName, Requires};
@@ -433,17 +434,11 @@ impl Ledger {
     }
 
     /// Says why an attempt is lost that this run of a node had.
-    pub(in crate::ledger) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> &'static str {
-        let wording = self.wording();
+    pub(in crate::ledger) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> Reason {
         match self.nodes.row(node).filter(|_| self.entry_has(Feature::LossReasons)) {
-            Some(row) if row.incarnation > incarnation => {
-                wording.pick("its node was started again", "its node restarted")
-            }
-            Some(row) if row.node_state == NodeState::Left => wording.pick(
-                "its node was stopped before the attempt had ended",
-                "its node shut down before the attempt finished",
-            ),
-            _ => wording.pick("its node was not heard of for a lease", "its node died or was unreachable for too long"),
+            Some(row) if row.incarnation > incarnation => why::node_restarted(),
+            Some(row) if row.node_state == NodeState::Left => why::node_shut_down(),
+            _ => why::node_silent(),
         }
     }
 

@@ -7,8 +7,9 @@ use relais_protocol::alert::Subject;
 use relais_protocol::codec;
 use relais_protocol::document::{DocumentChange, DocumentKind, SECRET_KEY};
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::node::RemovedNode;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::secret::CurrentKey;
 use relais_protocol::state::JobState;
@@ -84,7 +85,7 @@ impl Ledger {
         if let Some(row) = self.nodes.row(id) {
             let name = row.name.clone();
             self.close_alerts_on_node(&name);
-            self.close_alerts_of(&Subject::Node(name), "it was removed");
+            self.close_alerts_of(&Subject::Node(name), &why::removed());
         }
         self.nodes.remove(id);
         self.events.push(Event::NodeRemoved(id));
@@ -102,8 +103,7 @@ impl Ledger {
     pub(in crate::ledger) fn fail_if_node_is_removed(&self, job: &mut Job, state: JobState) -> JobState {
         let waits = matches!(state, JobState::Queued | JobState::Retrying { .. });
         let Some(node) = self.removed_node_of(job).filter(|_| waits) else { return state };
-        let message = format!("it could only run on node {}, which was removed from the cluster", node.name);
-        job.error = Some(JobError { kind: ErrorKind::Lost, message });
+        job.error = Some(self.job_error(ErrorKind::Lost, why::only_node_removed(&node.name)));
         JobState::Failed
     }
 }

@@ -20,9 +20,10 @@ use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
-use relais_protocol::job::{Cancel, Job, JobPosition};
+use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::queue::{PURGE_JOBS_MAX, Purged, QueueChange, QueueCommand, QueueConfig, QueueRow, QueueUsage};
+use relais_protocol::reason::why;
 use relais_protocol::record::Outcome;
 use relais_protocol::role::rules::{BulkAction, Starter};
 use relais_protocol::spec::{QueueName, Requires};
@@ -179,7 +180,7 @@ impl Ledger {
                 break;
             }
             purged.jobs += 1;
-            job.cancel.get_or_insert(Cancel { at: self.now(), reason: format!("queue `{name}` was purged") });
+            job.cancel.get_or_insert_with(|| self.cancel_request(why::queue_purged(name.to_string())));
             self.end_cancelled(job);
         }
         purged
@@ -330,7 +331,7 @@ impl Ledger {
             |requires: &Requires| !requires.is_external() && !self.fits_on_a_node(&self.confined(name, requires));
         let classes: Vec<_> = queue.classes_matching(fits_nowhere).collect();
         let (largest, _) = classes.iter().max_by_key(|(_, jobs)| *jobs)?;
-        let reason = self.why_no_node_fits(&self.confined(name, largest))?;
+        let reason = self.why_no_node_fits(&self.confined(name, largest))?.to_string();
         Some(Unschedulable { jobs: classes.iter().map(|(_, jobs)| jobs).sum(), reason })
     }
 
@@ -367,7 +368,7 @@ impl Ledger {
             return "other members of its group are ahead of it; it will be queued once they start".to_owned();
         }
         if job.role().starter() == Starter::Service {
-            return self.why_instance_waits(job);
+            return self.why_instance_waits(job).to_string();
         }
         let Some(waiting) = self.waiting(job) else { return "it is not queued".to_owned() };
         let queue = &job.spec.queue;
@@ -404,7 +405,8 @@ impl Ledger {
                 format!("{ahead}; it is waiting for an external worker to lease it (POST /v1/leases)")
             }
             None => {
-                let why = self.why_free_node_is_excluded(job).unwrap_or_else(|| self.why_no_node_is_free(job));
+                let why =
+                    self.why_free_node_is_excluded(job).unwrap_or_else(|| self.why_no_node_is_free(job).to_string());
                 format!("{ahead}; {why}")
             }
         }

@@ -3,7 +3,6 @@
 //! Each scheduled time is *owed* until its own run or a later one has succeeded. A schedule becomes late with its oldest time that
 //! is either owed or still running, so a later success doesn't hide a run that hangs.
 
-use super::RELEASED_KEY_HELD_ELSEWHERE;
 use super::scheduled_runs::run_id;
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Cause};
@@ -11,6 +10,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::group::completion_of;
 use relais_protocol::ids::JobId;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::run::{Health, Run, RunEnd};
 use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
@@ -129,31 +129,26 @@ impl Ledger {
             .filter(|id| self.entry_has(Feature::MissingWork) && self.state_of_work(*id).is_some());
         let (what, job) = match own_run.map(FiringOutcome::Job).as_ref().or(firing.map(|firing| &firing.outcome)) {
             Some(FiringOutcome::Job(id)) => {
-                (self.state_of_work(*id).map(|state| format!("its job is {}", state.as_str())), Some(*id))
+                (self.state_of_work(*id).map(|state| why::job_in_state(state.as_str())), Some(*id))
             }
             Some(FiringOutcome::Skipped(_)) => {
-                let (job, why) = firing.and_then(Firing::skipped_for).unwrap_or_default();
-                let released = match firing.and_then(|firing| firing.fields.key_held()) {
-                    None => "an earlier run had not ended",
-                    Some(false) => "another job had its unique key",
-                    Some(true) => RELEASED_KEY_HELD_ELSEWHERE,
-                };
-                (Some(format!("it was skipped, because {}", self.wording().pick(released, why))), job)
+                let (job, reason) = firing.and_then(Firing::skipped_for).unwrap_or_default();
+                (Some(why::skipped(reason)), job)
             }
-            Some(FiringOutcome::Missed(_)) => {
-                (Some("it was missed, because no node could submit its job".into()), None)
-            }
+            Some(FiringOutcome::Missed(_)) => (Some(why::missed()), None),
             Some(FiringOutcome::Refused) | None => (None, None),
         };
-        let is_late = self.wording().pick("has not succeeded in time", "is overdue");
-        let mut text = format!("the run for {owed} {is_late}");
-        text.extend(what.map(|what| format!("; {what}")));
         self.schedules.set_health(
             name,
             Health { changed_at: self.now(), late_at: None, is_late: true, ..health },
             stamp,
         );
-        self.alert_on_time(name, owed, AlertEvent::Late, Cause { text, output: String::new(), job });
+        self.alert_on_time(
+            name,
+            owed,
+            AlertEvent::Late,
+            Cause { job, ..self.alert_cause(why::run_overdue(owed, what)) },
+        );
     }
 
     fn end_of_work(&self, id: JobId) -> Option<RunEnd> {

@@ -6,23 +6,23 @@ use crate::ledger::Ledger;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::job::JobPosition;
 use relais_protocol::link::LinkedRun;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Outcome;
 use relais_protocol::run::WAITING_RUNS_MAX;
 use relais_protocol::schedule::{Firing, FiringOutcome, Overlap, Schedule};
 
 impl Ledger {
     /// Does nothing if the run exists. The error says why it can't be created.
-    pub(in crate::ledger) fn start_linked_run(&mut self, position: JobPosition, run: LinkedRun) -> Result<(), String> {
+    pub(in crate::ledger) fn start_linked_run(&mut self, position: JobPosition, run: LinkedRun) -> Result<(), Reason> {
         if self.stored_run(run.id).is_some() {
             return Ok(());
         }
 
         let name = &run.workflow;
-        let stored = self.workflow(name).ok_or_else(|| format!("the workflow `{name}` was deleted"))?;
+        let stored = self.workflow(name).ok_or_else(|| why::linked_workflow_deleted(name))?;
         let schedule = self.adapted_to(stored.clone(), &run);
         if self.resolve_overlap(&schedule.name, schedule.overlap).is_some() {
-            let are_waiting = self.wording().pick("already wait for their turn", "are already waiting to start");
-            return Err(format!("{WAITING_RUNS_MAX} runs of `{name}` {are_waiting}"));
+            return Err(why::too_many_waiting_runs(WAITING_RUNS_MAX, name));
         }
 
         let by = match &run.started_by.parent {
@@ -31,7 +31,7 @@ impl Ledger {
         };
         let new = NewRun { id: run.id, time: run.time, by: Some(by), body_hash: 0 };
         if let Outcome::Refused(refusal) = self.create_scheduled_run(position, &schedule, &new) {
-            return Err(why_refused(&refusal, self.wording()));
+            return Err(why_refused(&refusal));
         }
 
         // A backfill would push all other runs out of the log. But `overlap` finds the open runs there.

@@ -6,6 +6,7 @@ use crate::ledger::merge::{ChunkBuilder, Split};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::history::Stamp;
 use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::reason::why;
 use relais_protocol::schedule::{FiringLog, ScheduleRow};
 
 impl Ledger {
@@ -59,7 +60,7 @@ impl Ledger {
         if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
             removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
             self.release_runs_of(&removed.row.schedule, &removed.log);
-            self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), "it was deleted");
+            self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), &why::deleted());
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }
     }

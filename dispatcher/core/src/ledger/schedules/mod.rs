@@ -24,8 +24,7 @@ use crate::ledger::cluster::ClockError;
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
-use crate::wording::Wording;
-use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alert::AlertEvent;
 use relais_protocol::codec;
 use relais_protocol::deploy::DeployCause;
 use relais_protocol::feature::Feature;
@@ -34,11 +33,12 @@ use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::merge::TombstoneId;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::run::{Health, MissedRuns, Run};
 use relais_protocol::schedule::{
-    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, KEY_HELD_ELSEWHERE, Missed,
-    SCHEDULES_MAX, Schedule, ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
+    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, Missed, SCHEDULES_MAX, Schedule,
+    ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
 use relais_protocol::spec::OnConflict;
 use relais_protocol::time::UnixMs;
@@ -248,7 +248,7 @@ impl Ledger {
         };
         removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
         self.release_runs_of(&removed.row.schedule, &removed.log);
-        self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), "it was deleted");
+        self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), &why::deleted());
         self.lift_silence_of_deleted(Self::subject_of_definition(&removed.row.schedule));
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
@@ -374,12 +374,7 @@ impl Ledger {
             Outcome::Submitted { id, state, .. } => Outcome::Submitted { id, deduplicated: false, state },
             Outcome::Refused(refusal) if self.entry_has(Feature::ScheduleRuns) => {
                 self.count_failure(name, time);
-                self.alert_on_time(
-                    name,
-                    time,
-                    AlertEvent::Failed,
-                    Cause { text: why_refused(&refusal, self.wording()), ..Cause::default() },
-                );
+                self.alert_on_time(name, time, AlertEvent::Failed, self.alert_cause(why_refused(&refusal)));
                 Outcome::Done
             }
             _ => Outcome::Done,
@@ -401,10 +396,9 @@ impl Ledger {
         self.log_firing(name, Firing { scheduled_at: time, by_hand: None, at: self.now(), outcome, fields });
 
         if is_of_other_queue {
-            let why = self.wording().pick(RELEASED_KEY_HELD_ELSEWHERE, KEY_HELD_ELSEWHERE);
-            let text = format!("the run for {time} was skipped, because {why}");
+            let reason = why::run_skipped(time, why::unique_key_was_held_elsewhere());
             self.count_failure(name, time);
-            self.alert_on_time(name, time, AlertEvent::Failed, Cause { text, ..Cause::default() });
+            self.alert_on_time(name, time, AlertEvent::Failed, self.alert_cause(reason));
         }
     }
 
@@ -536,21 +530,14 @@ fn created(answer: &Outcome) -> Option<FiringOutcome> {
     }
 }
 
-/// [`KEY_HELD_ELSEWHERE`] as 0.8.0 stores it.
-const RELEASED_KEY_HELD_ELSEWHERE: &str =
-    "a job of another queue had its unique key; add `scope: queue` to `unique`, or choose another key";
-
-fn why_refused(refusal: &Refusal, wording: Wording) -> String {
-    let why = match refusal {
-        Refusal::UniqueHeld(_) => {
-            wording.pick("another job has its unique key", "another job holds the same unique key")
-        }
-        Refusal::NoNodeMatches => "no online node meets its requirements",
-        Refusal::UnknownKind(_) => wording.pick("no node offers its kind", "no node supports its job kind"),
-        Refusal::FileMissing => "one of its files is missing; set the schedule again",
-        _ => wording.pick("another job has its id", "another job has the same id"),
-    };
-    wording.pick(format!("its job was refused: {why}"), format!("its job was rejected: {why}"))
+fn why_refused(refusal: &Refusal) -> Reason {
+    why::job_rejected(match refusal {
+        Refusal::UniqueHeld(_) => why::unique_key_held(),
+        Refusal::NoNodeMatches => why::no_online_node_matches(),
+        Refusal::UnknownKind(_) => why::unknown_kind(),
+        Refusal::FileMissing => why::schedule_file_missing(),
+        _ => why::id_taken(),
+    })
 }
 
 fn empty_log(name: ScheduleName, settled: UnixMs, changed: Stamp) -> FiringLog {

@@ -10,8 +10,9 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::kind::JobKind;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::run::{Run, WAITING_RUNS_MAX};
 use relais_protocol::schedule::{DefinitionKind, FiringLog, Missed, Overlap, Schedule, ScheduleName};
@@ -103,10 +104,8 @@ impl Ledger {
             Overlap::Allow | Overlap::Replace => {}
         }
         for id in open {
-            let reason = self
-                .wording()
-                .pick(format!("schedule {name} replaces it"), format!("replaced by a newer run of schedule {name}"));
-            self.cancel_scheduled_run(id, &reason);
+            let reason = why::replaced_by_newer_run(name.as_str());
+            self.cancel_scheduled_run(id, reason.clone());
             if self.entry_has(Feature::ScheduleRuns) {
                 self.cancel(completion_of(id), reason);
             }
@@ -130,17 +129,16 @@ impl Ledger {
                 job.state == JobState::Queued && job.attempts.is_empty() && has_no_node()
             });
             if is_stranded && let Some(mut job) = self.take_job(id) {
-                let message = "no suitable node was available before the next run was due".to_owned();
-                job.error = Some(JobError { kind: ErrorKind::Expired, message });
+                job.error = Some(self.job_error(ErrorKind::Expired, why::overtaken()));
                 self.change_state(job, JobState::Expired);
             }
         }
     }
 
-    fn cancel_scheduled_run(&mut self, id: JobId, reason: &str) {
+    fn cancel_scheduled_run(&mut self, id: JobId, reason: Reason) {
         match self.group_with_id(id) {
-            Some(group) => self.cancel_group(group, reason.to_owned()),
-            None => self.cancel(id, reason.to_owned()),
+            Some(group) => self.cancel_group(group, reason),
+            None => self.cancel(id, reason),
         };
     }
 
@@ -270,7 +268,7 @@ impl Ledger {
     /// Cancels the waiting runs of a schedule that was deleted. The runs that go on get its alert rule.
     pub(super) fn release_runs_of(&mut self, deleted: &Schedule, log: &FiringLog) {
         for id in log.waiting() {
-            self.cancel_scheduled_run(*id, "its schedule was deleted");
+            self.cancel_scheduled_run(*id, why::schedule_deleted());
             self.wake_run(*id);
         }
         if !self.entry_has(Feature::OrderedRuns) {
@@ -287,7 +285,7 @@ impl Ledger {
             if state == StateName::Running {
                 going_on.insert(id);
             } else {
-                self.cancel(id, "its workflow was deleted".to_owned());
+                self.cancel(id, why::workflow_deleted());
             }
         }
 

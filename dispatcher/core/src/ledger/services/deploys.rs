@@ -17,6 +17,7 @@ use relais_protocol::deploy::{Deploy, DeployCause, DeployFailure, DeployState, R
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::schedule::{ScheduleName, ScheduleRow};
 use relais_protocol::service::{Instance, Service};
@@ -168,19 +169,14 @@ impl Ledger {
 
         let requires = self.needs_of(&row.schedule.job).into_owned();
         let limit = self.service_slots(&row.schedule.job.queue);
-        let text = if limit.is_some_and(|limit| counted_slots(&requires) > limit) {
-            self.wording()
-                .pick(
-                    "one instance needs more than the `service_slots` of its queue",
-                    "a single instance would exceed its queue's `service_slots` limit",
-                )
-                .to_owned()
+        let reason = if limit.is_some_and(|limit| counted_slots(&requires) > limit) {
+            why::instance_too_large()
         } else if self.nodes().any(|node| self.suits(node, &requires)) {
             return;
         } else {
-            self.why_no_node_fits(&requires).unwrap_or_else(|| "no node meets its requirements".to_owned())
+            self.why_no_node_fits(&requires).unwrap_or_else(why::no_node_matches)
         };
-        self.fail_deploy(name, Cause { text, ..Cause::default() });
+        self.fail_deploy(name, self.alert_cause(reason));
     }
 
     /// Ends the running deploy, begins its rollback, and tells of both.
@@ -190,17 +186,15 @@ impl Ledger {
 
         let failure = DeployFailure { error: cause.text.clone(), output: cause.output.clone(), job: cause.job };
         let mut changed = with_state(row, DeployState::Failed(failure));
-        let failed = self.wording().pick("has failed", "failed");
-        let mut text = format!("deploy {number} {failed}: {}", cause.text);
 
         if let Some(good) = fallback(row)
             && let Some(rolled_back) = self.rolled_back(&changed, good, DeployCause::AutomaticRollback(good.number))
         {
             changed = rolled_back;
-            let rolling_back = self.wording().pick("the service goes back", "rolling back");
-            text += &format!("; {rolling_back} to deploy {}", good.number);
+            let text = self.stored_reason(why::deploy_failed(number, &cause.text, good.number));
             self.alert_on_rollback(name, Cause { text, ..cause });
         } else {
+            let text = self.stored_reason(why::deploy_failed(number, &cause.text, None::<u32>));
             self.alert_on_failed_service(name, Cause { text, ..cause });
         }
         self.update_schedule(changed);

@@ -25,12 +25,13 @@ pub use status::{InstanceState, ServiceStatus};
 use crate::ledger::nodes::Resources;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use crate::wording::Wording;
 use relais_protocol::alert::Cause;
+use relais_protocol::backoff::Backoff;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::reason::{StoredReason, why};
 use relais_protocol::record::Submit;
 use relais_protocol::role::JobRole;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
@@ -40,9 +41,8 @@ use relais_protocol::state::JobState;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The pause after the second failure in a row, which doubles with each further one, and the longest pause, in ms.
-const PAUSE_MS: u64 = 250;
-const PAUSE_MS_MAX: u64 = 30_000;
+/// The pause after the second failure in a row.
+const RESTART_PAUSE: Backoff = Backoff { first_ms: 250, longest_ms: 30_000 };
 /// An instance is down if it is not healthy so many ms after the end of its last job, unless its service says otherwise.
 const LATE_MS: u64 = 60_000;
 /// The position of new instances in their entry: after all records.
@@ -173,7 +173,7 @@ impl Services {
 }
 
 /// Returns why the job of an instance has failed. A job that was stopped, or lost with its node, has not.
-fn failure_of(job: &Job, wording: Wording) -> Option<String> {
+fn failure_of(job: &Job, rules: u16) -> Option<StoredReason> {
     if job.cancel.is_some() {
         return None;
     }
@@ -181,20 +181,20 @@ fn failure_of(job: &Job, wording: Wording) -> Option<String> {
     let end = job.attempts.last()?.end.as_ref()?;
     match &end.error {
         Some(error) if error.kind == ErrorKind::Lost => None,
-        Some(error) => Some(error.message.chars().take(ERROR_CHARS).collect()),
-        None => Some(wording.pick("it has ended with exit code 0", "it exited with code 0").to_owned()),
+        Some(error) => Some(error.message.shortened(&|text| text.chars().take(ERROR_CHARS).collect())),
+        None => Some(why::instance_exited().stored(rules)),
     }
 }
 
 /// Returns what the next job of an instance takes over from one that has ended.
-fn past_after(job: &Job, instance: &Instance, version_is_new: bool, wording: Wording) -> Past {
+fn past_after(job: &Job, instance: &Instance, version_is_new: bool, rules: u16) -> Past {
     let before = &instance.past;
     let node = job.attempts.last().map(|attempt| attempt.node);
     let healthy_at = job.healthy_at();
     let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(from) >= STABLE_MS);
 
     // The failures of the old version say nothing about the new one.
-    let error = if version_is_new { None } else { failure_of(job, wording) };
+    let error = if version_is_new { None } else { failure_of(job, rules) };
     let failures = match error {
         None => 0,
         Some(_) if was_stable => 1,
@@ -209,7 +209,7 @@ fn past_after(job: &Job, instance: &Instance, version_is_new: bool, wording: Wor
 
 fn pause_ms(failures: u32) -> u64 {
     let Some(doublings) = failures.checked_sub(2) else { return 0 };
-    (PAUSE_MS << doublings.min(16)).min(PAUSE_MS_MAX)
+    RESTART_PAUSE.ms(doublings)
 }
 
 impl Ledger {
@@ -315,7 +315,7 @@ impl Ledger {
     }
 
     fn report_failure(&mut self, name: &str, job: &Job) {
-        let Some(text) = failure_of(job, self.wording()) else { return };
+        let Some(text) = failure_of(job, self.rules_in_force()) else { return };
 
         let cause = Cause { text, ..self.cause_of_failure(job.id) };
         if job.role().instance().is_some_and(|instance| self.fails_its_deploy(instance)) {
@@ -334,7 +334,7 @@ impl Ledger {
             && let Some(instance) = job.role().instance()
         {
             let version_is_new = instance.of.version != service.version;
-            past = past_after(job, instance, version_is_new, self.wording());
+            past = past_after(job, instance, version_is_new, self.rules_in_force());
             past.moves |= stops::was_stopped_to_move(job);
         }
         let state = match pause_ms(past.failures) {

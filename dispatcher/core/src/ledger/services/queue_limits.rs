@@ -4,6 +4,7 @@ use super::Open;
 use crate::ledger::Ledger;
 use relais_protocol::confinement::named_user;
 use relais_protocol::ids::JobId;
+use relais_protocol::reason::why;
 use relais_protocol::spec::{QueueName, Requires};
 
 /// An instance takes no slot by default. It counts as one here, or a queue could run any number of them.
@@ -52,10 +53,7 @@ impl Ledger {
     pub(in crate::ledger) fn stop_instances_of_wrong_users(&mut self, before: Vec<(JobId, Option<String>)>) {
         for (job, user) in before {
             if self.user_of_instance(job) != user {
-                let reason = self
-                    .wording()
-                    .pick("the users that its queue may run as have changed", "its queue's allowed users changed");
-                self.cancel(job, reason.to_owned());
+                self.cancel(job, why::users_changed());
             }
         }
     }

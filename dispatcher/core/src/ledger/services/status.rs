@@ -5,6 +5,7 @@ use crate::ledger::Ledger;
 use relais_protocol::deploy::DeployCause;
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::service::STABLE_MS;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -114,44 +115,27 @@ impl Ledger {
 
     /// Says why the job of an instance is not healthy.
     #[must_use]
-    pub fn why_instance_is_down(&self, job: &Job) -> String {
-        let wording = self.wording();
+    pub fn why_instance_is_down(&self, job: &Job) -> Reason {
         match (&job.state, &job.cancel) {
-            (JobState::Running { .. }, Some(cancel)) => wording.pick(
-                format!("it is stopped because {}", cancel.reason),
-                format!("it is stopping because {}", cancel.reason),
-            ),
+            (JobState::Running { .. }, Some(cancel)) => why::instance_stopping(&cancel.reason),
             (JobState::Running { node, .. }, None) => match self.node(*node) {
-                Some(row) if row.node_state == NodeState::Suspect => wording.pick(
-                    format!("its node {} does not answer", row.name),
-                    format!("its node {} isn't responding", row.name),
-                ),
-                _ if job.healthy_at().is_some() => wording
-                    .pick(
-                        "its health check fails too often for it to stay healthy for `healthy_for`",
-                        "its health check fails intermittently, so it hasn't stayed healthy for `healthy_for`",
-                    )
-                    .to_owned(),
-                _ => wording
-                    .pick("it has started, and is not healthy yet", "it has started, but isn't healthy yet")
-                    .to_owned(),
+                Some(row) if row.node_state == NodeState::Suspect => why::instance_node_silent(&row.name),
+                _ if job.healthy_at().is_some() => why::health_unstable(),
+                _ => why::not_healthy_yet(),
             },
-            (JobState::Scheduled { at }, _) => wording.pick(
-                format!("it keeps failing, so it starts again at {at}"),
-                format!("it keeps failing; the next restart is at {at}"),
-            ),
+            (JobState::Scheduled { at }, _) => why::crash_loop(at),
             _ => self.why_instance_waits(job),
         }
     }
 
     /// Says why an instance has no node.
-    pub(in crate::ledger) fn why_instance_waits(&self, job: &Job) -> String {
+    pub(in crate::ledger) fn why_instance_waits(&self, job: &Job) -> Reason {
         let requires = &*self.needs_of(&job.spec);
         let Some((_, service)) = job.role().instance().and_then(|instance| self.service(&instance.service)) else {
-            return "its service was deleted".to_owned();
+            return why::service_deleted();
         };
         if self.settings().paused {
-            return "the cluster is paused".to_owned();
+            return why::cluster_paused();
         }
         if let Some(never) = self.why_no_node_fits(requires) {
             return never;
@@ -159,51 +143,27 @@ impl Ledger {
 
         let queue = &job.spec.queue;
         if let Some(limit) = self.reached_service_slots(queue, requires) {
-            return self.wording().pick(
-                format!(
-                    "the services of queue `{queue}` would take more than their `service_slots` of {limit}; stop \
-                     another service, or ask an admin for more"
-                ),
-                format!(
-                    "starting it would exceed the `service_slots` limit of {limit} in queue `{queue}`; stop another \
-                     service, or ask an admin to raise the limit"
-                ),
-            );
+            return why::service_slots_reached(limit, queue.as_str());
         }
 
         let suitable = || self.nodes.accepting_work().filter(|row| self.suits(row, requires));
         if suitable().next().is_none() {
-            return "no suitable node has any slots".to_owned();
+            return why::no_slots();
         }
 
         if let Some(other) = &service.with {
-            if self.nodes_of_service(other).is_empty() {
-                return self.wording().pick(
-                    format!("it runs with the service `{other}`, which does not run"),
-                    format!("it must run alongside service `{other}`, which isn't running"),
-                );
-            }
-            return self.wording().pick(
-                format!("it runs with the service `{other}`, whose node does not suit it or has no room"),
-                format!("it must run alongside service `{other}`, whose node is unsuitable or full"),
-            );
+            let is_down = self.nodes_of_service(other).is_empty();
+            return if is_down { why::companion_down(other) } else { why::companion_node_unsuitable(other) };
         }
 
         let taken = self.nodes_with_port(service.port);
         if let Some(port) = service.port
             && suitable().all(|row| taken.contains(&row.id))
         {
-            return self.wording().pick(
-                format!("another instance has the port {port} on each suitable node"),
-                format!("port {port} is already used by another instance on every suitable node"),
-            );
+            return why::port_taken_everywhere(port);
         }
         if self.nodes.has_room(requires) {
-            let why = self.wording().pick(
-                "its port or what it requires is taken on its node",
-                "its port or a resource that it requires is already in use on its node",
-            );
-            return why.to_owned();
+            return why::port_or_resource_taken();
         }
         self.why_no_node_is_free(job)
     }

@@ -2,24 +2,17 @@
 
 use super::Open;
 use crate::ledger::Ledger;
-use crate::wording::Wording;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::reason::{Code, Reason, why};
 use relais_protocol::service::Service;
 use std::collections::BTreeSet;
 
-fn follower_fails(wording: Wording) -> &'static str {
-    wording.pick(
-        "a service that runs with it keeps failing on its node",
-        "a service that runs alongside it keeps failing on this node",
-    )
-}
-
 /// Returns whether the next job of an instance should get another node.
 pub(super) fn was_stopped_to_move(job: &Job) -> bool {
-    job.cancel.as_ref().is_some_and(|cancel| Wording::ALL.map(follower_fails).contains(&cancel.reason.as_str()))
+    job.cancel.as_ref().is_some_and(|cancel| cancel.reason.code() == Some(Code::CompanionFailing))
 }
 
 impl Ledger {
@@ -27,17 +20,16 @@ impl Ledger {
         let staying: Vec<Open> = self.services.of(name).filter(|open| !open.is_stopping).cloned().collect();
         for open in staying {
             if let Some(reason) = self.why_stop(&open, wanted) {
-                self.cancel(open.job, reason.to_owned());
+                self.cancel(open.job, reason);
             }
         }
     }
 
-    fn why_stop(&self, open: &Open, wanted: &BTreeSet<u32>) -> Option<&'static str> {
+    fn why_stop(&self, open: &Open, wanted: &BTreeSet<u32>) -> Option<Reason> {
         let instance = &open.instance;
-        let wording = self.wording();
-        let Some((row, service)) = self.service(&instance.service) else { return Some("its service was deleted") };
+        let Some((row, service)) = self.service(&instance.service) else { return Some(why::service_deleted()) };
         if row.paused {
-            return Some("its service was stopped");
+            return Some(why::service_stopped());
         }
 
         // A change between a number and `every` replaces all instances.
@@ -46,35 +38,27 @@ impl Ledger {
             return None;
         }
         if is_replaced || !wanted.contains(&instance.number) {
-            return Some(
-                wording.pick("its service no longer has this instance", "its service no longer needs this instance"),
-            );
+            return Some(why::instance_not_needed());
         }
         if self.is_duplicate(open) {
-            return Some(wording.pick(
-                "the other side of a split has started this instance, too",
-                "the other side of a network split also started this instance",
-            ));
+            return Some(why::duplicate_instance());
         }
 
-        let change = (instance.of.version != service.version).then_some("its service was changed or restarted");
+        let change = (instance.of.version != service.version).then(why::service_changed);
         let Some(node) = open.node.and_then(|node| self.nodes.row(node)) else { return change };
         let has_sequence = self.entry_has(Feature::StopSequence);
         if node.node_state == NodeState::Leaving && !has_sequence {
-            return (!self.outlasts_jobs(open, node)).then_some("its node is stopping");
+            return (!self.outlasts_jobs(open, node)).then(why::node_stopping);
         }
         if node.stops_services() {
-            return Some(wording.pick("the health command of its node fails", "its node's health command is failing"));
+            return Some(why::node_unhealthy());
         }
 
         if self.exceeds_service_slots(open) {
-            return Some(wording.pick(
-                "the services of its queue take more than their `service_slots`",
-                "the services in its queue exceed the `service_slots` limit",
-            ));
+            return Some(why::service_slots_exceeded());
         }
         if self.confinement(&open.queue).is_some_and(|confined| !node.can_confine(&confined.0)) {
-            return Some("its node lacks the isolation or the user that its queue needs");
+            return Some(why::node_not_isolated());
         }
 
         if has_sequence && self.stops_last(open, node) {
@@ -131,29 +115,26 @@ impl Ledger {
     }
 
     /// Says why an instance should leave a node that still works.
-    fn why_move(&self, open: &Open, service: &Service, node: &NodeRow) -> Option<&'static str> {
+    fn why_move(&self, open: &Open, service: &Service, node: &NodeRow) -> Option<Reason> {
         if node.node_state == NodeState::Leaving {
-            return Some("its node is stopping");
+            return Some(why::node_stopping());
         }
         if node.draining {
-            return Some("its node is drained");
+            return Some(why::node_drained());
         }
         if !self.suits(node, &open.requires) {
-            return Some("its node no longer meets its requirements");
+            return Some(why::node_unsuitable());
         }
         self.why_part(open, service, node.id)
     }
 
     /// Says why an instance must leave its node for the sake of `with`.
-    fn why_part(&self, open: &Open, service: &Service, node: NodeId) -> Option<&'static str> {
+    fn why_part(&self, open: &Open, service: &Service, node: NodeId) -> Option<Reason> {
         if let Some(other) = &service.with {
             let nodes = self.nodes_of_service(other);
             let is_restarting = |other: &Open| other.last_node() == Some(node);
             let has_left = !nodes.is_empty() && !nodes.contains(&node) && !self.services.of(other).any(is_restarting);
-            return has_left.then_some(self.wording().pick(
-                "the service that it runs with has moved",
-                "the service that it runs alongside moved to another node",
-            ));
+            return has_left.then(why::companion_moved);
         }
 
         // An instance that has just tried to leave found no better node.
@@ -169,6 +150,6 @@ impl Ledger {
 
         let requires = self.confined(&open.queue, &open.requires);
         let can_move = self.nodes.accepting_work().any(|row| row.id != node && self.suits(row, &requires));
-        can_move.then_some(follower_fails(self.wording()))
+        can_move.then(why::companion_failing)
     }
 }

@@ -93,7 +93,7 @@ fn a_later_scheduled_run_mends_and_names_the_times_that_have_no_success() {
     let run = fixture.fire();
     fixture.end(run, Succeeded);
     let expected = format!("these times still have no successful run: {}, {}", UnixMs(2_000), UnixMs(4_000));
-    assert_eq!(fixture.messages()[0].alert.cause.text, expected);
+    assert_eq!(fixture.messages()[0].alert.cause.text.text(), expected);
 }
 
 #[test]

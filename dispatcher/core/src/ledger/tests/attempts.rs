@@ -145,7 +145,7 @@ fn jobs_fail_when_they_run_out_of_attempt_numbers() {
     let mut fixture = with_last_attempt_number();
     assert_eq!(fixture.lose_attempt(), StateName::Failed);
     let message = fixture.only_job().error.unwrap().message;
-    assert!(message.contains("65535 attempts"), "{message}");
+    assert!(message.text().contains("65535 attempts"), "{message}");
     fixture.apply(up(1, 1, 1));
     assert_eq!(fixture.apply(Record::retry(JobId(1))), Outcome::Done);
     assert_eq!(fixture.state(1), StateName::Failed, "nor can it run again by wish");

@@ -32,7 +32,7 @@ pub(super) fn limited_token(id: u64, queue: &str) -> Record {
 }
 
 fn cancel(id: u128) -> Record {
-    Record::Cancel { job: JobId(id), reason: String::new() }
+    Record::Cancel { job: JobId(id), reason: "".into() }
 }
 
 impl Fixture {

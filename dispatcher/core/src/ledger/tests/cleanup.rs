@@ -110,8 +110,8 @@ fn keys_outlive_their_jobs_and_groups_also_through_a_merge() {
     loser.apply(queues::pause("default", true));
     loser.apply(submit(1, keyed("job")));
     loser.apply(submit_group(1, GroupSize::Count(2), keyed("array")));
-    loser.apply(Record::Cancel { job: JobId(1), reason: String::new() });
-    loser.apply(Record::CancelGroup { group: group(1), reason: String::new() });
+    loser.apply(Record::Cancel { job: JobId(1), reason: "".into() });
+    loser.apply(Record::CancelGroup { group: group(1), reason: "".into() });
     assert!(loser.left_after(20_000).is_empty());
 
     winner.now = loser.now;
@@ -163,7 +163,7 @@ fn keys_of_0_7_0_hold_after_the_upgrade_and_new_ones_obey_the_setting() {
     fixture.apply(Record::Setting { key: "idempotency_retention".into(), value: "10m".into() });
     fixture.apply(submit(2, keyed("new")));
     for job in [JobId(1), JobId(2)] {
-        fixture.apply(Record::Cancel { job, reason: String::new() });
+        fixture.apply(Record::Cancel { job, reason: "".into() });
     }
     assert!(fixture.left_after(MINUTE_MS).is_empty());
 

@@ -106,7 +106,7 @@ fn jobs_are_corrected_before_they_change() {
     fixture.now -= HOUR;
     fixture.apply(Record::CorrectClock { to: UnixMs(fixture.now), since: UnixMs(fixture.now + 1) });
     fixture.now += 5;
-    fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(1), reason: "".into() });
     let job = fixture.ledger.job(JobId(1)).unwrap();
     assert_eq!((job.created_at, job.finished_at), (UnixMs(START), Some(UnixMs(START + 5))));
     while fixture.ledger.is_behind() {

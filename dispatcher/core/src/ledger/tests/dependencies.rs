@@ -45,7 +45,7 @@ fn unmet_dependencies_cancel_all_dependents() {
     let last = fixture.ledger.job(JobId(199)).unwrap();
     let error = last.error.unwrap();
     assert_eq!((last.state, error.kind), (JobState::Cancelled, ErrorKind::Dependency));
-    assert!(error.message.contains("(required: succeeded; actual: cancelled)"), "{}", error.message);
+    assert!(error.message.text().contains("(required: succeeded; actual: cancelled)"), "{}", error.message);
     assert_eq!(fixture.state(300), StateName::Running, "it was to run if the first failed");
     assert_eq!(fixture.state(301), StateName::Cancelled, "a cancel is no failure");
 }
@@ -103,7 +103,7 @@ fn jobs_with_the_same_parents_keep_their_own_conditions_and_fates() {
     fixture.apply(submit(3, after(&[first, second])));
     fixture.apply(submit(4, after(&[second, first, second])));
     fixture.apply(submit(5, after(&[first, second, (1, Condition::Succeeded)])));
-    fixture.apply(Record::Cancel { job: JobId(3), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(3), reason: "".into() });
     end(&mut fixture, 1, AttemptOutcome::Failed);
     assert_eq!((fixture.state(4), fixture.state(5)), (StateName::Blocked, StateName::Cancelled));
     assert_eq!(fixture.apply(Record::Delete { job: JobId(1) }), Outcome::Refused(Refusal::JobNeeded(JobId(4))));

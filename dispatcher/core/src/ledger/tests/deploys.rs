@@ -90,7 +90,7 @@ impl Fixture {
 
     fn error_of_deploy(&self, number: usize) -> String {
         match &self.web_row().deploys()[number - 1].state {
-            DeployState::Failed(failure) => failure.error.clone(),
+            DeployState::Failed(failure) => failure.error.to_string(),
             other => panic!("the deploy is {other:?}"),
         }
     }

@@ -66,10 +66,10 @@ pub(super) fn step(ledger: &Ledger, side: u128, (kind, a, b): (u8, u8, u8)) -> R
         }
         (2, Some((id, fence))) => finish(id, fence, AttemptOutcome::Succeeded),
         (3, Some((id, fence))) => finish(id, fence, AttemptOutcome::Failed),
-        (4, _) if b > 2 => Record::CancelGroup { group: group(number), reason: format!("by side {side}") },
+        (4, _) if b > 2 => Record::CancelGroup { group: group(number), reason: format!("by side {side}").into() },
         (5, _) => match member {
             Some(job) if b % 3 == 0 => Record::retry(job.id),
-            Some(job) if b % 3 == 1 => Record::Cancel { job: job.id, reason: String::new() },
+            Some(job) if b % 3 == 1 => Record::Cancel { job: job.id, reason: "".into() },
             Some(job) => Record::Delete { job: job.id },
             None => Record::Tick,
         },
@@ -120,7 +120,7 @@ fn members_are_created_in_steps_and_run_once() {
     let unmade = fixture.ledger.job(group(1).member(4_321)).unwrap();
     let origin = Some(Origin::Member { index: 4_321, input: Some("\"in 4321\"".into()) });
     assert_eq!((unmade.state, unmade.spec.options().origin.clone()), (JobState::Queued, origin.clone()));
-    let refused = fixture.apply(Record::Cancel { job: group(1).member(4_321), reason: String::new() });
+    let refused = fixture.apply(Record::Cancel { job: group(1).member(4_321), reason: "".into() });
     assert_eq!(refused, Outcome::Refused(Refusal::MemberNotCreated(group(1))));
     fixture.run_to_end();
     let view = fixture.view(1);
@@ -181,7 +181,7 @@ fn expired_members_count_as_failed_and_cancelled_ones_do_not() {
     let mut fixture = Fixture::new(1);
     let options = JobOptions { expires_at: Some(UnixMs(5_000)), ..JobOptions::default() };
     fixture.apply(submit_limited(1, GroupSize::Count(3), options, Some(0), 1_000));
-    fixture.apply(Record::Cancel { job: group(1).member(2), reason: String::new() });
+    fixture.apply(Record::Cancel { job: group(1).member(2), reason: "".into() });
     assert_eq!((fixture.count(1, StateName::Cancelled), fixture.view(1).row.halt), (1, None));
     fixture.now = 5_000;
     fixture.apply(Record::Tick);
@@ -251,7 +251,7 @@ fn groups_wait_for_dependencies_and_fail_with_them() {
         }
         if outcome == AttemptOutcome::Succeeded {
             assert_eq!((fixture.running_jobs().len(), fixture.count(parent, StateName::Blocked)), (1, 0));
-            fixture.apply(Record::CancelGroup { group: group(parent), reason: String::new() });
+            fixture.apply(Record::CancelGroup { group: group(parent), reason: "".into() });
             fixture.end_running_jobs(AttemptOutcome::Cancelled);
             fixture.apply(Record::Tick);
         }
@@ -264,7 +264,7 @@ fn on_complete_jobs_are_submitted_once() {
     let mut fixture = Fixture::new(1);
     fixture.apply(submit(1, with_on_complete()));
     fixture.apply(submit(2, with_on_complete()));
-    fixture.apply(Record::Cancel { job: JobId(2), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(2), reason: "".into() });
     let state = |fixture: &Fixture, of: u128| fixture.ledger.job(completion_of(JobId(of))).map(|job| job.state.name());
     assert_eq!((state(&fixture, 1), state(&fixture, 2)), (None, Some(StateName::Queued)));
     fixture.end_running_jobs(AttemptOutcome::Failed);

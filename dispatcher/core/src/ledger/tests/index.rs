@@ -23,7 +23,7 @@ fn numbered(id: u128, [queue, name, task, schedule, label]: [u8; 5]) -> Record {
 }
 
 fn cancel(id: u128) -> Record {
-    Record::Cancel { job: JobId(id), reason: String::new() }
+    Record::Cancel { job: JobId(id), reason: "".into() }
 }
 
 const CONDITIONS: [fn(&mut JobFilter); 10] = [

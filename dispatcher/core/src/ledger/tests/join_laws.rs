@@ -71,7 +71,7 @@ impl Fixture {
             (4 | 5, None) => files::store(a % 2 + 1),
             (4 | 5, Some(fence)) => finish(id, fence, AttemptOutcome::Succeeded),
             (6, Some(fence)) => finish(id, fence, AttemptOutcome::Failed),
-            (7, _) => Record::Cancel { job: JobId(id), reason: format!("by side {side}") },
+            (7, _) => Record::Cancel { job: JobId(id), reason: format!("by side {side}").into() },
             (8, _) => Record::retry(JobId(id)),
             (9, _) => Record::Delete { job: JobId(id) },
             (10, _) => Record::Setting { key: format!("s{}", a % 3), value: format!("{b} on side {side}") },
@@ -223,7 +223,7 @@ proptest! {
         }
         for id in a.ledger.groups() {
             let [Some(a), Some(b), Some(c)] = [&a, &b, &c].map(|side| side.ledger.groups.row(id)) else { continue };
-            let join = |a: &_, b: &_| join_groups(a, b, MergeOrder::WorkFirst);
+            let join = |a: &_, b: &_| join_groups(a, b, MergeOrder::WorkFirst, relais_protocol::feature::RULES);
             prop_assert_eq!(join(a, b), join(b, a));
             prop_assert_eq!(join(&join(a, b), c), join(a, &join(b, c)));
             prop_assert_eq!(&join(a, a), a);

@@ -48,7 +48,7 @@ fn a_late_success_replaces_an_unknown_outcome() {
     for options in [at_most_once(), lost_too_often] {
         let mut fixture = Fixture::with_lost_job(options, Vec::new());
         let error = fixture.ledger.job(JobId(1)).unwrap().error.unwrap();
-        assert!(error.message.starts_with("outcome unknown: "), "{error:?}");
+        assert!(error.message.text().starts_with("outcome unknown: "), "{error:?}");
         assert_eq!(fixture.open_failures(), [(1, format!("relais explain {}", JobId(1)))]);
 
         assert_eq!(fixture.report(1, Lost), Outcome::Refused(Refusal::JobEnded(StateName::Failed)));
@@ -65,7 +65,7 @@ fn a_cancellation_that_never_reached_the_node_leaves_the_outcome_unknown() {
     for (options, is_unknown) in [(at_most_once(), true), (JobOptions::default(), false)] {
         let mut fixture = Fixture::new(1);
         fixture.apply(submit(1, options));
-        fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+        fixture.apply(Record::Cancel { job: JobId(1), reason: "".into() });
         fixture.give_up(1);
         assert_eq!(fixture.state(1), StateName::Cancelled);
         assert_eq!(fixture.ledger.unknown_outcome_in(JobId(1)).is_some(), is_unknown);
@@ -122,7 +122,7 @@ fn dependent_jobs_follow_a_late_success() {
     let on_complete = Some(Box::new(spec(JobOptions::default())));
     let mut others: Vec<Record> = (2..=6).map(|id| submit(id, after(1, Condition::Succeeded))).collect();
     others.extend([submit(7, after(2, Condition::Succeeded)), submit(8, after(1, Condition::Failed))]);
-    others.push(Record::Cancel { job: JobId(6), reason: String::new() });
+    others.push(Record::Cancel { job: JobId(6), reason: "".into() });
 
     let mut fixture = Fixture::with_lost_job(JobOptions { on_complete, ..at_most_once() }, others);
     assert_eq!([2, 7, 8].map(|id| fixture.state(id)), [StateName::Cancelled, StateName::Cancelled, StateName::Queued]);

@@ -236,7 +236,7 @@ fn external_jobs_time_out_expire_and_can_be_cancelled() {
     ] {
         fixture.apply(job(id));
         fixture.grant(asks(1, &[]));
-        fixture.apply(Record::Cancel { job: JobId(id), reason: String::new() });
+        fixture.apply(Record::Cancel { job: JobId(id), reason: "".into() });
         assert_eq!(fixture.ledger.external_worker(JobId(id), fixture.fence(id)).map(|(_, cancel)| cancel), Some(true));
         assert_eq!(fixture.end_lease(id, how), Outcome::LeaseEnded(state));
     }
@@ -311,7 +311,7 @@ fn a_failure_at_the_timeout_counts_as_the_timeout() {
 
         let error = fixture.ledger.job(JobId(1)).unwrap().attempts.remove(0).end.unwrap().error.unwrap();
         assert_eq!(error.kind, kind);
-        assert!(error.message.ends_with("Aborted: too slow"), "{error:?}");
+        assert!(error.message.text().ends_with("Aborted: too slow"), "{error:?}");
     }
 }
 
@@ -355,7 +355,7 @@ proptest! {
                 5 => drop(fixture.apply(ended(id, fence, completed("1")))),
                 6 => drop(fixture.apply(ended(id, fence, failed("x")))),
                 7 => drop(fixture.apply(ended(id, fence, [LeaseOutcome::Expired, LeaseOutcome::Released][usize::from(number % 2)].clone()))),
-                _ => drop(fixture.apply(Record::Cancel { job: JobId(id), reason: String::new() })),
+                _ => drop(fixture.apply(Record::Cancel { job: JobId(id), reason: "".into() })),
             }
             let running = |job: &relais_protocol::job::Job| {
                 job.spec.queue.as_str() == "a" && job.state.name() == StateName::Running

@@ -252,7 +252,7 @@ fn jobs_with_the_same_key_become_aliases() {
     let (first, second) = (winner.ledger.job(JobId(1)).unwrap(), winner.ledger.job(JobId(2)).unwrap());
     assert_eq!((first.state.name(), first.alias_of), (StateName::Queued, None), "generation 1 comes before 2");
     assert_eq!((second.state.name(), second.alias_of), (StateName::Cancelled, Some(JobId(1))));
-    assert!(second.error.unwrap().message.contains(&JobId(1).to_string()));
+    assert!(second.error.unwrap().message.text().contains(&JobId(1).to_string()));
     assert_eq!(merged.aliases, 1);
     let again = winner.apply(submit(3, keyed("k")));
     assert!(matches!(again, Outcome::Submitted { id: JobId(1), deduplicated: true, .. }));

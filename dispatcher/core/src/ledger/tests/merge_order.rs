@@ -113,7 +113,7 @@ fn a_job_that_may_run_only_once_is_not_started_again() {
 
 #[test]
 fn a_cancel_beats_open_work_and_a_failure_but_no_success() {
-    let cancels = |side: &mut Fixture| _ = side.apply(Record::Cancel { job: JobId(8), reason: String::new() });
+    let cancels = |side: &mut Fixture| _ = side.apply(Record::Cancel { job: JobId(8), reason: "".into() });
     let others: [fn(&mut Fixture); 3] = [idle, fails_all, finishes_all];
 
     for (other, state) in others.into_iter().zip([StateName::Cancelled, StateName::Cancelled, StateName::Succeeded]) {
@@ -200,7 +200,7 @@ fn a_group_that_is_cancelled_at_any_point_of_a_merge_stops() {
         if cancelled_after > records.len() {
             return;
         }
-        records.insert(cancelled_after, Record::CancelGroup { group: group(1), reason: String::new() });
+        records.insert(cancelled_after, Record::CancelGroup { group: group(1), reason: "".into() });
         winner.apply_each(records);
 
         assert!(winner.jobs().iter().all(|job| job.state.is_terminal() || job.cancel.is_some()), "{cancelled_after}");

@@ -16,7 +16,7 @@ fn ends_are_counted_once() {
     fixture.now += 200;
     fixture.apply(finish(2, fixture.fence(2), AttemptOutcome::Succeeded));
     fixture.apply(finish(2, fixture.fence(2), AttemptOutcome::Succeeded));
-    fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(1), reason: "".into() });
     let metrics = *fixture.ledger.metrics();
     assert_eq!(metrics.submitted, 3);
     assert_eq!(metrics.jobs, [1, 0, 1, 1], "succeeded, failed, cancelled, expired");

@@ -66,7 +66,7 @@ fn an_unreadable_schedule_has_an_alert_until_it_is_corrected() {
 
     let alert = fixture.ledger.alerts().next().unwrap();
     assert_eq!(alert.to, ["finance"]);
-    assert!(alert.alert.cause.text.contains("`0 0 * * someday` is not a valid cron expression"));
+    assert!(alert.alert.cause.text.text().contains("`0 0 * * someday` is not a valid cron expression"));
     assert_eq!(fixture.ledger.review_schedules(), []);
 
     fixture.schedule(Overlap::Allow, |_| {});
@@ -132,7 +132,7 @@ fn cancelling_a_run_that_hangs_is_no_recovery() {
     assert_eq!(fixture.after(5_000), ["schedule s is late"]);
     assert_eq!(fixture.commands(), [format!("relais explain {hangs}")]);
 
-    fixture.apply(Record::Cancel { job: hangs, reason: String::new() });
+    fixture.apply(Record::Cancel { job: hangs, reason: "".into() });
     fixture.end(hangs.0, AttemptOutcome::Cancelled);
     assert_eq!(fixture.after(5_000), ["the alert for schedule s was closed"]);
 }

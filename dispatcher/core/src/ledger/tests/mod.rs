@@ -351,7 +351,7 @@ fn record_of(ledger: &Ledger, (what, id, node, number): (u8, u8, u8, u16)) -> Re
         ),
         4 | 5 => finish(job, fence, AttemptOutcome::Succeeded),
         6 => finish(job, fence, AttemptOutcome::Failed),
-        7 => Record::Cancel { job: JobId(job), reason: String::new() },
+        7 => Record::Cancel { job: JobId(job), reason: "".into() },
         8 => Record::NodeStateChanged {
             node: NodeId(node.into()),
             incarnation: row,

@@ -224,7 +224,7 @@ fn purge_cancels_earlier_jobs_in_steps() {
         (fixture.state(1), fixture.state(2), fixture.state(5)),
         (StateName::Running, StateName::Cancelled, StateName::Queued)
     );
-    assert!(fixture.job(2).error.unwrap().message.contains("queue `a` was purged"));
+    assert!(fixture.job(2).error.unwrap().message.text().contains("queue `a` was purged"));
 }
 
 #[test]

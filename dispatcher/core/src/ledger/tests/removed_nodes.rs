@@ -74,7 +74,7 @@ fn jobs_of_a_removed_node_are_lost_or_fail_if_they_can_run_nowhere_else() {
     assert_eq!(fixture.ledger.running_on(NodeId(2)).count(), 0);
     for (state, message) in members(&fixture) {
         assert_eq!(state, StateName::Failed);
-        assert!(message.unwrap().contains("n2, which was removed"));
+        assert!(message.unwrap().text().contains("n2, which was removed"));
     }
     for job in [1, 2] {
         let waits = matches!(fixture.state(job), StateName::Queued | StateName::Running);

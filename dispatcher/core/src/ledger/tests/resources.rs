@@ -172,7 +172,7 @@ fn a_queue_shows_that_no_node_fits_one_of_its_jobs() {
     assert_eq!(why(&fixture), None, "job 2 only waits for job 1");
     fixture.apply(submit(3, asks(1, 0, 9 * GIB)));
     assert_eq!(why(&fixture).unwrap(), "no online node has 9 GiB of memory; the largest has 8 GiB");
-    fixture.apply(Record::Cancel { job: JobId(3), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(3), reason: "".into() });
     assert_eq!(why(&fixture), None);
 }
 

@@ -57,7 +57,7 @@ fn queued_runs_start_one_after_the_other_whatever_becomes_of_them() {
         (states(&fixture), fixture.status()),
         (["running", "blocked", "blocked", "blocked"], ScheduleStatus::Waiting)
     );
-    fixture.apply(Record::Cancel { job: JobId(runs[1]), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(runs[1]), reason: "".into() });
     assert_eq!(states(&fixture), ["running", "cancelled", "blocked", "blocked"]);
     fixture.end(runs[0], AttemptOutcome::Failed);
     assert_eq!(states(&fixture), ["failed", "cancelled", "running", "blocked"]);

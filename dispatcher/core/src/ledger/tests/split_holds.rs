@@ -34,7 +34,7 @@ fn a_job_waits_until_the_peer_is_given_up_and_other_jobs_pass_it() {
     assert!(why.contains("node n2 is unreachable and might also start it"), "{why}");
 
     fixture.restart();
-    fixture.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(1), reason: "".into() });
     fixture.ledger.limit_transitions(1);
     fixture.give_up(2);
     assert_eq!([2, 3].map(|id| fixture.state(id)), [StateName::Running, StateName::Queued]);
@@ -104,6 +104,6 @@ fn one_alert_lists_the_at_most_once_jobs_that_both_sides_started() {
     assert_eq!(winner.told(), ["both sides of a split started 2 at-most-once jobs"]);
 
     let alert = winner.ledger.alerts().find(|state| state.work.kind == WorkKind::Duplicates).unwrap();
-    let is_listed = |id| alert.alert.cause.text.contains(&JobId(id).to_string());
+    let is_listed = |id| alert.alert.cause.text.text().contains(&JobId(id).to_string());
     assert_eq!([1, 2, 3].map(is_listed), [true, true, false]);
 }

@@ -135,7 +135,7 @@ fn a_long_queue_keeps_no_decoded_jobs_and_a_scan_finds_each_once() {
     assert_eq!(decoded(&fixture), [4, 5], "one runs, and one came while the queue was short");
     fixture.wait();
     for id in [3, 4, 6] {
-        fixture.apply(Record::Cancel { job: JobId(id), reason: String::new() });
+        fixture.apply(Record::Cancel { job: JobId(id), reason: "".into() });
     }
     fixture.apply(Record::Delete { job: JobId(6) });
     assert_eq!(decoded(&fixture), [5]);
@@ -159,7 +159,7 @@ fn scans_find_each_state_in_both_directions() {
     }
     fixture.wait();
     for id in (1..=1_200).filter(|id| is_cancelled(*id)) {
-        fixture.apply_unchecked(Record::Cancel { job: JobId(id), reason: String::new() });
+        fixture.apply_unchecked(Record::Cancel { job: JobId(id), reason: "".into() });
     }
     fixture.write_job_rows();
     let (ledger, mut seen) = (fixture.stored(), Vec::new());

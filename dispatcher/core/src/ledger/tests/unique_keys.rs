@@ -45,10 +45,10 @@ fn keys_with_a_lifetime_outlive_their_job_unless_it_is_cancelled() {
     assert_eq!(made(&fixture.apply(submit(3, hour()))), Some((3, false)));
     fixture.apply(submit(4, JobOptions::default()));
     let fence = fixture.fence(3);
-    fixture.apply(Record::Cancel { job: JobId(3), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(3), reason: "".into() });
     fixture.apply(finish(3, fence, AttemptOutcome::Cancelled));
     assert_eq!(made(&fixture.apply(submit(5, hour()))), Some((5, false)));
-    fixture.apply(Record::Cancel { job: JobId(5), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(5), reason: "".into() });
     fixture.apply(Record::Delete { job: JobId(5) });
     assert_eq!(made(&fixture.apply(submit(6, hour()))), Some((6, false)));
 }
@@ -61,7 +61,7 @@ fn replaced_jobs_are_cancelled() {
     assert_eq!(made(&fixture.apply(submit(2, newest()))), Some((2, false)));
     let first = fixture.ledger.job(JobId(1)).unwrap();
     assert_eq!((first.state.name(), first.replaced_by), (StateName::Running, Some(JobId(2))));
-    assert!(first.cancel.unwrap().reason.contains("replaced by job"));
+    assert!(first.cancel.unwrap().reason.text().contains("replaced by job"));
     fixture.apply(submit(3, newest()));
     assert_eq!((fixture.state(2), fixture.state(3)), (StateName::Cancelled, StateName::Queued));
     let fence = fixture.fence(1);
@@ -115,7 +115,7 @@ fn keys_released_on_one_side_stay_with_their_new_holder() {
     b.take_over(2, 6, relais_protocol::history::Side::Even, common);
     a.apply(finish(1, fence, AttemptOutcome::Succeeded));
     a.apply(submit(21, unique(OnConflict::Return, None)));
-    b.apply(Record::Cancel { job: JobId(1), reason: String::new() });
+    b.apply(Record::Cancel { job: JobId(1), reason: "".into() });
     b.merge_with(&a);
     assert_eq!(b.ledger.unique_holder("u").map(|job| job.id), Some(JobId(21)), "job 1 has ended there");
     assert_eq!(b.ledger.job(JobId(21)).unwrap().alias_of, None);

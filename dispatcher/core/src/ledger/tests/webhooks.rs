@@ -33,7 +33,7 @@ fn each_end_creates_one_webhook() {
     fixture.apply(submit(2, with_webhook()));
     fixture.apply(submit(3, JobOptions::default()));
     assert!(pending(&fixture.ledger).is_empty());
-    fixture.apply(Record::Cancel { job: JobId(3), reason: String::new() });
+    fixture.apply(Record::Cancel { job: JobId(3), reason: "".into() });
     fixture.apply(finish(2, fixture.fence(2), AttemptOutcome::Failed));
     fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded));
     assert_eq!(pending(&fixture.ledger), [1, 2]);

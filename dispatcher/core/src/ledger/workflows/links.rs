@@ -5,13 +5,14 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
-use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alert::AlertEvent;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::link::LinkedRun;
 use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
 use relais_protocol::spec::JobSpec;
@@ -111,10 +112,10 @@ impl Ledger {
         for start in starts {
             let time = start.time;
             let Ok(name) = ScheduleName::parse(&start.workflow) else { continue };
-            if let Err(why) = self.start_linked_run(position, start) {
-                let text = format!("the run for {time} could not start: {why}");
+            if let Err(reason) = self.start_linked_run(position, start) {
+                let cause = self.alert_cause(why::run_not_started(time, reason));
                 self.count_failure(&name, time);
-                self.alert_on_time(&name, time, AlertEvent::Failed, Cause { text, ..Cause::default() });
+                self.alert_on_time(&name, time, AlertEvent::Failed, cause);
             }
         }
         Outcome::Done

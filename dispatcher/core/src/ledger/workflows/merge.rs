@@ -7,7 +7,8 @@ use crate::ledger::merge::{Affected, Findings, Rank};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::reason::why;
 use relais_protocol::state::JobState;
 use relais_protocol::workflow::{DISCARDED, step_ids};
 
@@ -37,7 +38,7 @@ impl Ledger {
     }
 
     fn stop_step(&mut self, step: GroupId) {
-        let reason = "its run has ended on the other side of a split".to_owned();
+        let reason = why::run_ended_during_split();
         self.cancel_group(step, reason.clone());
         self.cancel(single_job_of(step), reason);
     }
@@ -96,16 +97,9 @@ impl Ledger {
         job.body_hash = DISCARDED;
         job.state = JobState::Cancelled;
         job.ended_by = None;
-        let message = self
-            .wording()
-            .pick(
-                "the merge of a split has changed a step before it",
-                "an earlier step's outcome changed, because of a late result or a merge after a network split",
-            )
-            .to_owned();
-        job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
+        job.error = Some(self.job_error(ErrorKind::Cancelled, why::earlier_step_changed()));
 
-        end_superseded_attempts(&mut job, self.now(), self.wording());
+        end_superseded_attempts(&mut job, self.now(), self.rules_in_force());
         self.enter_state(job, JobState::Cancelled);
     }
 

@@ -27,6 +27,7 @@ use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::link::Parent;
 use relais_protocol::queue::QueuePattern;
+use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
@@ -300,18 +301,13 @@ impl Ledger {
             return;
         }
 
-        let wording = self.wording();
-        let message = match outcome {
-            Outcome::Refused(Refusal::NoNodeMatches) => "no online node meets its requirements".to_owned(),
-            Outcome::Refused(Refusal::FileMissing) => {
-                wording.pick("one of its files is not stored", "one of its files is missing").to_owned()
-            }
-            Outcome::Refused(Refusal::UniqueHeld(id)) | Outcome::Submitted { id, .. } => {
-                wording.pick(format!("job {id} has its unique key"), format!("job {id} holds the same unique key"))
-            }
-            _ => wording.pick("another job has its id", "another job has the same id").to_owned(),
+        let reason = match outcome {
+            Outcome::Refused(Refusal::NoNodeMatches) => why::no_online_node_matches(),
+            Outcome::Refused(Refusal::FileMissing) => why::step_file_missing(),
+            Outcome::Refused(Refusal::UniqueHeld(id)) | Outcome::Submitted { id, .. } => why::unique_key_held_by(id),
+            _ => why::id_taken(),
         };
-        let error = Some(JobError { kind: ErrorKind::Spawn, message });
+        let error = Some(self.job_error(ErrorKind::Spawn, reason));
         self.end_without_work(position, submit, Verdict { state: StateName::Failed, error, output_tail: Vec::new() });
     }
 
@@ -370,7 +366,7 @@ impl Ledger {
             return Outcome::Cancelled { now: false };
         }
 
-        let error = Some(JobError { kind: ErrorKind::Cancelled, message: "cancelled".to_owned() });
+        let error = Some(self.job_error(ErrorKind::Cancelled, why::cancelled(None::<&str>)));
         self.end_with(job, Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() });
         Outcome::Cancelled { now: true }
     }
@@ -441,7 +437,7 @@ impl Ledger {
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::JobEnded(state)) };
         job.result = Some(answer.result());
         let rejection = if self.entry_has(Feature::JobRoles) { ErrorKind::Rejected } else { ErrorKind::WorkerFinal };
-        self.end_with(job, verdict_of(&answer, rejection));
+        self.end_with(job, verdict_of(&answer, rejection, self.rules_in_force()));
         Outcome::Done
     }
 
@@ -472,19 +468,12 @@ fn final_state(name: StateName) -> (JobState, AttemptOutcome) {
     }
 }
 
-fn verdict_of(answer: &Answer, rejection: ErrorKind) -> Verdict {
+fn verdict_of(answer: &Answer, rejection: ErrorKind, rules: u16) -> Verdict {
     if answer.is_approved {
         return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
     }
 
-    let mut message = "rejected".to_owned();
-    if !answer.by.is_empty() {
-        message += &format!(" by {}", answer.by);
-    }
-    if !answer.comment.is_empty() {
-        message += &format!(": {}", answer.comment);
-    }
-
-    let error = JobError { kind: rejection, message };
+    let [by, comment] = [&answer.by, &answer.comment].map(|text| Some(text).filter(|text| !text.is_empty()));
+    let error = JobError { kind: rejection, message: why::rejected(by, comment).stored(rules) };
     Verdict { state: StateName::Failed, error: Some(error), output_tail: Vec::new() }
 }

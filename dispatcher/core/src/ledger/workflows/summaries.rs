@@ -167,7 +167,7 @@ impl Ledger {
             started_at: spans.first().map(|(start, _)| *start),
             finished_at: job.finished_at,
             duration_ms: covered_ms(&spans),
-            error: job.error.as_ref().map(|error| cut(&error.message)),
+            error: job.error.as_ref().map(|error| error.message.shortened(&cut)),
             steps: steps.collect(),
             changed: self.stamp(),
         })

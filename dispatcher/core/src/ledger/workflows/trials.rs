@@ -5,6 +5,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Submit};
 use std::collections::BTreeSet;
 
@@ -37,14 +38,9 @@ impl Ledger {
     }
 
     /// Does nothing if the child exists.
-    pub(super) fn start_trial_child(&mut self, position: JobPosition, child: Submit) -> Result<(), String> {
+    pub(super) fn start_trial_child(&mut self, position: JobPosition, child: Submit) -> Result<(), Reason> {
         match self.submit(position, child) {
-            Outcome::Refused(_) => {
-                let why = self
-                    .wording()
-                    .pick("the files of its child are not stored", "the sub-workflow's files are missing");
-                Err(format!("{why}; start a new trial"))
-            }
+            Outcome::Refused(_) => Err(why::child_files_missing()),
             _ => Ok(()),
         }
     }

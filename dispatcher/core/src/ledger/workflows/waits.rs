@@ -3,19 +3,20 @@
 use crate::ledger::Ledger;
 use relais_protocol::group::{GroupId, GroupSize};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::link::{DEPTH_MAX, DESCENDANTS_MAX, WaitFor};
+use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, Verdict, WaitChange};
 
-fn failure(message: String) -> Verdict {
-    let error = JobError { kind: ErrorKind::Spawn, message };
-    Verdict { state: StateName::Failed, error: Some(error), output_tail: Vec::new() }
-}
-
 impl Ledger {
+    fn failure_to_start(&self, reason: Reason) -> Verdict {
+        let error = self.job_error(ErrorKind::Spawn, reason);
+        Verdict { state: StateName::Failed, error: Some(error), output_tail: Vec::new() }
+    }
+
     /// Returns all waits that are running, each after the id of its run.
     pub fn open_waits(&self) -> impl Iterator<Item = (JobId, JobId)> {
         self.workflows.open_waits.iter().copied()
@@ -59,15 +60,12 @@ impl Ledger {
             (WaitChange::ContinueChild(round, fields), Some(child)) if !is_cancelled => {
                 match self.continue_run(child, round, &fields) {
                     Outcome::Done | Outcome::Refused(Refusal::RunChanged) => Ok(()),
-                    _ => Err(self.wording().pick(
-                        format!("its child could not be continued; `relais retry {child}` says why"),
-                        format!("its child run could not be retried; run `relais retry {child}` to see why"),
-                    )),
+                    _ => Err(why::child_not_retried(child)),
                 }
             }
             _ => return Outcome::Refused(Refusal::RunChanged),
         };
-        started.map_or_else(|why| self.end_wait(id, failure(why), None), |()| Outcome::Done)
+        started.map_or_else(|reason| self.end_wait(id, self.failure_to_start(reason), None), |()| Outcome::Done)
     }
 
     fn end_wait(&mut self, id: JobId, verdict: Verdict, result: Option<String>) -> Outcome {
@@ -96,14 +94,8 @@ impl Ledger {
         let root = highest_open.as_ref().unwrap_or(&parent);
         let total = root.descendants().saturating_add(count);
         if total > DESCENDANTS_MAX {
-            let children =
-                self.wording().pick("children, with their own children", "child runs, including nested ones");
-            let why = format!(
-                "run {} would have more than {DESCENDANTS_MAX} {children}; give each child several items with `| batch(100)`",
-                root.id
-            );
             let submit = Submit { id, spec: spec.clone(), body_hash: 0, submitted_by: parent.submitted_by.clone() };
-            return RunChange::NoWork(submit, failure(why));
+            return RunChange::NoWork(submit, self.failure_to_start(why::too_many_children(root.id, DESCENDANTS_MAX)));
         }
 
         if let Some(mut root) = self.take_job(root.id) {
@@ -124,7 +116,7 @@ impl Ledger {
         self.jobs.put(job);
 
         if is_run {
-            self.cancel(id, self.wording().pick(Cancel::RELEASED_TIMED_OUT, Cancel::TIMED_OUT).to_owned());
+            self.cancel(id, why::run_timed_out());
         }
     }
 }

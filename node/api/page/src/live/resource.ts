@@ -2,12 +2,14 @@
 
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { requestJson, errorText, token } from "../api/client";
+import { RequestError, requestJson, errorText, token } from "../api/client";
 import { listen } from "./connection";
 
 export interface Resource<T> {
   value: Signal<T | null>;
   error: Signal<string | null>;
+  /** The `code` of the problem behind `error`, if it has one. */
+  errorCode: Signal<string | undefined>;
   again: () => void;
 }
 
@@ -30,6 +32,7 @@ export function useResource<T>(
 ): Resource<T> {
   const value = useSignal<T | null>(null);
   const error = useSignal<string | null>(null);
+  const errorCode = useSignal<string | undefined>(undefined);
   const turn = useSignal(0);
   // Another token may see other things.
   useEffect(() => {
@@ -49,7 +52,10 @@ export function useResource<T>(
           : own(path, stop.signal));
         error.value = null;
       } catch (thrown) {
-        if (!stop.signal.aborted) error.value = errorText(thrown);
+        if (!stop.signal.aborted) {
+          errorCode.value = thrown instanceof RequestError ? thrown.problem?.code : undefined;
+          error.value = errorText(thrown);
+        }
       }
       awaitedUntil = 0;
     };
@@ -67,5 +73,5 @@ export function useResource<T>(
       unsubscribe();
     };
   }, [path, turn.value, token.value]);
-  return { value, error, again: () => (turn.value += 1) };
+  return { value, error, errorCode, again: () => (turn.value += 1) };
 }

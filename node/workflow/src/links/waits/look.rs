@@ -247,7 +247,7 @@ impl<S: Source> OpenWait<'_, S> {
     /// The second cancel of the parent also stops the steps of the child that clean up.
     fn stop(&self, child: &Job) -> Option<Record> {
         match child.cancels() {
-            0 => Some(Record::Cancel { job: child.id, reason: "its parent run was stopped".to_owned() }),
+            0 => Some(Record::Cancel { job: child.id, reason: "its parent run was stopped".into() }),
             1 if self.run.cancels() > 1 => {
                 let abort = RunRecord { run: child.id, round: child.rerun, cancels: 1, change: RunChange::Abort };
                 Some(Record::Run(Box::new(abort)))

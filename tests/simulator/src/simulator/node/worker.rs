@@ -389,7 +389,7 @@ fn finish(node: NodeId, (job, fence): (JobId, Fence), outcome: AttemptOutcome, e
         AttemptOutcome::Cancelled => Some(ErrorKind::Cancelled),
         _ => Some(ErrorKind::Exit),
     };
-    let error = error.map(|kind| JobError { kind, message: String::new() });
+    let error = error.map(|kind| JobError { kind, message: "".into() });
     Finish {
         job,
         fence,

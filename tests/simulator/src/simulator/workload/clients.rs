@@ -117,7 +117,7 @@ impl Simulation {
             _ if number == 0 && !is_pair && client.budget.begins() => Some(single(queue_limit())),
             (90.., _) if wish.is_some() => wish.map(single),
             (0..12, Some(job)) => {
-                Some(bulk(client.with_other_jobs(job), |job| Record::Cancel { job, reason: String::new() }))
+                Some(bulk(client.with_other_jobs(job), |job| Record::Cancel { job, reason: "".into() }))
             }
             (12..22, Some(job)) => Some(bulk(client.with_other_jobs(job), Record::retry)),
             (22..40, Some(job)) if is_pair => Some(single(Record::Delete { job })),

@@ -143,7 +143,7 @@ impl Simulation {
             Record::SubmitGroup(group) if planned.cancel_at.is_some_and(|at| at <= now) => {
                 let row = ledger.group(group.id)?.row;
                 let goes_on = row.halt.is_none() && row.ended.is_none();
-                goes_on.then(|| Record::CancelGroup { group: group.id, reason: "enough".to_owned() })
+                goes_on.then(|| Record::CancelGroup { group: group.id, reason: "enough".into() })
             }
             _ => None,
         };

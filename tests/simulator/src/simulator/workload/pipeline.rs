@@ -123,7 +123,7 @@ impl Pipeline {
 
         if !run.state.is_terminal() {
             let is_unwanted = run.rerun == 0 && run.cancel.is_none() && start.cancel_at.is_some_and(|at| at <= now);
-            return is_unwanted.then(|| Record::Cancel { job: run.id, reason: "enough".to_owned() });
+            return is_unwanted.then(|| Record::Cancel { job: run.id, reason: "enough".into() });
         }
         if run.rerun >= ROUNDS_MAX || run.state.name() == StateName::Succeeded {
             return None;

@@ -101,7 +101,7 @@ impl PlannedRun {
             return change.map(|change| Record::Run(Box::new(record(change)))).into_iter().collect();
         }
         if run.rerun == 0 && run.cancel.is_none() && self.cancel_at.is_some_and(|at| at <= now) {
-            return vec![Record::Cancel { job: run.id, reason: "enough".to_owned() }];
+            return vec![Record::Cancel { job: run.id, reason: "enough".into() }];
         }
         let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind == StepKind::Approval);
         let asking = approvals.map(|step| StepState::read(ledger, &run, step)).filter(|s| s.progress == Progress::Open);

@@ -6,13 +6,15 @@ import { errorLine } from "../../live/log_text";
 
 const STDERR_BYTES = 4_096;
 
-/** The alert of a workflow is about the whole run, and its error names the step. */
-async function failedJob({ job, whole, subject, error }: Alert, signal: AbortSignal): Promise<string | null> {
+/** The alert of a workflow is about the whole run, and its details name the failed step. */
+async function failedJob({ job, whole, subject, details }: Alert, signal: AbortSignal): Promise<string | null> {
   if (subject !== "workflow" || job !== whole) return job;
 
+  const step = details["step"];
+  if (step === undefined) return null;
+
   const { steps } = await requestJson<WorkflowRun>(`v1/runs/${whole}?without_results=true`, { signal });
-  const named = Object.entries(steps).find(([name, step]) => step.state === "failed" && error.includes(`\`${name}\``));
-  return named?.[1].job ?? null;
+  return steps[step]?.job ?? null;
 }
 
 async function stderrOf(alert: Alert, signal: AbortSignal): Promise<string> {

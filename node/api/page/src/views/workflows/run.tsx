@@ -39,14 +39,14 @@ function mostNotable(steps: [string, RunStep][]): [string, RunStep] | undefined 
 }
 
 export function RunView({ id }: { id: string }) {
-  const { value, error, again } = useResource<WorkflowRun>(
+  const { value, error, errorCode, again } = useResource<WorkflowRun>(
     `v1/runs/${encodeURIComponent(id)}?without_results=true`,
     ["reset"],
     POLL_MS,
   );
   const tab = useSignal<(typeof TABS)[number]>("graph");
   const run = value.value;
-  if (error.value?.includes("summary")) return <Summary id={id} />;
+  if (error.value !== null && errorCode.value === "only_summary") return <Summary id={id} />;
   if (run === null)
     return error.value === null ? <Loading what="the run" /> : <ErrorMessage what={error.value} onAgain={again} />;
 
