@@ -12,9 +12,9 @@ use crate::log::Log;
 use crate::log::state::ForkPoint;
 use crate::store::writers::Writers;
 use crate::store::{self, OpenError, Opened, StoreOptions};
-use crate::type_config::TypeConfig;
+use crate::types::Entry;
+use openraft::EntryPayload;
 use openraft::storage::RaftLogReader;
-use openraft::{Entry, EntryPayload};
 use relais_core::ledger::Ledger;
 use relais_core::ledger::dump::{self, DumpRow};
 use relais_protocol::codec;
@@ -238,7 +238,7 @@ impl Inspection {
 
     async fn for_each_entry<E: From<InspectError>>(
         &self,
-        mut visit: impl FnMut(Entry<TypeConfig>) -> Result<(), E>,
+        mut visit: impl FnMut(Entry) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut log = self.log.clone();
         let (mut at, end) = (log.purged_next(), log.next_index());
@@ -297,13 +297,13 @@ impl Inspection {
     }
 }
 
-fn dump_entry(entry: Entry<TypeConfig>, committed: Option<Index>) -> DumpEntry {
+fn dump_entry(entry: Entry, committed: Option<Index>) -> DumpEntry {
     let index = Index(entry.log_id.index);
     let content = match entry.payload {
         EntryPayload::Blank => DumpContent::Blank,
         EntryPayload::Membership(members) => DumpContent::Members {
             voters: members.voter_ids().map(|id| RaftId(id).to_string()).collect(),
-            learners: members.learner_ids().map(|id| RaftId(id).to_string()).collect(),
+            learners: members.non_write_voter_ids().map(|id| RaftId(id).to_string()).collect(),
         },
         EntryPayload::Normal(payload) => {
             match codec::decode_packed::<Batch>(codec::FORMAT, &payload.bytes, BATCH_DECODE_CAP) {

@@ -1,8 +1,7 @@
 //! The replicated log, as openraft's [`RaftLogStorage`].
 //!
 //! Recent entries are in memory, all entries are on disk. An appended entry can be read at once. [`writer`] writes it
-//! to disk and then acknowledges it. Entries that a leader appends itself are acknowledged at once, so that they reach
-//! the followers sooner; see [`crate::disk::flush_progress`].
+//! to disk and then acknowledges it.
 
 pub(crate) mod frame;
 pub(crate) mod memory_index;
@@ -17,17 +16,17 @@ use crate::log::state::{ForkPoint, VoteState};
 use crate::log::wal::FrameReader;
 use crate::log::writer::{LogCommand, LogWriterHandle};
 use crate::type_config::TypeConfig;
-use crate::types::{LogId, StorageError, Vote, read_error, write_error};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{Entry, EntryPayload, LogState, OptionalSend, RaftLogReader};
+use crate::types::{Entry, LogId, Vote, storage_error};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use relais_protocol::ids::{Generation, Index, RaftId};
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::futures::Notified;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// The maximum size of the entries that are read for one append to a follower.
 const APPEND_BYTES: usize = 1 << 20;
@@ -44,7 +43,6 @@ pub(crate) struct Log {
     vote_state: Arc<Mutex<VoteState>>,
     committed: Arc<AtomicU64>,
     own_id: u64,
-    appended: Arc<Notify>,
 }
 
 impl Log {
@@ -59,16 +57,7 @@ impl Log {
         let committed = Arc::new(AtomicU64::new(memory.committed.map_or(0, |id| id.index + 1)));
         let own_id = vote_state.raft_id;
         let vote_state = Arc::new(Mutex::new(vote_state));
-        Self {
-            memory: Arc::new(Mutex::new(memory)),
-            frames,
-            syncer,
-            writer,
-            vote_state,
-            committed,
-            own_id,
-            appended: Arc::default(),
-        }
+        Self { memory: Arc::new(Mutex::new(memory)), frames, syncer, writer, vote_state, committed, own_id }
     }
 
     /// Returns the vote state.
@@ -82,12 +71,12 @@ impl Log {
     }
 
     /// Sets the history that the first entries will belong to. Does nothing if the log has entries.
-    pub(crate) async fn set_history(&self, history: Generation) -> Result<(), StorageError> {
+    pub(crate) async fn set_history(&self, history: Generation) -> io::Result<()> {
         if self.vote_state().history == Some(history) || !self.is_empty() {
             return Ok(());
         }
         let (tx, rx) = oneshot::channel();
-        self.send(LogCommand::SetHistory(history, tx)).map_err(write_error)?;
+        self.send(LogCommand::SetHistory(history, tx)).map_err(storage_error)?;
         self.done(rx).await?;
         self.vote_state.lock().history = Some(history);
         Ok(())
@@ -100,7 +89,7 @@ impl Log {
         generation: Generation,
         new: RaftId,
         applied: Option<LogId>,
-    ) -> Result<Option<(Self, ForkPoint)>, StorageError> {
+    ) -> io::Result<Option<(Self, ForkPoint)>> {
         let before = self.vote_state();
         let (append, mark) = {
             let mut memory = self.memory.lock();
@@ -120,7 +109,7 @@ impl Log {
         let vote = Vote::new(mark.term, new.0);
         let vote_state = VoteState { raft_id: new.0, vote: Some(vote), history: Some(generation), fork: Some(mark) };
         let (tx, rx) = oneshot::channel();
-        self.send(LogCommand::Fork(append, vote_state, tx)).map_err(write_error)?;
+        self.send(LogCommand::Fork(append, vote_state, tx)).map_err(storage_error)?;
         self.done(rx).await?;
         *self.vote_state.lock() = vote_state;
         Ok(Some((Self { own_id: new.0, ..self.clone() }, mark)))
@@ -129,17 +118,6 @@ impl Log {
     /// Returns the index after the last entry that is known to be committed.
     pub(crate) fn committed_next(&self) -> u64 {
         self.committed.load(Ordering::Acquire).min(self.syncer.flush_progress.durable_next())
-    }
-
-    /// Waits until the entry at `index`, which openraft counts as committed, is also on this node's disk.
-    pub(crate) async fn wait_committed(&self, index: u64) -> Result<(), StorageError> {
-        self.syncer.flush_progress.wait_durable(index).await
-    }
-
-    /// Returns whether this node leads, so that new entries are its own. A follower stores its vote for another leader
-    /// before it gets entries of that leader.
-    fn is_leader(&self) -> bool {
-        self.vote_state.lock().vote.is_some_and(|vote| vote.leader_id.node_id == self.own_id)
     }
 
     /// Returns the index up to which to purge so that at most `bytes` remain, or `None` if the log is not larger than
@@ -158,23 +136,6 @@ impl Log {
     /// Returns the id of the last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.memory.lock().last()
-    }
-
-    /// Completes when this node, as the leader, appends entries after this call.
-    pub(crate) fn appended(&self) -> Notified<'_> {
-        self.appended.notified()
-    }
-
-    /// Returns the entries for one request that directly follow `previous` and are of the same leader. A leader that was replaced
-    /// may have entries of its successor here, which it must not send as its own.
-    pub(crate) fn successors_of(&self, previous: LogId) -> Result<Vec<Entry<TypeConfig>>, StoreError> {
-        let first = previous.index + 1;
-        let mut entries = self.read(first, first + APPEND_ENTRIES, APPEND_BYTES)?;
-
-        let expected = (first..).map(|index| LogId::new(previous.leader_id, index));
-        let own = entries.iter().zip(expected).take_while(|(entry, id)| entry.log_id == *id).count();
-        entries.truncate(own);
-        Ok(entries)
     }
 
     /// Returns the index of the next entry.
@@ -201,12 +162,12 @@ impl Log {
         self.writer.send(command).ok_or(StoreError::Closed)
     }
 
-    async fn done(&self, answer: oneshot::Receiver<()>) -> Result<(), StorageError> {
-        answer.await.map_err(|_| write_error("the log has failed"))
+    async fn done(&self, answer: oneshot::Receiver<()>) -> io::Result<()> {
+        answer.await.map_err(|_| storage_error("the log has failed"))
     }
 
     /// Does not check for gaps: openraft ensures that there are none, and its own test suite creates some.
-    fn take(&self, entries: Vec<Entry<TypeConfig>>) -> Append {
+    fn take(&self, entries: Vec<Entry>) -> Append {
         for entry in &entries {
             if let EntryPayload::Normal(payload) = &entry.payload {
                 payload.mark_appended();
@@ -215,7 +176,7 @@ impl Log {
         Append::new(entries, &mut self.memory.lock())
     }
 
-    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry<TypeConfig>>, StoreError> {
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StoreError> {
         let (from, to, cached) = {
             let memory = self.memory.lock();
             let from = from.max(memory.first_index());
@@ -244,7 +205,7 @@ impl Log {
     }
 
     /// Reads an entry from memory or disk. Returns `None` if it was purged or truncated meanwhile.
-    fn read_one(&self, index: u64) -> Result<Option<Entry<TypeConfig>>, StoreError> {
+    fn read_one(&self, index: u64) -> Result<Option<Entry>, StoreError> {
         loop {
             let (known, cached) = {
                 let memory = self.memory.lock();
@@ -265,7 +226,7 @@ impl Log {
         }
     }
 
-    fn read_stored(&self, index: u64, length: u32, hash: u64) -> Result<Entry<TypeConfig>, StoreError> {
+    fn read_stored(&self, index: u64, length: u32, hash: u64) -> Result<Entry, StoreError> {
         let damaged = |why: &dyn std::fmt::Display| StoreError::Damaged(why.to_string());
         let stored = self.frames.read(index, length)?.ok_or_else(|| damaged(&"it is missing"))?;
         let framed = frame::decode(&stored, None).map_err(|error| damaged(&error))?;
@@ -292,20 +253,24 @@ impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry<TypeConfig>>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(&range);
-        self.read(from, to, usize::MAX).map_err(read_error)
+        self.read(from, to, usize::MAX).map_err(storage_error)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry<TypeConfig>>, StorageError> {
-        self.read(start, end, APPEND_BYTES).map_err(read_error)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.read(start, end, APPEND_BYTES).map_err(storage_error)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.vote_state().vote)
     }
 }
 
 impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let memory = self.memory.lock();
         Ok(LogState { last_purged_log_id: memory.base.log_id, last_log_id: memory.last() })
     }
@@ -314,61 +279,48 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (tx, rx) = oneshot::channel();
-        self.send(LogCommand::Vote(*vote, tx)).map_err(write_error)?;
+        self.send(LogCommand::Vote(*vote, tx)).map_err(storage_error)?;
         self.done(rx).await?;
         self.vote_state.lock().vote = Some(*vote);
         Ok(())
     }
 
-    /// Returns the vote. A vote for this node itself is returned as not granted by a majority: openraft would otherwise
-    /// lead again at once, in its old term and without an election.
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.vote_state().vote;
-        Ok(vote.map(|vote| Vote { committed: vote.committed && vote.leader_id.node_id != self.own_id, ..vote }))
-    }
-
     /// Keeps the value in memory. The next append writes it. This saves a sync, and the leader sends the value again
     /// anyway.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.memory.lock().committed = committed;
         self.committed.store(committed.map_or(0, |id| id.index + 1), Ordering::Release);
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.memory.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let append = self.take(entries.into_iter().collect());
-        if !self.is_leader() {
-            return self.send(LogCommand::Append(append, Some(callback))).map_err(write_error);
-        }
         self.syncer.flush_progress.claim(append.next());
-        self.send(LogCommand::Append(append, None)).map_err(write_error)?;
-        callback.log_io_completed(Ok(()));
-        self.appended.notify_waiters();
-        Ok(())
+        self.send(LogCommand::Append(append, callback)).map_err(storage_error)
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
         let (last, mark) = {
             let mut memory = self.memory.lock();
-            memory.truncate(log_id.index);
+            memory.truncate(kept.map_or(0, |kept| kept.index + 1));
             (memory.last_entry(), memory.entries.back().map(|entry| (entry.id.index, entry.hash)))
         };
         let (tx, rx) = oneshot::channel();
-        self.send(LogCommand::Truncate { last, mark, done: tx }).map_err(write_error)?;
+        self.send(LogCommand::Truncate { last, mark, done: tx }).map_err(storage_error)?;
         self.done(rx).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let next = {
             let mut memory = self.memory.lock();
             if memory.base.log_id.is_some_and(|purged| purged >= log_id) {
@@ -377,6 +329,6 @@ impl RaftLogStorage<TypeConfig> for Log {
             memory.purge(log_id);
             memory.base.next_index()
         };
-        self.send(LogCommand::Purge(next)).map_err(write_error)
+        self.send(LogCommand::Purge(next)).map_err(storage_error)
     }
 }

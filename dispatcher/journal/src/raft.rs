@@ -1,21 +1,21 @@
 //! Implements [`Journal`] with openraft.
 //!
 //! Openraft's own election timer and heartbeats are disabled. The election calls [`Journal::campaign`] and
-//! [`Journal::heartbeat`] instead. `election_timeout_max` only determines for how long a follower refuses votes after
-//! it has heard from its leader.
+//! [`Journal::heartbeat`] instead.
 
 mod append_queue;
+mod append_stream;
 mod calls;
 mod instance;
 mod learner_throttle;
 mod network;
 mod peer_link;
-mod pipeline;
 pub(crate) mod restart;
 pub(crate) mod rpc;
 mod rpc_server;
 pub(crate) mod state_machine;
 pub(crate) mod status;
+mod votes;
 
 use crate::backup::LedgerSnapshot;
 use crate::checkpoints::meta::Checkpoint;
@@ -23,7 +23,7 @@ use crate::disk::syncer::Counters;
 use crate::log::state::ForkPoint;
 use crate::raft::instance::{Instance, InstanceContext, StoreHandle};
 use crate::raft::rpc_server::RpcServer;
-use crate::raft::state_machine::AppliedState;
+use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
 use crate::raft::status::{JournalStatus, Role, StatusPublisher};
 use crate::store::writers::Writers;
 use crate::store::{Store, StoreOptions};
@@ -34,7 +34,6 @@ use crate::{
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::Raft;
 use parking_lot::RwLock;
 use relais_protocol::ids::{Index, RaftId};
 use relais_protocol::record::Outcomes;
@@ -42,6 +41,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
+
+/// A handle to a running openraft.
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 /// Why the journal cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +95,7 @@ impl OpenJournal {
 }
 
 impl Shared {
-    fn raft(&self) -> Option<Raft<TypeConfig>> {
+    fn raft(&self) -> Option<Raft> {
         self.current.read().instance.as_ref().map(|instance| instance.raft.clone())
     }
 
@@ -161,7 +163,7 @@ impl RaftJournal {
         &self,
         unavailable: impl Fn() -> E + Send + 'static,
         stopped: impl Fn(&E) -> bool + Send + 'static,
-        operation: impl FnOnce(Raft<TypeConfig>, &StatusPublisher) -> F,
+        operation: impl FnOnce(Raft, &StatusPublisher) -> F,
     ) -> BoxFuture<'static, Result<T, E>>
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
@@ -194,7 +196,10 @@ impl Journal for RaftJournal {
 
     fn read_index(&self) -> BoxFuture<'static, Result<Index, ReadError>> {
         let unavailable = || ReadError::NotLeader { leader: None };
-        self.call(unavailable, |e| *e == ReadError::Stopped, |raft, _| calls::read_index(raft))
+        let link = &self.shared.context.link;
+        let distance = self.status().borrow().voters.iter().map(|voter| link.allowance(*voter, 0)).max();
+        let limit = peer_link::CALL_TIMEOUT + distance.unwrap_or_default();
+        self.call(unavailable, |e| *e == ReadError::Stopped, |raft, _| calls::read_index(raft, limit))
     }
 
     fn wait_applied(&self, index: Index) -> BoxFuture<'static, Result<(), Stopped>> {
@@ -220,7 +225,7 @@ impl Journal for RaftJournal {
         let (shared, raft) = (self.shared.clone(), self.shared.raft());
         async move {
             let Some(raft) = raft else { return Ok(()) };
-            let result = raft.trigger().elect().await;
+            let result = votes::campaign(&raft).await;
             if result.is_err() && !shared.is_restarting() { Err(Stopped) } else { Ok(()) }
         }
         .boxed()

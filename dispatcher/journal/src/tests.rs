@@ -14,4 +14,5 @@ mod membership;
 mod openraft_suite;
 mod pipeline;
 mod power_cuts;
+mod votes;
 mod write_cache;

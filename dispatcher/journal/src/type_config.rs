@@ -1,12 +1,9 @@
 //! The type parameters of openraft.
 
-mod runtime;
-
 use crate::checkpoints::database::snapshot_reader::SnapshotReader;
 use bytes::Bytes;
-use openraft::{EmptyNode, Entry};
+use openraft::EmptyNode;
 use relais_protocol::record::Outcomes;
-use runtime::PatientRuntime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -19,9 +16,6 @@ openraft::declare_raft_types!(
         R = Outcomes,
         NodeId = u64,
         Node = EmptyNode,
-        Entry = Entry<TypeConfig>,
-        SnapshotData = SnapshotData,
-        AsyncRuntime = PatientRuntime,
 );
 
 /// The content of an entry. Only the state machine interprets it.
@@ -61,6 +55,12 @@ impl fmt::Debug for Payload {
     }
 }
 
+impl fmt::Display for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
 impl PartialEq for Payload {
     fn eq(&self, other: &Self) -> bool {
         self.bytes == other.bytes
@@ -70,7 +70,7 @@ impl PartialEq for Payload {
 /// A handle to the rows of a snapshot. The rows themselves stay in the store.
 #[derive(Clone, Default)]
 pub(crate) enum SnapshotData {
-    /// No rows. Used to begin receiving a snapshot, and for a checkpoint that is only described.
+    /// No rows. Used for a checkpoint that is only described.
     #[default]
     None,
     /// The newest checkpoint of this node, to be sent to a peer.

@@ -1,29 +1,34 @@
 //! Short names for openraft's types, and conversions to and from them.
 
-use openraft::EmptyNode;
+use crate::type_config::{SnapshotData, TypeConfig};
+use openraft::type_config::alias;
 use relais_protocol::ids::RaftId;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use std::{fmt, io};
 
+/// A term and its leader or candidate.
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 /// Identifies an entry: its term, the leader of that term, and its index.
-pub(crate) type LogId = openraft::LogId<u64>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
+/// An entry of the log.
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
 /// A vote: the term, the candidate, and whether a majority granted it.
-pub(crate) type Vote = openraft::Vote<u64>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 /// The members, and the log id of the entry that set them.
-pub(crate) type Membership = openraft::StoredMembership<u64, EmptyNode>;
+pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
 /// The description of a snapshot.
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
-/// An error of the storage. It makes openraft stop.
-pub(crate) type StorageError = openraft::StorageError<u64>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+/// A snapshot's description, and a handle to its rows.
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// Returns a storage error for a failed write, or for a store that has stopped.
-pub(crate) fn write_error(what: impl fmt::Display) -> StorageError {
-    openraft::StorageIOError::write(openraft::AnyError::error(what)).into()
+/// Returns the id of an entry that `leader` created in `term`.
+pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: leader }, index)
 }
 
-/// Returns a storage error for a failed read.
-pub(crate) fn read_error(what: impl fmt::Display) -> StorageError {
-    openraft::StorageIOError::read(openraft::AnyError::error(what)).into()
+/// Returns an error of the storage, which makes openraft stop.
+pub(crate) fn storage_error(what: impl fmt::Display) -> io::Error {
+    io::Error::other(what.to_string())
 }
 
 /// The position of an entry in the journal. Positions are ordered as in openraft: of two logs, the one with the greater

@@ -8,8 +8,7 @@ use crate::disk::StoreError;
 use crate::disk::syncer::{SyncMode, Syncer};
 use crate::log::state::VoteState;
 use crate::store::folder;
-use crate::types::{LogId, Membership, Vote};
-use openraft::CommittedLeaderId;
+use crate::types::{Membership, Vote, log_id};
 use relais_core::ledger::{Ledger, RestoredNode};
 use relais_protocol::ids::{ClusterId, Index, RaftId};
 use relais_protocol::time::UnixMs;
@@ -74,8 +73,8 @@ fn create_checkpoint<T>(
         return Err(StoreError::damaged("the restored rows can't be read back; check the disk"));
     }
     let raft = RaftId::new(node.id, FIRST_JOURNAL);
-    let applied = LogId::new(CommittedLeaderId::new(summary.term, raft.0), index);
-    let alone = openraft::Membership::new(vec![BTreeSet::from([raft.0])], None);
+    let applied = log_id(summary.term, raft.0, index);
+    let alone = openraft::Membership::new_with_defaults(vec![BTreeSet::from([raft.0])], []);
     let (database, meta) = {
         let state = store.lock();
         (state.database.clone(), state.meta.clone())

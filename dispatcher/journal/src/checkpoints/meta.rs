@@ -59,8 +59,7 @@ impl CheckpointMeta {
 
     /// Returns the description for openraft.
     pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
-        let snapshot_id = self.applied.map_or_else(String::new, |id| id.to_string());
-        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone(), snapshot_id }
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
 
     /// Adds a new row to the count and the hash.

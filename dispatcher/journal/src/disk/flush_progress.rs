@@ -1,18 +1,17 @@
-//! Tracks which of a leader's own entries are on stable storage.
+//! Tracks which entries of the log are on stable storage.
 //!
-//! Openraft sends entries to the followers only after the leader's own log has confirmed the write. To save that time,
-//! the log of a leader confirms at once, and writes the entries while they are on their way. Openraft may therefore
-//! count an entry as committed before the leader's own copy is on disk. Until it is, the entry is not applied, no
-//! client gets an answer, and no peer learns that it is committed.
+//! Openraft sends and applies entries while they are still being written, and other nodes can commit an entry before this node has
+//! synced it. Such an entry isn't applied here until it is on disk, so that no checkpoint gets ahead of the log.
 
-use crate::types::{StorageError, write_error};
+use crate::types::storage_error;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// How far the log is synced, and how far it was confirmed ahead of that.
+/// How far the log is synced, and how far it is being written.
 #[derive(Debug)]
 pub(crate) struct FlushProgress {
-    /// The index after the last entry that was confirmed early.
+    /// The index after the last entry that was handed to the writer.
     claimed_next: AtomicU64,
     /// The index after the last entry that is synced, or `None` once the store has failed.
     next: watch::Sender<Option<u64>>,
@@ -25,7 +24,7 @@ impl Default for FlushProgress {
 }
 
 impl FlushProgress {
-    /// Records that all entries before `next` are about to be confirmed early.
+    /// Records that all entries before `next` are about to be written.
     pub(crate) fn claim(&self, next: u64) {
         self.claimed_next.fetch_max(next, Ordering::AcqRel);
     }
@@ -44,25 +43,24 @@ impl FlushProgress {
         self.next.send_replace(None);
     }
 
-    /// Returns the index after the last entry that is on disk, or `u64::MAX` if no confirmed entry is still being
-    /// written.
+    /// Returns the index after the last entry that is on disk, or `u64::MAX` if no entry is being written.
     pub(crate) fn durable_next(&self) -> u64 {
         let next = self.next.borrow().unwrap_or(0);
         if next >= self.claimed_next.load(Ordering::Acquire) { u64::MAX } else { next }
     }
 
-    /// Waits until the entry at `index` is on disk, if it was confirmed early.
+    /// Waits until the entry at `index` is on disk, if it is being written.
     ///
     /// # Errors
     /// The store has failed.
-    pub(crate) async fn wait_durable(&self, index: u64) -> Result<(), StorageError> {
+    pub(crate) async fn wait_durable(&self, index: u64) -> io::Result<()> {
         if index >= self.claimed_next.load(Ordering::Acquire) {
             return Ok(());
         }
         let mut next = self.next.subscribe();
         let reached = next.wait_for(|next| next.is_none_or(|next| next > index)).await;
         let has_failed = reached.map_or(true, |next| next.is_none());
-        if has_failed { Err(write_error("the log has failed")) } else { Ok(()) }
+        if has_failed { Err(storage_error("the log has failed")) } else { Ok(()) }
     }
 }
 
@@ -72,20 +70,16 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn early_confirmed_entries_are_waited_for() {
+    fn entries_that_are_being_written_are_waited_for() {
         let flush_progress = FlushProgress::default();
-        assert_eq!(flush_progress.wait_durable(7).now_or_never(), Some(Ok(())), "nothing was said");
+        let is_durable = |index| matches!(flush_progress.wait_durable(index).now_or_never(), Some(Ok(())));
+        assert!(is_durable(7), "nothing is being written");
         flush_progress.claim(8);
-        assert_eq!((flush_progress.wait_durable(7).now_or_never(), flush_progress.durable_next()), (None, 0));
-        assert_eq!(flush_progress.wait_durable(8).now_or_never(), Some(Ok(())));
+        assert_eq!((is_durable(7), is_durable(8), flush_progress.durable_next()), (false, true, 0));
         flush_progress.advance(7);
-        assert_eq!((flush_progress.wait_durable(6).now_or_never(), flush_progress.durable_next()), (Some(Ok(())), 7));
-        assert_eq!(flush_progress.wait_durable(7).now_or_never(), None);
+        assert_eq!((is_durable(6), is_durable(7), flush_progress.durable_next()), (true, false, 7));
         flush_progress.advance(8);
-        assert_eq!(
-            (flush_progress.wait_durable(7).now_or_never(), flush_progress.durable_next()),
-            (Some(Ok(())), u64::MAX)
-        );
+        assert_eq!((is_durable(7), flush_progress.durable_next()), (true, u64::MAX));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The binary format of an entry in the log. Each frame has a checksum and the hash of the frame before it.
 
-use crate::type_config::{Payload, TypeConfig};
-use crate::types::LogId;
+use crate::type_config::Payload;
+use crate::types::{Entry, log_id};
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EmptyNode, Entry, EntryPayload, Membership};
+use openraft::{EmptyNode, EntryPayload, Membership};
 use relais_protocol::codec;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -38,13 +38,13 @@ pub(crate) enum FrameError {
 #[derive(Debug)]
 pub(crate) struct DecodedFrame {
     /// The entry.
-    pub(crate) entry: Entry<TypeConfig>,
+    pub(crate) entry: Entry,
     /// The hash of the frame. The next frame refers to it.
     pub(crate) hash: u64,
 }
 
 /// Encodes `entry`. `previous` is the hash of the frame before. Returns the frame and its hash.
-pub(crate) fn encode(entry: &Entry<TypeConfig>, previous: u64) -> (Vec<u8>, u64) {
+pub(crate) fn encode(entry: &Entry, previous: u64) -> (Vec<u8>, u64) {
     let members;
     let (kind, body): (u8, &[u8]) = match &entry.payload {
         EntryPayload::Blank => (BLANK, &[]),
@@ -86,7 +86,7 @@ pub(crate) fn decode(frame: &[u8], previous: Option<u64>) -> Result<DecodedFrame
     if previous.is_some_and(|previous| previous != number(30)) {
         return Err(FrameError::Chain);
     }
-    let log_id = LogId::new(CommittedLeaderId::new(number(10), number(18)), number(2));
+    let log_id = log_id(number(10), number(18), number(2));
     let payload = match frame[1] {
         BLANK => EntryPayload::Blank,
         NORMAL => EntryPayload::Normal(Payload::new(Bytes::copy_from_slice(body))),
@@ -110,11 +110,8 @@ fn checksum(header: &[u8], body: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn entry(index: u64, body: &[u8]) -> Entry<TypeConfig> {
-        Entry {
-            log_id: LogId::new(CommittedLeaderId::new(3, 7), index),
-            payload: EntryPayload::Normal(Payload::new(Bytes::copy_from_slice(body))),
-        }
+    fn entry(index: u64, body: &[u8]) -> Entry {
+        Entry { log_id: log_id(3, 7, index), payload: EntryPayload::Normal(Payload::new(Bytes::copy_from_slice(body))) }
     }
 
     #[test]

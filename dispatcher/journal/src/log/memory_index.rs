@@ -2,9 +2,8 @@
 
 use crate::log::frame;
 use crate::log::state::ForkPoint;
-use crate::type_config::TypeConfig;
-use crate::types::LogId;
-use openraft::{Entry, EntryPayload};
+use crate::types::{Entry, LogId};
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,7 +51,7 @@ pub(crate) struct MemoryIndex {
     /// The size of all frames.
     pub(crate) bytes: u64,
     /// The most recent entries, in order.
-    recent: VecDeque<Entry<TypeConfig>>,
+    recent: VecDeque<Entry>,
     recent_bytes: usize,
     /// The index after the last entry that can be read from disk. The writer updates it.
     pub(crate) written: Arc<AtomicU64>,
@@ -90,7 +89,7 @@ impl MemoryIndex {
     }
 
     /// Adds `entries`, in order. Returns the index and the frame of each one.
-    pub(crate) fn frame(&mut self, entries: Vec<Entry<TypeConfig>>) -> Vec<(u64, Vec<u8>)> {
+    pub(crate) fn frame(&mut self, entries: Vec<Entry>) -> Vec<(u64, Vec<u8>)> {
         let mut frames = Vec::with_capacity(entries.len());
         for entry in entries {
             let index = entry.log_id.index;
@@ -144,7 +143,7 @@ impl MemoryIndex {
     }
 
     /// Adds an entry.
-    pub(crate) fn push(&mut self, entry: Entry<TypeConfig>, hash: u64, bytes: u32) {
+    pub(crate) fn push(&mut self, entry: Entry, hash: u64, bytes: u32) {
         self.entries.push_back(EntryInfo { id: entry.log_id, hash, bytes });
         self.bytes += u64::from(bytes);
         self.recent_bytes += payload_bytes(&entry);
@@ -183,14 +182,14 @@ impl MemoryIndex {
     }
 
     /// Returns the entry at `index` if it is in memory.
-    pub(crate) fn recent_at(&self, index: u64) -> Option<&Entry<TypeConfig>> {
+    pub(crate) fn recent_at(&self, index: u64) -> Option<&Entry> {
         let position = self.recent.binary_search_by_key(&index, |entry| entry.log_id.index);
         position.ok().and_then(|position| self.recent.get(position))
     }
 }
 
 /// Returns the size of an entry in memory.
-pub(crate) fn payload_bytes(entry: &Entry<TypeConfig>) -> usize {
+pub(crate) fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(payload) => payload.bytes.len() + 64,
         _ => 64,
@@ -217,7 +216,7 @@ impl Append {
     }
 
     /// Encodes `entries` and adds them to `memory`.
-    pub(crate) fn new(entries: Vec<Entry<TypeConfig>>, memory: &mut MemoryIndex) -> Self {
+    pub(crate) fn new(entries: Vec<Entry>, memory: &mut MemoryIndex) -> Self {
         let before = memory.last_entry();
         let frames = memory.frame(entries);
         let mark = memory.entries.back().filter(|_| !frames.is_empty()).map(|entry| (entry.id.index, entry.hash));

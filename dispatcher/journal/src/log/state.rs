@@ -1,9 +1,8 @@
 //! Two small values that are stored beside the log, each one in its own file: the vote state and the high-water mark.
 
 use crate::disk::{self, StoreError};
-use crate::type_config::TypeConfig;
-use crate::types::{LogId, Vote};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, Membership};
+use crate::types::{Entry, LogId, Vote, log_id};
+use openraft::{EntryPayload, Membership};
 use relais_protocol::ids::{Generation, Index, RaftId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -74,13 +73,13 @@ pub struct ForkPoint {
 impl ForkPoint {
     /// Returns the log id of the first entry.
     pub(crate) fn log_id(&self) -> LogId {
-        LogId::new(CommittedLeaderId::new(self.term, self.new.0), self.index.0)
+        log_id(self.term, self.new.0, self.index.0)
     }
 
     /// Returns the first entry. It makes this node the only voter.
-    pub(crate) fn entry(&self) -> Entry<TypeConfig> {
+    pub(crate) fn entry(&self) -> Entry {
         let alone = BTreeSet::from([self.new.0]);
-        let payload = EntryPayload::Membership(Membership::new(vec![alone], None));
+        let payload = EntryPayload::Membership(Membership::new_with_defaults(vec![alone], []));
         Entry { log_id: self.log_id(), payload }
     }
 }

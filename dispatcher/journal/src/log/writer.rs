@@ -18,7 +18,7 @@ use crate::log::state::{HighWaterMark, VoteState};
 use crate::log::wal::Wal;
 use crate::type_config::TypeConfig;
 use crate::types::Vote;
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use relais_protocol::codec;
 use relais_protocol::ids::Generation;
 use std::io;
@@ -133,7 +133,7 @@ impl LogWriter {
 /// A command for the writer. If the store has failed, the channel for the answer is dropped.
 pub(crate) enum LogCommand {
     /// Writes and syncs entries, and acknowledges them unless that was done already.
-    Append(Append, Option<LogFlushed<TypeConfig>>),
+    Append(Append, IOFlushed<TypeConfig>),
     /// Removes all entries after `last`.
     Truncate {
         /// The last entry that remains, or the last purged one.
@@ -291,9 +291,7 @@ impl WriterLoop {
                     self.writer.syncer.fail(format!("cannot write the log: {e}"));
                     io::Error::other(e.to_string())
                 });
-                if let Some(callback) = callback {
-                    callback.log_io_completed(written);
-                }
+                callback.io_completed(written);
             }
             LogCommand::Truncate { last, mark, done } => {
                 self.writer.truncate(&last, mark)?;

@@ -1,13 +1,13 @@
-//! Sorts and joins the requests that a leader has [sent ahead](super::pipeline).
+//! Sorts and joins the requests that a leader has [sent ahead](super::append_stream).
 //!
-//! Openraft syncs the entries of each request by themselves. If requests come faster than the disk syncs, those that wait are
+//! The log syncs the entries of each request by themselves. If requests come faster than the disk syncs, those that wait are
 //! passed on as one. A short request can also overtake a long one, which another thread decodes.
 
 use crate::log::Log;
-use crate::raft::rpc::Response;
+use crate::raft::Raft;
+use crate::raft::rpc::{Appended, Response};
 use crate::type_config::TypeConfig;
-use openraft::Raft;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(crate) struct AppendQueue {
 
 impl AppendQueue {
     /// Returns openraft's response to a request. A success means that its entries are synced.
-    pub(crate) async fn append(&self, raft: &Raft<TypeConfig>, log: &Log, request: Append) -> Response {
+    pub(crate) async fn append(&self, raft: &Raft, log: &Log, request: Append) -> Response {
         let mut answer = self.add(request);
         let _turn = tokio::select! {
             biased;
@@ -58,22 +58,15 @@ impl AppendQueue {
         answer
     }
 
-    async fn pass_on(&self, raft: &Raft<TypeConfig>, log: &Log) {
+    async fn pass_on(&self, raft: &Raft, log: &Log) {
         self.wait_for_overtaken(log).await;
         let Some((joined, replies)) = self.take_joined() else { return };
-        let result = raft.append_entries(joined).await;
+        let result = raft.append_entries(joined).await.map(Appended::from);
 
         for reply in replies {
             // A refusal holds for all parts: a log that lacks an entry of the leader also lacks its later ones.
             let response = match &result {
-                Ok(AppendEntriesResponse::Success) => Response::Append(AppendEntriesResponse::Success),
-                Ok(AppendEntriesResponse::Conflict) => Response::Append(AppendEntriesResponse::Conflict),
-                Ok(AppendEntriesResponse::HigherVote(vote)) => {
-                    Response::Append(AppendEntriesResponse::HigherVote(*vote))
-                }
-                Ok(AppendEntriesResponse::PartialSuccess(_)) => {
-                    Response::Failed("only some entries were stored".to_owned())
-                }
+                Ok(appended) => Response::Append(*appended),
                 Err(error) => Response::Failed(error.to_string()),
             };
             // The connection may have ended.
@@ -122,12 +115,12 @@ fn continues(next: &Append, earlier: &Append) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LogId, Vote};
-    use openraft::{CommittedLeaderId, Entry, EntryPayload};
+    use crate::types::{Entry, Vote, log_id};
+    use openraft::EntryPayload;
 
     /// A request of the leader of `term` with one entry.
     fn request(term: u64, index: u64) -> Append {
-        let at = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+        let at = |index| log_id(1, 1, index);
         let entries = vec![Entry { log_id: at(index), payload: EntryPayload::Blank }];
         Append { vote: Vote::new(term, 1), prev_log_id: Some(at(index - 1)), entries, leader_commit: None }
     }

@@ -1,14 +1,16 @@
 //! Calls to openraft. Converts its errors to those of [`crate::Journal`].
 
 use crate::log::Log;
+use crate::raft::Raft;
 use crate::raft::status::{JournalStatus, Role};
 use crate::type_config::{Payload, TypeConfig};
 use crate::{ChangeError, ProposeError, ReadError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::Raft;
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::LinearizerOption;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use relais_protocol::ids::{Generation, Index, RaftId};
 use relais_protocol::record::Outcomes;
@@ -34,18 +36,18 @@ async fn wait_until_deposed(role: &mut watch::Receiver<Role>) {
 }
 
 type ProposalResult = Result<ClientWriteResponse<TypeConfig>, WriteError>;
-type WriteError = RaftError<u64, ClientWriteError<u64, openraft::EmptyNode>>;
+type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// Appends an entry and waits until it is committed and applied on this node. The entry is handed to openraft before
 /// this function returns, so that entries keep the order of the calls.
 pub(crate) fn propose(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     role: watch::Receiver<Role>,
     payload: Bytes,
 ) -> impl Future<Output = Result<(Index, Outcomes), ProposeError>> {
     let (payload, appended) = Payload::proposed(payload);
-    let mut writing = async move { raft.client_write(payload).await }.boxed();
-    // The first poll hands the entry to openraft.
+    let mut writing = tokio::task::coop::unconstrained(async move { raft.client_write(payload).await }).boxed();
+    // The first poll hands the entry to openraft. It is unconstrained, because tokio could otherwise postpone it.
     let first_poll = writing.as_mut().now_or_never();
     await_proposal(first_poll, writing, role, appended)
 }
@@ -71,19 +73,23 @@ async fn await_proposal(
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
             Err(unless_appended(ProposeError::NotLeader { leader: to.leader_id.map(RaftId) }))
         }
+        Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown),
         Err(_) => Err(unless_appended(ProposeError::Stopped)),
     }
 }
 
 fn change_error(error: WriteError) -> ChangeError {
-    use openraft::error::ChangeMembershipError as Change;
+    use openraft::errors::ChangeMembershipError as Change;
     match error {
         RaftError::Fatal(_) => ChangeError::Stopped,
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
             ChangeError::NotLeader { leader: to.leader_id.map(RaftId) }
         }
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(Change::InProgress(_))) => ChangeError::InProgress,
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(e)) => ChangeError::Refused(e.to_string()),
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ChangeError::Unknown,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            Change::InProgress(_) | Change::UncommittedLeaderLog(_),
+        )) => ChangeError::InProgress,
+        RaftError::APIError(error) => ChangeError::Refused(error.to_string()),
     }
 }
 
@@ -103,7 +109,7 @@ where
 
 /// Adds a learner.
 pub(crate) async fn add_learner(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     status: watch::Receiver<JournalStatus>,
     role: watch::Receiver<Role>,
     id: RaftId,
@@ -120,7 +126,7 @@ pub(crate) async fn add_learner(
 
 /// Changes the set of voters.
 pub(crate) async fn change_voters(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     mut status: watch::Receiver<JournalStatus>,
     role: watch::Receiver<Role>,
     voters: BTreeSet<RaftId>,
@@ -155,25 +161,27 @@ async fn wait_until_caught_up(status: &mut watch::Receiver<JournalStatus>, id: R
     if status.role == Role::Leader { Ok(()) } else { Err(ChangeError::NotLeader { leader: status.leader }) }
 }
 
-/// Returns the index for a linearizable read. A majority must confirm that this node is the leader.
-pub(crate) async fn read_index(raft: Raft<TypeConfig>) -> Result<Index, ReadError> {
+/// Returns the index for a linearizable read. A majority must confirm that this node is the leader within `limit`.
+pub(crate) async fn read_index(raft: Raft, limit: Duration) -> Result<Index, ReadError> {
     if relais_core::planted::is_planted("read-round-skipped") {
-        return Ok(Index(raft.metrics().borrow().last_applied.map_or(0, |at| at.index)));
+        return Ok(Index(raft.metrics().borrow_watched().last_applied.map_or(0, |at| at.index)));
     }
-    match raft.get_read_log_id().await {
-        Ok((at, _)) => Ok(Index(at.map_or(0, |at| at.index))),
-        Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(to))) => {
+    // A maximum age of zero means that earlier answers don't count.
+    let new_round = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(limit);
+    match raft.get_read_linearizer(new_round).await {
+        Ok(linearizer) => Ok(Index(linearizer.read_log_id().index())),
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
             Err(ReadError::NotLeader { leader: to.leader_id.map(RaftId) })
         }
-        Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => Err(ReadError::NoMajority),
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::NoMajority),
         Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
     }
 }
 
 /// Makes this empty node the only voter of the first history.
-pub(crate) async fn found(raft: Raft<TypeConfig>, log: Log) -> Result<(), ChangeError> {
+pub(crate) async fn found(raft: Raft, log: Log) -> Result<(), ChangeError> {
     log.set_history(Generation(0)).await.map_err(|_| ChangeError::Stopped)?;
-    let id = raft.metrics().borrow().id;
+    let id = raft.metrics().borrow_watched().id;
     let members: BTreeSet<u64> = [id].into();
     match raft.initialize(members).await {
         Ok(()) => Ok(()),
@@ -183,11 +191,7 @@ pub(crate) async fn found(raft: Raft<TypeConfig>, log: Log) -> Result<(), Change
 }
 
 /// Removes a learner.
-pub(crate) async fn remove_learner(
-    raft: Raft<TypeConfig>,
-    role: watch::Receiver<Role>,
-    node: RaftId,
-) -> Result<(), ChangeError> {
+pub(crate) async fn remove_learner(raft: Raft, role: watch::Receiver<Role>, node: RaftId) -> Result<(), ChangeError> {
     let nodes = openraft::ChangeMembers::RemoveNodes([node.0].into());
     await_change(role, async move { raft.change_membership(nodes, false).await.map(drop) }).await
 }

@@ -6,14 +6,15 @@ use crate::checkpoints::meta::Checkpoint;
 use crate::checkpoints::writer::CheckpointWriterHandle;
 use crate::disk::syncer::Syncer;
 use crate::log::{APPEND_ENTRIES, Log};
+use crate::raft::Raft;
 use crate::raft::append_queue::AppendQueue;
 use crate::raft::network::PeerFactory;
 use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
 use crate::raft::status::StatusPublisher;
 use crate::raft::{StartError, status};
-use crate::type_config::TypeConfig;
 use crate::{Link, StateMachine};
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use relais_protocol::ids::RaftId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +23,7 @@ use tokio::task::JoinHandle;
 
 /// The maximum size of the entries that are kept although a checkpoint includes them.
 const KEPT_BYTES: u64 = 256 << 20;
+const NEVER_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 /// The parts that all instances share.
 pub(crate) struct InstanceContext {
@@ -55,7 +57,7 @@ pub(crate) struct Instance {
     /// The raft id of the instance.
     pub(crate) id: RaftId,
     /// Openraft.
-    pub(crate) raft: Raft<TypeConfig>,
+    pub(crate) raft: Raft,
     /// The entries of leaders that wait for it.
     pub(crate) appends: Arc<AppendQueue>,
     tasks: Vec<JoinHandle<()>>,
@@ -66,17 +68,19 @@ pub(crate) struct Instance {
 fn config(kept_entries: u64) -> Config {
     Config {
         cluster_name: "relais".to_owned(),
-        election_timeout_min: 60,
-        election_timeout_max: 80,
-        // This only sets the interval of openraft's clock, which is 1.5 times as long. See `enable_tick`.
+        // With elections disabled, these only set openraft's lease; see `votes`.
+        election_timeout_min: NEVER_MS - 1,
+        election_timeout_max: NEVER_MS,
+        // With heartbeats disabled, this only sets how long a removed leader keeps replicating before it steps down.
         heartbeat_interval: 55,
+        removed_leader_step_down: StepDownPolicy::After(0),
+        // A restarted leader must wait for the election like any other node.
+        enable_leader_restore: Some(false),
         max_payload_entries: APPEND_ENTRIES,
         replication_lag_threshold: kept_entries,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: kept_entries,
         purge_batch_size: kept_entries.min(256),
-        // Only a leader needs the tick: without it, a leader that is removed from the voters would never step down. See
-        // [`status::publish_changes`].
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
@@ -143,7 +147,7 @@ impl Drop for Instance {
 
 /// Publishes the status. If openraft stops unexpectedly, the store fails and the process ends.
 async fn publish_status(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     log: Log,
     publisher: Arc<StatusPublisher>,
     syncer: Arc<Syncer>,
@@ -151,18 +155,14 @@ async fn publish_status(
 ) {
     status::publish_changes(raft.clone(), log, publisher).await;
     if !is_closing.load(Ordering::Acquire) {
-        let why = raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string);
+        let why = raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
         syncer
             .fail(format!("the journal stopped unexpectedly: {}", why.unwrap_or_else(|| "unknown reason".to_owned())));
     }
 }
 
 /// Tells openraft about new checkpoints, so that it purges the log. Purges more if the entries are large.
-async fn purge_after_checkpoints(
-    raft: Raft<TypeConfig>,
-    log: Log,
-    mut checkpoints: watch::Receiver<Option<Checkpoint>>,
-) {
+async fn purge_after_checkpoints(raft: Raft, log: Log, mut checkpoints: watch::Receiver<Option<Checkpoint>>) {
     while checkpoints.changed().await.is_ok() {
         log.notify_checkpoint();
         if raft.trigger().snapshot().await.is_err() {

@@ -13,7 +13,7 @@ use openraft::raft::AppendEntriesRequest;
 use relais_protocol::ids::{Index, RaftId};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How long entries for a learner are collected, for each learner of the journal.
 const COLLECT_PER_LEARNER: Duration = Duration::from_millis(2);
@@ -60,18 +60,8 @@ impl LearnerThrottle {
         self.sent_commit = Some(commit);
     }
 
-    /// Waits after a request was answered. `last` is the index of its last entry, and `took` is the response time.
-    pub(crate) async fn after(&self, last: Option<u64>, took: Duration) {
-        let pause = match last {
-            Some(last) => self.pause(last, took),
-            None => Duration::ZERO,
-        };
-        if !pause.is_zero() {
-            sleep(pause).await;
-        }
-    }
-
-    fn pause(&self, last: u64, took: Duration) -> Duration {
+    /// Returns how long to wait after a request was answered. `last` is the index of its last entry, and `took` is the response time.
+    pub(crate) fn pause(&self, last: u64, took: Duration) -> Duration {
         let status = self.status.borrow();
         if status.voters.contains(&self.to) {
             return Duration::ZERO;
@@ -102,9 +92,8 @@ fn progress(status: &JournalStatus) -> (Option<u64>, Option<Index>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LogId, LogPosition, Vote};
+    use crate::types::{LogPosition, Vote, log_id};
     use futures::FutureExt;
-    use openraft::CommittedLeaderId;
 
     const VOTER: RaftId = RaftId(1);
     const LEARNER: RaftId = RaftId(64 << 32);
@@ -119,7 +108,7 @@ mod tests {
     }
 
     fn heartbeat(commit: u64) -> AppendEntriesRequest<TypeConfig> {
-        let at = LogId::new(CommittedLeaderId::new(1, 1), commit);
+        let at = log_id(1, 1, commit);
         AppendEntriesRequest { vote: Vote::new(1, 1), prev_log_id: None, entries: Vec::new(), leader_commit: Some(at) }
     }
 

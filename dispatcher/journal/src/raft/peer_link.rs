@@ -26,8 +26,6 @@ pub(super) enum CallError {
     Late(Duration),
     #[error("the peer's disk is full")]
     Full,
-    #[error("the local log has failed")]
-    Log,
     #[error("the checkpoint cannot be read: {0}")]
     Rows(String),
 }

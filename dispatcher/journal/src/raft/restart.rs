@@ -10,7 +10,6 @@ use crate::raft::state_machine::AppliedState;
 use crate::raft::{OpenJournal, Shared};
 use crate::store::Opened;
 use crate::store::folder;
-use crate::types::LogId;
 use crate::{Fork, ForkError, ResetError, store};
 use relais_protocol::ids::{Generation, RaftId};
 use std::sync::Arc;
@@ -59,7 +58,7 @@ async fn drop_uncommitted(store: &StoreHandle, at: &AppliedState) -> Option<crat
     use openraft::storage::RaftLogStorage;
     let mut log = store.log.clone();
     let applied = at.applied?;
-    log.truncate(LogId::new(applied.leader_id, applied.index + 1)).await.ok()?;
+    log.truncate_after(Some(applied)).await.ok()?;
     Some(log)
 }
 

@@ -3,12 +3,13 @@
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointWriterHandle};
 use crate::disk::syncer::Syncer;
 use crate::log::Log;
+use crate::raft::Raft;
 use crate::raft::append_queue::AppendQueue;
 use crate::raft::rpc::{self, Envelope, Request, Response};
-use crate::type_config::{SnapshotData, TypeConfig};
-use crate::types::{SnapshotMeta, Vote};
+use crate::raft::votes;
+use crate::type_config::SnapshotData;
+use crate::types::{Snapshot, SnapshotMeta, Vote};
 use bytes::Bytes;
-use openraft::{Raft, Snapshot};
 use relais_protocol::ids::RaftId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use std::sync::atomic::Ordering;
 /// Handles the requests of peers.
 pub(crate) struct RpcServer {
     /// Openraft.
-    pub(crate) raft: Raft<TypeConfig>,
+    pub(crate) raft: Raft,
     /// The writer of the checkpoints, for incoming snapshots.
     pub(crate) writer: CheckpointWriterHandle,
     /// The log, for its history.
@@ -81,10 +82,10 @@ async fn respond(server: &RpcServer, request: Request) -> Response {
     match request {
         Request::Append(append) if !append.entries.is_empty() => appends.append(raft, log, append).await,
         Request::Append(append) => match raft.append_entries(append).await {
-            Ok(response) => Response::Append(response),
+            Ok(response) => Response::Append(response.into()),
             Err(e) => Response::Failed(e.to_string()),
         },
-        Request::Vote(vote) => match raft.vote(vote).await {
+        Request::Vote { vote, last_log_id } => match votes::answer(raft, vote, last_log_id).await {
             Ok(response) => {
                 syncer.counters.votes_granted.fetch_add(u64::from(response.vote_granted), Ordering::Relaxed);
                 Response::Vote(response)
@@ -118,7 +119,7 @@ async fn respond(server: &RpcServer, request: Request) -> Response {
 
 /// Installs a received snapshot, if its rows have the expected count and hash.
 async fn install(
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     writer: CheckpointWriterHandle,
     stage: u64,
     vote: Vote,
@@ -130,7 +131,7 @@ async fn install(
         Some(false) => return Response::Failed("the received rows have the wrong count or hash".to_owned()),
         None => return Response::Failed("the store has failed".to_owned()),
     }
-    let snapshot = Snapshot { meta, snapshot: Box::new(SnapshotData::Staged(stage)) };
+    let snapshot = Snapshot { meta, snapshot: SnapshotData::Staged(stage) };
     let installed = raft.install_full_snapshot(vote, snapshot).await;
     writer.call(|done| CheckpointCommand::ReleaseSnapshot(stage, done)).await;
     match installed {

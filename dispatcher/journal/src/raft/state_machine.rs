@@ -4,13 +4,15 @@ use crate::checkpoints::CheckpointStore;
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointDraft, CheckpointWriterHandle};
 use crate::type_config::{SnapshotData, TypeConfig};
-use crate::types::{LogId, Membership, SnapshotMeta, StorageError, read_error, write_error};
+use crate::types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, storage_error};
 use crate::{Applied, StateMachine};
-use openraft::storage::RaftStateMachine;
-use openraft::{Entry, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use relais_protocol::ids::Index;
 use relais_protocol::record::Outcomes;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
@@ -97,12 +99,12 @@ impl StateMachineAdapter {
         CheckpointDraft { changes, applied: self.applied, membership: self.membership.clone(), is_compared }
     }
 
-    async fn checkpoint(&mut self, is_compared: bool) -> Result<(), StorageError> {
+    async fn checkpoint(&mut self, is_compared: bool) -> io::Result<()> {
         // Wait for room in the queue first, because a draft holds all of its changes in memory.
         let mut room = std::pin::pin!(self.writer.clone().reserve());
         let permit = loop {
             match tokio::time::timeout(SLOW_CHECKPOINT, &mut room).await {
-                Ok(permit) => break permit.ok_or_else(|| write_error("the store has failed"))?,
+                Ok(permit) => break permit.ok_or_else(|| storage_error("the store has failed"))?,
                 Err(_) => tracing::warn!("this node can't apply entries until a checkpoint is written; check its disk"),
             }
         };
@@ -113,12 +115,12 @@ impl StateMachineAdapter {
     }
 
     /// Stops the store, so that no checkpoint passes over an entry that was not applied.
-    fn stop(&self, reason: String) -> StorageError {
+    fn stop(&self, reason: String) -> io::Error {
         self.checkpoints.syncer.fail(reason.clone());
-        write_error(reason)
+        storage_error(reason)
     }
 
-    async fn apply_one(&mut self, entry: Entry<TypeConfig>) -> Result<Outcomes, StorageError> {
+    async fn apply_one(&mut self, entry: Entry) -> io::Result<Outcomes> {
         let index = Index(entry.log_id.index);
         self.applied = Some(entry.log_id);
         match entry.payload {
@@ -142,18 +144,18 @@ impl StateMachineAdapter {
         }
     }
 
-    async fn install(&mut self, stage: u64, meta: &SnapshotMeta) -> Result<(), StorageError> {
+    async fn install(&mut self, stage: u64, meta: &SnapshotMeta) -> io::Result<()> {
         let (applied, membership) = (meta.last_log_id, meta.last_membership.clone());
         let installed =
             self.writer.call(|done| CheckpointCommand::InstallSnapshot(stage, applied, membership.clone(), done)).await;
         match installed {
             Some(true) => {}
-            Some(false) => return Err(write_error("the snapshot to install is missing")),
-            None => return Err(write_error("the store has failed")),
+            Some(false) => return Err(storage_error("the snapshot to install is missing")),
+            None => return Err(storage_error("the store has failed")),
         }
         let (state_machine, checkpoints) = (self.state_machine.clone(), self.checkpoints.clone());
         let loaded = tokio::task::spawn_blocking(move || state_machine.load(checkpoints)).await;
-        loaded.map_err(write_error)?.map_err(write_error)?;
+        loaded.map_err(storage_error)?.map_err(storage_error)?;
         self.applied = applied;
         self.membership = membership;
         self.drafted_next = self.next_index();
@@ -178,33 +180,31 @@ impl Drop for StateMachineAdapter {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        // The iterator need not be `Send`, so it must not be held while a checkpoint is written.
-        let entries: Vec<_> = entries.into_iter().collect();
-        if let Some(last) = entries.last() {
-            self.checkpoints.syncer.flush_progress.wait_durable(last.log_id.index).await?;
+        while let Some((entry, responder)) = entries.try_next().await? {
+            self.checkpoints.syncer.flush_progress.wait_durable(entry.log_id.index).await?;
+            let outcomes = self.apply_one(entry).await?;
+            self.applied_next.send_replace(self.next_index());
+            if let Some(responder) = responder {
+                responder.send(outcomes);
+            }
         }
-        let mut outcomes = Vec::with_capacity(entries.len());
-        for entry in entries {
-            outcomes.push(self.apply_one(entry).await?);
-        }
-        self.applied_next.send_replace(self.next_index());
         let is_due = self.state_machine.pending_bytes() > CHECKPOINT_BYTES
             || self.next_index().saturating_sub(self.drafted_next) > CHECKPOINT_ENTRIES;
         if is_due {
             self.checkpoint(false).await?;
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     /// Uses a checkpoint that openraft does not know yet. If there is none, starts one.
@@ -221,18 +221,14 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         SnapshotBuilder { known, pending, reported_next: self.reported_next.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotData>) -> Result<(), StorageError> {
-        match *snapshot {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        match snapshot {
             SnapshotData::Staged(stage) => self.install(stage, meta).await,
-            SnapshotData::None => Err(write_error("the snapshot has no rows")),
+            SnapshotData::None => Err(storage_error("the snapshot has no rows")),
             SnapshotData::Outgoing(reader) => {
-                let failed = || write_error("the store has failed");
+                let failed = || storage_error("the store has failed");
                 let stage = self.writer.call(CheckpointCommand::BeginSnapshot).await.flatten().ok_or_else(failed)?;
-                while let Some(rows) = reader.next_page().map_err(read_error)? {
+                while let Some(rows) = reader.next_page().map_err(storage_error)? {
                     let taken =
                         self.writer.call(|done| CheckpointCommand::SnapshotRows(stage, rows.into(), done)).await;
                     taken.filter(|taken| *taken).ok_or_else(failed)?;
@@ -242,14 +238,12 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         }
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let checkpoints = self.checkpoints.clone();
         let reader =
-            tokio::task::spawn_blocking(move || checkpoints.snapshot_reader(None)).await.map_err(read_error)?;
-        Ok(reader.map(|reader| Snapshot {
-            meta: reader.meta().snapshot_meta(),
-            snapshot: Box::new(SnapshotData::Outgoing(reader)),
-        }))
+            tokio::task::spawn_blocking(move || checkpoints.snapshot_reader(None)).await.map_err(storage_error)?;
+        Ok(reader
+            .map(|reader| Snapshot { meta: reader.meta().snapshot_meta(), snapshot: SnapshotData::Outgoing(reader) }))
     }
 }
 
@@ -261,13 +255,15 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        let failed = || write_error("the store has failed");
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let failed = || storage_error("the store has failed");
         if let Some(pending) = self.pending.take() {
             self.known = pending.ok_or_else(failed)?.await.map_err(|_| failed())?;
         }
         let mut reported = self.reported_next.lock();
         *reported = (*reported).max(self.known.next_index());
-        Ok(Snapshot { meta: self.known.snapshot_meta(), snapshot: Box::default() })
+        Ok(Snapshot { meta: self.known.snapshot_meta(), snapshot: SnapshotData::None })
     }
 }

@@ -2,9 +2,11 @@
 
 use crate::log::Log;
 use crate::log::state::ForkPoint;
+use crate::raft::Raft;
 use crate::type_config::TypeConfig;
 use crate::types::LogPosition;
-use openraft::{Raft, ServerState};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use relais_protocol::ids::{Generation, Index, NodeId, RaftId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,8 +94,8 @@ impl JournalStatus {
     }
 }
 
-type Metrics = openraft::RaftMetrics<u64, openraft::EmptyNode>;
-type DataMetrics = openraft::metrics::RaftDataMetrics<u64>;
+type Metrics = openraft::RaftMetrics<TypeConfig>;
+type DataMetrics = openraft::metrics::RaftDataMetrics<TypeConfig>;
 
 impl JournalStatus {
     /// Combines the metrics of openraft with the state of the log.
@@ -104,19 +106,20 @@ impl JournalStatus {
         let matched = metrics.replication.iter().flatten();
         let sets = members.get_joint_config();
         let is_joint = sets.len() > 1;
+        let role = role(metrics);
         let raft_ids = |set: &BTreeSet<u64>| set.iter().copied().map(RaftId).collect();
         Self {
             id: RaftId(metrics.id),
             fork: vote_state.fork,
             history: vote_state.history,
-            role: role(metrics.state),
+            role,
             term: metrics.current_term,
-            leader: metrics.current_leader.map(RaftId),
+            leader: metrics.current_leader.filter(|_| role != Role::Candidate).map(RaftId),
             last_log: data.last_log.map(LogPosition::from),
             committed: log.committed_next().checked_sub(1).map(Index).max(applied),
             applied,
             voters: members.voter_ids().map(RaftId).collect(),
-            learners: members.learner_ids().map(RaftId).collect(),
+            learners: members.non_write_voter_ids().map(RaftId).collect(),
             is_joint,
             voter_sets: if is_joint { sets.iter().map(raft_ids).collect() } else { Vec::new() },
             matched: matched.map(|(id, at)| (RaftId(*id), at.map(|at| Index(at.index)))).collect(),
@@ -124,21 +127,25 @@ impl JournalStatus {
     }
 }
 
-fn role(state: ServerState) -> Role {
-    match state {
+fn role(metrics: &Metrics) -> Role {
+    // Openraft rejects a new leader's proposals until a majority has answered its first request.
+    let has_own_commit = metrics.local_committed.is_some_and(|at| at.leader_id == metrics.vote.leader_id);
+    let accepts_proposals = metrics.last_quorum_acked.is_some() || has_own_commit;
+    match metrics.state {
         ServerState::Learner => Role::Learner,
         ServerState::Follower => Role::Follower,
         ServerState::Candidate => Role::Candidate,
-        ServerState::Leader => Role::Leader,
+        ServerState::Leader if accepts_proposals => Role::Leader,
+        ServerState::Leader => Role::Candidate,
         ServerState::Shutdown => Role::Stopped,
     }
 }
 
 /// Returns the status according to openraft's latest metrics.
-pub(crate) fn now(raft: &Raft<TypeConfig>, log: &Log) -> JournalStatus {
+pub(crate) fn now(raft: &Raft, log: &Log) -> JournalStatus {
     let metrics = raft.metrics();
-    let metrics = metrics.borrow();
-    JournalStatus::new(&metrics, &raft.data_metrics().borrow(), log)
+    let metrics = metrics.borrow_watched();
+    JournalStatus::new(&metrics, &raft.data_metrics().borrow_watched(), log)
 }
 
 /// Publishes the status of the journal. The role has a channel of its own: it rarely changes, and tasks that only wait
@@ -181,13 +188,11 @@ impl StatusPublisher {
 }
 
 /// Publishes each change of the status until openraft stops.
-pub(crate) async fn publish_changes(raft: Raft<TypeConfig>, log: Log, publisher: Arc<StatusPublisher>) {
+pub(crate) async fn publish_changes(raft: Raft, log: Log, publisher: Arc<StatusPublisher>) {
     let mut metrics = raft.metrics();
     loop {
-        metrics.mark_unchanged();
+        drop(metrics.borrow_and_update());
         let status = now(&raft, &log);
-        // Only a leader needs openraft's clock, which causes twenty wake-ups per second.
-        raft.runtime_config().tick(status.role == Role::Leader);
         let has_stopped = status.role == Role::Stopped;
         publisher.publish(status);
         if has_stopped || metrics.changed().await.is_err() {

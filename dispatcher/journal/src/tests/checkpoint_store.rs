@@ -3,9 +3,8 @@
 use super::fixture::Rng;
 use crate::checkpoints::row_codec;
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointDraft};
-use crate::types::{self, Membership};
+use crate::types::{Membership, log_id};
 use crate::*;
-use openraft::CommittedLeaderId;
 use std::collections::BTreeMap;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -47,7 +46,7 @@ impl Fixture {
             }
         }
         self.index += 1;
-        let applied = Some(types::LogId::new(CommittedLeaderId::new(1, 1), self.index));
+        let applied = Some(log_id(1, 1, self.index));
         let changes: Arc<Changes> = Arc::new(changes.into_iter().collect());
         self.store.checkpoints.lock().overlays.push_back(changes.clone());
         CheckpointDraft { changes, applied, membership: Membership::default(), is_compared: false }

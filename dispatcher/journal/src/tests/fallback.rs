@@ -5,11 +5,12 @@ use crate::checkpoints::fallback::{DELAY, MAX_AGE, file};
 use crate::log::Log;
 use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
 use crate::store::writers::Writers;
+use crate::tests::fixture::to_apply;
 use crate::type_config::Payload;
-use crate::types::LogId;
+use crate::types::{Entry, log_id};
 use crate::*;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder};
+use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -73,7 +74,7 @@ impl Home {
             StateMachineAdapter::new(map.clone(), checkpoints, writer, at, Arc::new(watch::channel(0).0));
         let mut log = store.log.clone();
         let tail = log.try_get_log_entries(store.checkpoints.meta().next_index()..).await.unwrap();
-        adapter.apply(tail).await.unwrap();
+        adapter.apply(to_apply(tail)).await.unwrap();
         Ok(Running { log, adapter, map, rng: Rng(1), store })
     }
 
@@ -110,10 +111,10 @@ struct Running {
 
 impl Running {
     async fn write(&mut self, key: u64, row: &[u8]) {
-        let log_id = LogId::new(CommittedLeaderId::new(1, 2), self.log.next_index());
+        let log_id = log_id(1, 2, self.log.next_index());
         let entry = Entry { log_id, payload: EntryPayload::Normal(Payload::new(set(key, row))) };
         self.log.blocking_append([entry.clone()]).await.unwrap();
-        self.adapter.apply([entry]).await.unwrap();
+        self.adapter.apply(to_apply([entry])).await.unwrap();
     }
 
     /// Writes a checkpoint, and purges the whole log.

@@ -211,3 +211,11 @@ impl Rng {
         (z ^ (z >> 31)) % end.max(1)
     }
 }
+
+/// Returns entries in the form in which openraft applies them.
+pub(super) fn to_apply(
+    entries: impl IntoIterator<Item = crate::types::Entry>,
+) -> impl futures::Stream<Item = std::io::Result<openraft::storage::EntryResponder<crate::type_config::TypeConfig>>> + Unpin
+{
+    futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))).collect::<Vec<_>>())
+}

@@ -41,8 +41,8 @@ async fn requests_with_a_wrong_sender_or_receiver_are_refused() {
         (stranger.0, 1, RaftId(1), false),
         (stranger.0 + 1, 1, stranger, false),
     ] {
-        let vote = openraft::raft::VoteRequest::new(openraft::Vote::new(9, stranger.0), None);
-        let envelope = Envelope { from, to, history: None, request: Request::Vote(vote) };
+        let vote = openraft::Vote::new(9, stranger.0);
+        let envelope = Envelope { from, to, history: None, request: Request::Vote { vote, last_log_id: None } };
         let answer = node.journal.handle_rpc(proven, rpc::encode(&envelope)).await;
         let answer = rpc::decode::<Response>(&answer).unwrap();
         assert_eq!(matches!(answer, Response::Vote(_)), is_answered, "{answer:?}");

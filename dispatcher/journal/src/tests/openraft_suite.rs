@@ -4,14 +4,14 @@ use super::fixture::Map;
 use crate::log::Log;
 use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
 use crate::type_config::TypeConfig;
-use crate::types::StorageError;
 use crate::*;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 
 struct Builder;
 
 impl StoreBuilder<TypeConfig, Log, StateMachineAdapter, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachineAdapter), StorageError> {
+    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachineAdapter), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let on_fatal: OnFatal = Arc::new(|reason| panic!("fatal: {reason}"));
         let options = StoreOptions::new(dir.path().join("journal"), RaftId(1), on_fatal);
@@ -28,7 +28,7 @@ impl StoreBuilder<TypeConfig, Log, StateMachineAdapter, tempfile::TempDir> for B
     }
 }
 
-#[test]
-fn openraft_suite_passes() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn openraft_suite_passes() {
+    Suite::test_all(Builder).await.unwrap();
 }

@@ -3,9 +3,11 @@
 use super::*;
 use relais_protocol::codec;
 use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::feature::RULES;
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::Report;
 use relais_protocol::node::NodeFacts;
+use relais_protocol::reason::why;
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::token::Token;
 use serde::de::DeserializeOwned;
@@ -121,7 +123,8 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     assert!(fixture.lease_of_version("0.9.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
-    let records = new_records(&LAST_RELEASE);
+    let mut records = new_records(&LAST_RELEASE);
+    records.push(Record::Cancel { job: JobId(1), reason: why::stopped_by_run_timeout().stored(RULES) });
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;

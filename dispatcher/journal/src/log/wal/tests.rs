@@ -3,8 +3,8 @@
 use super::*;
 use crate::disk::syncer::{Counters, SyncMode};
 use crate::log::memory_index::MemoryIndex;
-use crate::type_config::TypeConfig;
-use openraft::{CommittedLeaderId, Entry, EntryPayload};
+use crate::types::{Entry, log_id};
+use openraft::EntryPayload;
 
 struct Log {
     dir: tempfile::TempDir,
@@ -17,8 +17,8 @@ fn syncer(dir: &Path) -> Arc<Syncer> {
     Arc::new(Syncer::new(SyncMode::default(), None, dir.to_path_buf(), on_fatal, Arc::new(Counters::default())))
 }
 
-fn entry(term: u64, index: u64, length: usize) -> Entry<TypeConfig> {
-    let log_id = LogId::new(CommittedLeaderId::new(term, 1), index);
+fn entry(term: u64, index: u64, length: usize) -> Entry {
+    let log_id = log_id(term, 1, index);
     let payload = crate::type_config::Payload::new(vec![index as u8; length].into());
     Entry { log_id, payload: EntryPayload::Normal(payload) }
 }
@@ -71,7 +71,7 @@ fn entries_span_files_and_old_files_are_removed() {
     log.reopen(0);
     log.append(1, 60..61, 10);
     log.reopen(0);
-    log.memory.purge(LogId::new(CommittedLeaderId::new(1, 1), 40));
+    log.memory.purge(log_id(1, 1, 40));
     log.wal.remove_before(41).unwrap();
     assert_eq!(log.files().first(), Some(&2));
     log.reopen(41);
@@ -97,7 +97,7 @@ fn truncated_entries_do_not_return() {
 fn the_log_continues_after_a_snapshot() {
     let mut log = Log::new();
     log.append(1, 0..10, 100);
-    log.memory.purge(LogId::new(CommittedLeaderId::new(3, 1), 99));
+    log.memory.purge(log_id(3, 1, 99));
     log.append(3, 100..105, 100);
     log.reopen(100);
     assert_eq!(log.files().len(), 1);

@@ -4,11 +4,12 @@ use super::super::fixture::{Map, Rng, set};
 use super::cut_disk::CutDisk;
 use crate::log::Log;
 use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
+use crate::tests::fixture::to_apply;
 use crate::type_config::{Payload, TypeConfig};
-use crate::types::{LogId, StorageError, Vote};
+use crate::types::{Entry, LogId, Vote, log_id};
 use crate::*;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine, Snapshot};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, RaftLogReader, RaftSnapshotBuilder};
+use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,8 +70,14 @@ pub(super) enum RunError {
     Lost(String),
 }
 
-impl From<StorageError> for RunError {
-    fn from(error: StorageError) -> Self {
+impl From<std::io::Error> for RunError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<openraft::StorageError<TypeConfig>> for RunError {
+    fn from(error: openraft::StorageError<TypeConfig>) -> Self {
         Self::Failed(error.to_string())
     }
 }
@@ -104,23 +111,23 @@ async fn peer(number: u64) -> Peer {
     let options = StoreOptions::new(dir.path().join("journal"), RaftId(2), fatal);
     let Opened::Clean(store) = open(options).await.unwrap() else { panic!("a new store is damaged") };
     let RunningStore { mut adapter, .. } = start(store).await;
-    let (mut rows, mut at) = (Rows::new(), LogId::default());
+    let (mut rows, mut at) = (Rows::new(), log_id(0, 0, 0));
     for key in 0..30 {
-        at = LogId::new(CommittedLeaderId::new(number * AHEAD, 3), number * AHEAD + key);
+        at = log_id(number * AHEAD, 3, number * AHEAD + key);
         let entry = Entry { log_id: at, payload: normal(key, &vec![number as u8; 40 * key as usize + 1]) };
         apply(&mut rows, &entry);
-        adapter.apply([entry]).await.unwrap();
+        adapter.apply(to_apply([entry])).await.unwrap();
     }
     adapter.get_snapshot_builder().await.build_snapshot().await.unwrap();
     Peer { adapter: tokio::sync::Mutex::new(adapter), at, rows, _dir: dir }
 }
 
-fn normal(key: u64, value: &[u8]) -> EntryPayload<TypeConfig> {
+fn normal(key: u64, value: &[u8]) -> openraft::type_config::alias::PayloadOf<TypeConfig> {
     EntryPayload::Normal(Payload::new(set(key, value)))
 }
 
 /// Applies an entry like [`Map`] does.
-fn apply(rows: &mut Rows, entry: &Entry<TypeConfig>) {
+fn apply(rows: &mut Rows, entry: &Entry) {
     if let EntryPayload::Normal(payload) = &entry.payload {
         let (key, value) = payload.bytes.split_at(8);
         match value {
@@ -137,13 +144,13 @@ pub(super) struct Model {
     /// A vote that was not acknowledged yet.
     pending_vote: Option<Vote>,
     /// The entries in the log.
-    entries: BTreeMap<u64, Entry<TypeConfig>>,
+    entries: BTreeMap<u64, Entry>,
     /// All entries that were ever in the log, each with the one before it.
-    ever: BTreeMap<LogId, (Option<LogId>, Entry<TypeConfig>)>,
+    ever: BTreeMap<LogId, (Option<LogId>, Entry)>,
     /// All entries before this index are acknowledged.
     next_acknowledged: u64,
     /// The committed entries. They never change.
-    committed: BTreeMap<u64, Entry<TypeConfig>>,
+    committed: BTreeMap<u64, Entry>,
     /// The last entry that is acknowledged as committed.
     applied: Option<LogId>,
     last: Option<LogId>,
@@ -227,7 +234,7 @@ impl Model {
         self.committed.extend(again.iter().map(|entry| (entry.log_id.index, entry.clone())));
         self.applied = committed;
         if !again.is_empty() {
-            running.adapter.apply(again).await?;
+            running.adapter.apply(to_apply(again)).await?;
         }
         if self.last < committed
             && let Some(upto) = committed
@@ -260,7 +267,7 @@ impl Model {
         let Some(leader) = self.vote.map(|vote| vote.leader_id) else { return Ok(()) };
         let mut entries = Vec::new();
         for _ in 0..1 + rng.below(8) {
-            let log_id = LogId::new(CommittedLeaderId::new(leader.term, leader.node_id), next(self.last));
+            let log_id = log_id(leader.term, leader.node_id, next(self.last));
             let length = match rng.below(40) {
                 0 => 40_000,
                 n if n < 5 => 0,
@@ -275,10 +282,7 @@ impl Model {
             entries.push(entry);
         }
         running.log.blocking_append(entries).await?;
-        // Entries of a leader itself are acknowledged when they are applied.
-        if leader.node_id != OWN {
-            self.next_acknowledged = next(self.last);
-        }
+        self.next_acknowledged = next(self.last);
         count(&counts.appended);
         Ok(())
     }
@@ -296,7 +300,7 @@ impl Model {
         let committed = entries.last().map(|entry| entry.log_id);
         self.committed.extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
         running.log.save_committed(committed).await?;
-        running.adapter.apply(entries).await?;
+        running.adapter.apply(to_apply(entries)).await?;
         self.applied = committed;
         self.next_acknowledged = self.next_acknowledged.max(next(committed));
         count(&counts.applied);
@@ -315,10 +319,13 @@ impl Model {
         self.vote(running, 2 + rng.below(2), counts).await?;
         let since = from + rng.below(some);
         self.next_acknowledged = self.next_acknowledged.min(since);
-        let Some(first) = self.entries.get(&since).map(|entry| entry.log_id) else { return Ok(()) };
-        running.log.truncate(first).await?;
+        if !self.entries.contains_key(&since) {
+            return Ok(());
+        }
+        let kept = self.entries.range(..since).next_back().map(|(_, entry)| entry.log_id).or(self.purged);
+        running.log.truncate_after(kept).await?;
         self.entries.split_off(&since);
-        self.last = self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.purged);
+        self.last = kept;
         count(&counts.truncated);
         Ok(())
     }

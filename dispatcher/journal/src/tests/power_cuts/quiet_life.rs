@@ -10,9 +10,8 @@ use super::super::fixture::Rng;
 use super::cut_disk::CutDisk;
 use super::{number, temporary_home};
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointDraft};
-use crate::types::{LogId, Membership};
+use crate::types::{Membership, log_id};
 use crate::*;
-use openraft::CommittedLeaderId;
 use std::collections::BTreeMap;
 
 /// The rows of a checkpoint, and its position.
@@ -65,7 +64,7 @@ impl Life {
             changes.insert(key, row);
         }
 
-        let applied = Some(LogId::new(CommittedLeaderId::new(1, 1), self.attempted.next_index));
+        let applied = Some(log_id(1, 1, self.attempted.next_index));
         self.attempted.next_index += 1;
         let changes = Arc::new(changes.into_iter().collect());
         CheckpointDraft { changes, applied, membership: Membership::default(), is_compared: false }
