@@ -128,14 +128,13 @@ impl JournalStatus {
 }
 
 fn role(metrics: &Metrics) -> Role {
-    // Openraft rejects a new leader's proposals until a majority has answered its first request.
-    let has_own_commit = metrics.local_committed.is_some_and(|at| at.leader_id == metrics.vote.leader_id);
-    let accepts_proposals = metrics.last_quorum_acked.is_some() || has_own_commit;
+    // Openraft rejects a new leader's proposals and membership changes until its first entry is committed.
+    let is_established = metrics.local_committed.is_some_and(|at| at.leader_id == metrics.vote.leader_id);
     match metrics.state {
         ServerState::Learner => Role::Learner,
         ServerState::Follower => Role::Follower,
         ServerState::Candidate => Role::Candidate,
-        ServerState::Leader if accepts_proposals => Role::Leader,
+        ServerState::Leader if is_established => Role::Leader,
         ServerState::Leader => Role::Candidate,
         ServerState::Shutdown => Role::Stopped,
     }

@@ -14,6 +14,8 @@ pub(super) const LIMIT: Duration = Duration::from_secs(60);
 /// entry that begins with `!` also requests a checkpoint.
 #[derive(Default)]
 pub(super) struct Map {
+    /// Whether it asks for a checkpoint after every entry.
+    is_durable: bool,
     state: Mutex<State>,
 }
 
@@ -27,6 +29,10 @@ struct State {
 }
 
 impl Map {
+    pub(super) fn durable() -> Self {
+        Self { is_durable: true, ..Self::default() }
+    }
+
     pub(super) fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.state.lock().rows.clone()
     }
@@ -63,6 +69,9 @@ impl StateMachine for Map {
     }
 
     fn pending_bytes(&self) -> usize {
+        if self.is_durable {
+            return usize::MAX;
+        }
         self.state.lock().bytes
     }
 

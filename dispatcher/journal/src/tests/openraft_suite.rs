@@ -18,7 +18,8 @@ impl StoreBuilder<TypeConfig, Log, StateMachineAdapter, tempfile::TempDir> for B
         let Opened::Clean(store) = open(options).await.unwrap() else { panic!("a new store is damaged") };
         let (at, applied_next) = (AppliedState::loaded(&store.checkpoints), Arc::new(watch::channel(0).0));
         let (adapter, _) = StateMachineAdapter::new(
-            Arc::new(Map::default()),
+            // The suite purges applied entries without taking a snapshot, but our log waits for a checkpoint to cover them.
+            Arc::new(Map::durable()),
             store.checkpoints,
             store.checkpoint_writer,
             at,
