@@ -12,7 +12,7 @@ use crate::log::Log;
 use crate::log::state::ForkPoint;
 use crate::store::writers::Writers;
 use crate::store::{self, OpenError, Opened, StoreOptions};
-use crate::types::Entry;
+use crate::type_config::Entry;
 use openraft::EntryPayload;
 use openraft::storage::RaftLogReader;
 use relais_core::ledger::Ledger;

@@ -69,6 +69,8 @@ pub(crate) struct Shared {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// The open store and the running openraft.
     pub(crate) current: RwLock<OpenJournal>,
+    /// Keeps proposals in order while they wait for a new leader's first commit.
+    proposing: Arc<tokio::sync::Mutex<()>>,
     /// Whether [`Journal::shutdown`] was called.
     pub(crate) is_closed: AtomicBool,
 }
@@ -131,6 +133,7 @@ impl RaftJournal {
             context,
             changing: tokio::sync::Mutex::default(),
             current: RwLock::new(OpenJournal::new(store)),
+            proposing: Arc::default(),
             is_closed: AtomicBool::new(false),
         };
         let store = shared.current.read().store.clone();
@@ -190,7 +193,7 @@ impl Journal for RaftJournal {
         self.call(
             unavailable,
             |e| *e == ProposeError::Stopped,
-            |raft, publisher| calls::propose(raft, publisher.role(), payload),
+            |raft, publisher| calls::propose(raft, publisher.role(), self.shared.proposing.clone(), payload),
         )
     }
 

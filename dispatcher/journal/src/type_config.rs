@@ -3,6 +3,7 @@
 use crate::checkpoints::database::snapshot_reader::SnapshotReader;
 use bytes::Bytes;
 use openraft::EmptyNode;
+use openraft::type_config::alias;
 use relais_protocol::record::Outcomes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,6 +18,11 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = EmptyNode,
 );
+
+/// An entry of the log.
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+/// A snapshot's description, and a handle to its rows.
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// The content of an entry. Only the state machine interprets it.
 #[derive(Clone, Serialize, Deserialize)]

@@ -1,7 +1,6 @@
 //! Short names for openraft's types, and conversions to and from them.
 
-use crate::type_config::{SnapshotData, TypeConfig};
-use openraft::type_config::alias;
+use openraft::EmptyNode;
 use relais_protocol::ids::RaftId;
 use serde::{Deserialize, Serialize};
 use std::{fmt, io};
@@ -10,16 +9,12 @@ use std::{fmt, io};
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 /// Identifies an entry: its term, the leader of that term, and its index.
 pub(crate) type LogId = openraft::LogId<LeaderId>;
-/// An entry of the log.
-pub(crate) type Entry = alias::EntryOf<TypeConfig>;
 /// A vote: the term, the candidate, and whether a majority granted it.
-pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
 /// The members, and the log id of the entry that set them.
-pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type Membership = openraft::StoredMembership<LeaderId, openraft::Membership<u64, EmptyNode>>;
 /// The description of a snapshot.
-pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
-/// A snapshot's description, and a handle to its rows.
-pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, openraft::Membership<u64, EmptyNode>>;
 
 /// Returns the id of an entry that `leader` created in `term`.
 pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {

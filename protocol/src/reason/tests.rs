@@ -1,3 +1,5 @@
+//! The wording and the stored form of reasons.
+
 use super::*;
 use crate::codec::{FORMAT, decode, encode, feature_of};
 use crate::feature::{Feature, RULES};

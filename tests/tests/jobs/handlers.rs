@@ -48,7 +48,8 @@ fn custom_job_kinds_run_only_where_they_are_offered() {
     assert_eq!(outcomes, ["failed", "failed", "succeeded"], "{job}");
     let id = cluster.nodes[1].submit(&count(&json!({})));
     let job = ended(&cluster, &id);
-    assert_eq!(job["error"], json!({"type": "worker_final", "message": "`text` is missing"}), "{job}");
+    let error = ["type", "code", "message"].map(|field| job["error"][field].clone());
+    assert_eq!(error, ["worker_final", "worker_failed", "`text` is missing"], "{job}");
     assert_eq!(job["attempts"].as_array().unwrap().len(), 1, "it is in vain to try again");
 
     let id = cluster.nodes[2].submit(&count(&json!({"text": "a b", "pause_ms": 600_000})));

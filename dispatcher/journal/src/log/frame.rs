@@ -1,7 +1,7 @@
 //! The binary format of an entry in the log. Each frame has a checksum and the hash of the frame before it.
 
-use crate::type_config::Payload;
-use crate::types::{Entry, log_id};
+use crate::type_config::{Entry, Payload};
+use crate::types::log_id;
 use bytes::Bytes;
 use openraft::{EmptyNode, EntryPayload, Membership};
 use relais_protocol::codec;

@@ -2,7 +2,8 @@
 
 use crate::log::frame;
 use crate::log::state::ForkPoint;
-use crate::types::{Entry, LogId};
+use crate::type_config::Entry;
+use crate::types::LogId;
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

@@ -1,7 +1,8 @@
 //! Two small values that are stored beside the log, each one in its own file: the vote state and the high-water mark.
 
 use crate::disk::{self, StoreError};
-use crate::types::{Entry, LogId, Vote, log_id};
+use crate::type_config::Entry;
+use crate::types::{LogId, Vote, log_id};
 use openraft::{EntryPayload, Membership};
 use relais_protocol::ids::{Generation, Index, RaftId};
 use serde::{Deserialize, Serialize};

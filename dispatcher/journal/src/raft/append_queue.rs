@@ -115,7 +115,8 @@ fn continues(next: &Append, earlier: &Append) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Entry, Vote, log_id};
+    use crate::type_config::Entry;
+    use crate::types::{Vote, log_id};
     use openraft::EntryPayload;
 
     /// A request of the leader of `term` with one entry.

@@ -4,8 +4,8 @@
 //! peers get one request at a time, so entries that arrive meanwhile share the next request.
 
 use crate::log::memory_index::payload_bytes;
-use crate::raft::network::Peer;
-use crate::raft::peer_link::{CALL_TIMEOUT, CallError};
+use crate::raft::learner_throttle::LearnerThrottle;
+use crate::raft::peer_link::{CALL_TIMEOUT, CallError, PeerLink};
 use crate::raft::rpc::{Appended, Request, Response};
 use crate::type_config::TypeConfig;
 use crate::types::{LogId, Vote};
@@ -28,13 +28,25 @@ struct Answered {
     /// The last entry that the peer has if the request succeeded.
     last: Option<LogId>,
     bytes: usize,
+    /// Whether an earlier request was still in flight when this one was sent.
+    was_ahead: bool,
     took: Duration,
     response: Result<Response, CallError>,
 }
 
+impl Answered {
+    /// A request that overtook its predecessor is rejected. Openraft would conclude that the peer lost an acknowledged entry.
+    fn came_too_early(&self) -> bool {
+        self.was_ahead && matches!(self.response, Ok(Response::Append(Appended::Conflict)))
+    }
+}
+
 /// Sends the requests from one of openraft's streams. Openraft drops it after any result other than a success.
 pub(super) struct AppendStream<'a, S> {
-    peer: &'a mut Peer,
+    peer: &'a PeerLink,
+    throttle: &'a mut LearnerThrottle,
+    /// Set to whether the peer's disk was full at its last answer.
+    is_full: &'a mut bool,
     requests: Fuse<S>,
     in_flight: FuturesOrdered<BoxFuture<'static, Answered>>,
     bytes_in_flight: usize,
@@ -49,9 +61,16 @@ pub(super) struct AppendStream<'a, S> {
 }
 
 impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
-    pub(super) fn new(peer: &'a mut Peer, requests: S) -> Self {
+    pub(super) fn new(
+        peer: &'a PeerLink,
+        throttle: &'a mut LearnerThrottle,
+        is_full: &'a mut bool,
+        requests: S,
+    ) -> Self {
         Self {
             peer,
+            throttle,
+            is_full,
             requests: requests.fuse(),
             in_flight: FuturesOrdered::new(),
             bytes_in_flight: 0,
@@ -62,7 +81,8 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
         }
     }
 
-    /// Sends requests until the oldest one is answered. Returns `None` when openraft's stream has ended.
+    /// Sends requests until the oldest one is answered. Returns `None` at the end of the stream, after which openraft sends
+    /// any unacknowledged entries again.
     pub(super) async fn next_answer(&mut self) -> Option<Result<AppendResult<TypeConfig>, CallError>> {
         if !self.pause.is_zero() {
             sleep(std::mem::take(&mut self.pause)).await;
@@ -71,7 +91,9 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
             let has_room = self.has_room();
             tokio::select! {
                 biased;
-                Some(answered) = self.in_flight.next() => return Some(self.result_of(answered)),
+                Some(answered) = self.in_flight.next() => {
+                    return (!answered.came_too_early()).then(|| self.result_of(answered));
+                }
                 Some(request) = self.requests.next(), if has_room => self.send(request).await,
                 else => return None,
             }
@@ -79,7 +101,7 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
     }
 
     fn has_room(&self) -> bool {
-        let sends_ahead = self.acknowledged.is_some() && self.peer.link.link.is_far() && self.peer.throttle.is_voter();
+        let sends_ahead = self.acknowledged.is_some() && self.peer.link.is_far() && self.throttle.is_voter();
         let limit = if sends_ahead { REQUESTS_MAX } else { 1 };
         self.in_flight.len() < limit && self.bytes_in_flight < BYTES_MAX
     }
@@ -91,17 +113,19 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
         if request.entries.is_empty() && self.acknowledged.is_some() {
             return self.tell_commit();
         }
-        self.peer.throttle.before(&request).await;
+        self.throttle.before(&request).await;
 
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let bytes: usize = request.entries.iter().map(payload_bytes).sum();
         self.sent_commit = request.leader_commit.min(last);
 
-        let to = &self.peer.link;
-        let queued_for = to.link.allowance(to.to, self.bytes_in_flight).saturating_sub(to.link.allowance(to.to, 0));
-        let began = Instant::now();
-        let call = to.call_within(CALL_TIMEOUT + queued_for, Request::Append(request));
-        let answered = call.map(move |response| Answered { previous, last, bytes, took: began.elapsed(), response });
+        let peer = self.peer;
+        let queued_for =
+            peer.link.allowance(peer.to, self.bytes_in_flight).saturating_sub(peer.link.allowance(peer.to, 0));
+        let (began, was_ahead) = (Instant::now(), !self.in_flight.is_empty());
+        let call = peer.call_within(CALL_TIMEOUT + queued_for, Request::Append(request));
+        let answered =
+            call.map(move |response| Answered { previous, last, bytes, was_ahead, took: began.elapsed(), response });
         self.in_flight.push_back(answered.boxed());
         self.bytes_in_flight += bytes;
     }
@@ -113,21 +137,21 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
         if committed > self.sent_commit {
             self.sent_commit = committed;
             let request = Append { vote, prev_log_id: self.acknowledged, entries: Vec::new(), leader_commit };
-            self.peer.link.tell(Request::Append(request));
+            self.peer.tell(Request::Append(request));
         }
     }
 
     fn result_of(&mut self, answered: Answered) -> Result<AppendResult<TypeConfig>, CallError> {
-        let Answered { previous, last, bytes, took, response } = answered;
+        let Answered { previous, last, bytes, took, response, .. } = answered;
         self.bytes_in_flight -= bytes;
-        self.peer.is_full = matches!(response, Err(CallError::Full));
+        *self.is_full = matches!(response, Err(CallError::Full));
 
-        match (response.inspect_err(|_| self.peer.throttle.failed())?, previous) {
+        match (response.inspect_err(|_| self.throttle.failed())?, previous) {
             (Response::Append(Appended::All), _) => {
                 self.acknowledged = last;
                 self.tell_commit();
                 if let Some(last) = last.filter(|_| last != previous) {
-                    self.pause = self.peer.throttle.pause(last.index, took);
+                    self.pause = self.throttle.pause(last.index, took);
                 }
                 Ok(Ok(last))
             }

@@ -8,13 +8,14 @@ use crate::{ChangeError, ProposeError, ReadError};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
+use openraft::{LinearizerOption, RaftMetrics, ServerState};
 use relais_protocol::ids::{Generation, Index, RaftId};
 use relais_protocol::record::Outcomes;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,19 +36,42 @@ async fn wait_until_deposed(role: &mut watch::Receiver<Role>) {
     }
 }
 
+/// Waits while this node is a new leader whose first entry isn't committed. Until then, openraft rejects all changes.
+async fn wait_until_established(raft: &Raft) {
+    let is_pending = |metrics: &RaftMetrics<TypeConfig>| {
+        let has_own_commit = metrics.local_committed.is_some_and(|at| at.leader_id == metrics.vote.leader_id);
+        metrics.state == ServerState::Leader && !has_own_commit
+    };
+    let mut metrics = raft.metrics();
+    while is_pending(&metrics.borrow_and_update()) && metrics.changed().await.is_ok() {}
+}
+
 type ProposalResult = Result<ClientWriteResponse<TypeConfig>, WriteError>;
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
-/// Appends an entry and waits until it is committed and applied on this node. The entry is handed to openraft before
-/// this function returns, so that entries keep the order of the calls.
+/// Appends an entry and waits until it is committed and applied on this node. Entries keep the order of the calls,
+/// because each one has reached openraft or is queued for `turn` before this function returns.
 pub(crate) fn propose(
     raft: Raft,
     role: watch::Receiver<Role>,
+    turn: Arc<tokio::sync::Mutex<()>>,
     payload: Bytes,
 ) -> impl Future<Output = Result<(Index, Outcomes), ProposeError>> {
     let (payload, appended) = Payload::proposed(payload);
-    let mut writing = tokio::task::coop::unconstrained(async move { raft.client_write(payload).await }).boxed();
-    // The first poll hands the entry to openraft. It is unconstrained, because tokio could otherwise postpone it.
+    let writing = async move {
+        let turn = turn.lock().await;
+        wait_until_established(&raft).await;
+        let mut writing = pin!(raft.client_write(payload));
+        // The first poll hands the entry to openraft.
+        let written = writing.as_mut().now_or_never();
+        drop(turn);
+        match written {
+            Some(written) => written,
+            None => writing.await,
+        }
+    };
+    // Tokio could otherwise postpone one of those steps to give other tasks a turn.
+    let mut writing = tokio::task::coop::unconstrained(writing).boxed();
     let first_poll = writing.as_mut().now_or_never();
     await_proposal(first_poll, writing, role, appended)
 }
@@ -95,11 +119,14 @@ fn change_error(error: WriteError) -> ChangeError {
 
 /// Waits for a membership change in a separate task. A leader that is deposed in the meantime would never get an
 /// answer.
-async fn await_change<F>(mut role: watch::Receiver<Role>, changing: F) -> Result<(), ChangeError>
+async fn await_change<F>(raft: Raft, mut role: watch::Receiver<Role>, changing: F) -> Result<(), ChangeError>
 where
     F: Future<Output = Result<(), WriteError>> + Send + 'static,
 {
-    let changing = tokio::spawn(changing);
+    let changing = tokio::spawn(async move {
+        wait_until_established(&raft).await;
+        changing.await
+    });
     let deposed = wait_until_deposed(&mut role);
     tokio::select! {
         changed = changing => changed.map_err(|_| ChangeError::Stopped)?.map_err(change_error),
@@ -121,7 +148,12 @@ pub(crate) async fn add_learner(
     if is_member {
         return Ok(());
     }
-    await_change(role, async move { raft.add_learner(id.0, openraft::EmptyNode {}, false).await.map(drop) }).await
+    await_change(
+        raft.clone(),
+        role,
+        async move { raft.add_learner(id.0, openraft::EmptyNode {}, false).await.map(drop) },
+    )
+    .await
 }
 
 /// Changes the set of voters.
@@ -145,7 +177,7 @@ pub(crate) async fn change_voters(
         wait_until_caught_up(&mut status, *id).await?;
     }
     let ids: BTreeSet<u64> = voters.iter().map(|id| id.0).collect();
-    await_change(role, async move { raft.change_membership(ids, false).await.map(drop) }).await
+    await_change(raft.clone(), role, async move { raft.change_membership(ids, false).await.map(drop) }).await
 }
 
 /// Waits until `id` has nearly all entries. Otherwise all writes would have to wait for it after the change.
@@ -193,5 +225,5 @@ pub(crate) async fn found(raft: Raft, log: Log) -> Result<(), ChangeError> {
 /// Removes a learner.
 pub(crate) async fn remove_learner(raft: Raft, role: watch::Receiver<Role>, node: RaftId) -> Result<(), ChangeError> {
     let nodes = openraft::ChangeMembers::RemoveNodes([node.0].into());
-    await_change(role, async move { raft.change_membership(nodes, false).await.map(drop) }).await
+    await_change(raft.clone(), role, async move { raft.change_membership(nodes, false).await.map(drop) }).await
 }

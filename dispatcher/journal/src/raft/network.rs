@@ -10,8 +10,8 @@ use crate::raft::learner_throttle::LearnerThrottle;
 use crate::raft::peer_link::{CALL_TIMEOUT, CallError, PeerLink};
 use crate::raft::rpc::{Request, Response};
 use crate::raft::status::JournalStatus;
-use crate::type_config::{SnapshotData, TypeConfig};
-use crate::types::{Snapshot, Vote};
+use crate::type_config::{Snapshot, SnapshotData, TypeConfig};
+use crate::types::Vote;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
@@ -67,13 +67,20 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
 
 /// Sends the requests of openraft to one peer.
 pub(crate) struct Peer {
-    pub(super) link: PeerLink,
+    link: PeerLink,
     /// Whether the disk of the peer was full at the last request.
-    pub(super) is_full: bool,
-    pub(super) throttle: LearnerThrottle,
+    is_full: bool,
+    throttle: LearnerThrottle,
 }
 
 impl Peer {
+    fn stream<S>(&mut self, requests: S) -> AppendStream<'_, S>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+    {
+        AppendStream::new(&self.link, &mut self.throttle, &mut self.is_full, requests)
+    }
+
     async fn send(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
         let SnapshotData::Outgoing(reader) = snapshot.snapshot else {
             return Err(CallError::Rows("the snapshot has no rows".to_owned()));
@@ -111,7 +118,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
-        let answer = AppendStream::new(self, futures::stream::iter([rpc])).next_answer().await;
+        let answer = self.stream(futures::stream::iter([rpc])).next_answer().await;
         answer.unwrap_or(Err(CallError::Answer)).map_err(|error| unreachable(&error))
     }
 
@@ -123,7 +130,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let answers = futures::stream::unfold(AppendStream::new(self, requests), |mut stream| async move {
+        let answers = futures::stream::unfold(self.stream(requests), |mut stream| async move {
             let answer = stream.next_answer().await?;
             Some((answer.map_err(|error| unreachable(&error)), stream))
         });

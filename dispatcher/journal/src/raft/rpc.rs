@@ -152,7 +152,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, codec::Code
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Entry, Membership, log_id};
+    use crate::type_config::Entry;
+    use crate::types::{Membership, log_id};
     use openraft::EntryPayload;
 
     /// Nodes of the previous release read these messages, so their bytes must not change when openraft's types do.

@@ -3,8 +3,8 @@
 use crate::checkpoints::CheckpointStore;
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointDraft, CheckpointWriterHandle};
-use crate::type_config::{SnapshotData, TypeConfig};
-use crate::types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, storage_error};
+use crate::type_config::{Entry, Snapshot, SnapshotData, TypeConfig};
+use crate::types::{LogId, Membership, SnapshotMeta, storage_error};
 use crate::{Applied, StateMachine};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};

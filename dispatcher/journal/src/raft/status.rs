@@ -106,15 +106,14 @@ impl JournalStatus {
         let matched = metrics.replication.iter().flatten();
         let sets = members.get_joint_config();
         let is_joint = sets.len() > 1;
-        let role = role(metrics);
         let raft_ids = |set: &BTreeSet<u64>| set.iter().copied().map(RaftId).collect();
         Self {
             id: RaftId(metrics.id),
             fork: vote_state.fork,
             history: vote_state.history,
-            role,
+            role: role(metrics.state),
             term: metrics.current_term,
-            leader: metrics.current_leader.filter(|_| role != Role::Candidate).map(RaftId),
+            leader: metrics.current_leader.map(RaftId),
             last_log: data.last_log.map(LogPosition::from),
             committed: log.committed_next().checked_sub(1).map(Index).max(applied),
             applied,
@@ -127,15 +126,12 @@ impl JournalStatus {
     }
 }
 
-fn role(metrics: &Metrics) -> Role {
-    // Openraft rejects a new leader's proposals and membership changes until its first entry is committed.
-    let is_established = metrics.local_committed.is_some_and(|at| at.leader_id == metrics.vote.leader_id);
-    match metrics.state {
+fn role(state: ServerState) -> Role {
+    match state {
         ServerState::Learner => Role::Learner,
         ServerState::Follower => Role::Follower,
         ServerState::Candidate => Role::Candidate,
-        ServerState::Leader if is_established => Role::Leader,
-        ServerState::Leader => Role::Candidate,
+        ServerState::Leader => Role::Leader,
         ServerState::Shutdown => Role::Stopped,
     }
 }

@@ -223,7 +223,7 @@ impl Rng {
 
 /// Returns entries in the form in which openraft applies them.
 pub(super) fn to_apply(
-    entries: impl IntoIterator<Item = crate::types::Entry>,
+    entries: impl IntoIterator<Item = crate::type_config::Entry>,
 ) -> impl futures::Stream<Item = std::io::Result<openraft::storage::EntryResponder<crate::type_config::TypeConfig>>> + Unpin
 {
     futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))).collect::<Vec<_>>())

@@ -36,6 +36,22 @@ async fn a_leader_can_campaign_for_a_new_term() {
     nodes[1].wait_applied(index).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposals_right_after_an_election_wait_and_keep_their_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let network = InMemoryNetwork::new();
+    let nodes = cluster(&network, dir.path(), 3).await;
+    let term = nodes[0].term();
+    network.set_delay(SILENCE);
+
+    nodes[0].journal.campaign().await.unwrap();
+    nodes[0].wait_for_status("a new term", |status| status.term > term && status.role == Role::Leader).await;
+    let proposals: Vec<_> = (0..10).map(|key| nodes[0].journal.propose(set(key, b"value"))).collect();
+
+    let results = futures::future::join_all(proposals.into_iter().rev()).await;
+    assert!(results.into_iter().rev().map(|result| result.unwrap().0).is_sorted());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_follower_withholds_its_vote_only_briefly() {
     let dir = tempfile::tempdir().unwrap();

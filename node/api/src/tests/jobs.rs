@@ -106,7 +106,7 @@ async fn a_submit_can_wait_for_its_job() {
     };
     let (waited, ()) = futures::join!(server.post("/v1/jobs?wait=60s", NOOP), finishes);
     assert_eq!((waited.status, &waited.json()["state"]), (201, &json!("failed")));
-    assert_eq!(waited.json()["error"], json!({"type": "exit", "message": "exit code 3"}));
+    assert_eq!(waited.json()["error"], json!({"type": "exit", "message": "exit code 3", "code": null, "details": {}}));
     assert_eq!(waited.json()["attempts"][0]["output_tail"], "tail");
 }
 

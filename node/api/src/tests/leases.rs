@@ -84,7 +84,9 @@ async fn failures_are_retried_unless_final_and_releases_do_not_count() {
     let third = server.lease(&json!({})).await.remove(0);
     assert_eq!(server.say(&third, "fail", &fail("BadInput", true)).await.json()["state"], "failed");
     let job = server.job_of(&third).await;
-    assert_eq!(job["error"], json!({"type": "worker", "message": "BadInput: no"}));
+    let details = json!({"class": "BadInput", "message": "no"});
+    let expected = json!({"type": "worker", "message": "BadInput: no", "code": "worker_failed", "details": details});
+    assert_eq!(job["error"], expected);
     server.job(&spec.to_string()).await;
     let lease = server.lease(&json!({})).await.remove(0);
     assert_eq!(server.say(&lease, "fail", &fail("Odd", false)).await.json()["state"], "failed");

@@ -168,7 +168,9 @@ fn a_journal_is_not_put_back_over_one_that_has_been_used() {
     fs::rename(journal.join("current/log.mark"), journal.join("hidden")).expect("the high-water mark");
     cluster.nodes[2].start();
     cluster.until("a new journal that votes", |cluster| {
-        (journal_number(cluster, 2) == 2 && cluster.known_voters(2) == 3).then_some(())
+        // The number of voters is no proof, because the dispatcher tells it to a node whose journal is still empty.
+        let votes = cluster.nodes[2].figure("relais_journal_votes") == Some(1);
+        (votes && journal_number(cluster, 2) == 2).then_some(())
     });
 
     cluster.nodes[2].kill();

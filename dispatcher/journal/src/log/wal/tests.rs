@@ -3,7 +3,8 @@
 use super::*;
 use crate::disk::syncer::{Counters, SyncMode};
 use crate::log::memory_index::MemoryIndex;
-use crate::types::{Entry, log_id};
+use crate::type_config::Entry;
+use crate::types::log_id;
 use openraft::EntryPayload;
 
 struct Log {
