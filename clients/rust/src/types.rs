@@ -49,6 +49,10 @@ impl Job {
 
 impl fmt::Display for JobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // This message already begins with the type.
+        if self.code.as_deref() == Some("cancelled") {
+            return f.write_str(&self.message);
+        }
         f.write_str(&self.r#type)?;
         if self.message.is_empty() { Ok(()) } else { write!(f, ": {}", self.message) }
     }

@@ -49,7 +49,7 @@ mod probes;
 mod queue_access;
 mod queues;
 mod read;
-mod reason;
+pub mod reason;
 mod routes;
 mod runs;
 mod schedules;

@@ -4,10 +4,12 @@ use relais_protocol::reason::Coded;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-pub(crate) type Details = BTreeMap<String, String>;
+/// The values that a reason mentions, by name.
+pub type Details = BTreeMap<String, String>;
 
 /// Returns no code for a message that came from elsewhere, such as a command's error.
-pub(crate) fn code_and_details(reason: Option<Cow<'_, Coded>>) -> (Option<&'static str>, Details) {
+#[must_use]
+pub fn code_and_details(reason: Option<Cow<'_, Coded>>) -> (Option<&'static str>, Details) {
     let Some(coded) = reason else { return (None, Details::new()) };
     let details = coded.details.iter().map(|(name, value)| (name.to_string(), value.to_string()));
     (Some(coded.code.as_str()), details.collect())

@@ -76,6 +76,57 @@ fn the_last_release_and_this_version_replace_each_other_under_load() {
     }
 }
 
+fn hand_over(cluster: &Cluster, target: usize, running: &[usize]) {
+    let body = json!({"to": cluster.nodes[target].name}).to_string();
+    cluster.until("the handover", |cluster| {
+        let _ = cluster.nodes[target].ask("POST", "/v1/cluster:handover", &body);
+        (cluster.agreed(running)?.dispatcher == Some(target)).then_some(())
+    });
+}
+
+/// Only one node of each version survives, so every election and every commit needs both.
+#[test]
+#[ignore = "needs the released programs"]
+fn the_last_release_and_this_version_elect_each_other() {
+    let released = released(LAST_RELEASE);
+    let programs = (0..3).map(|number| (number, released.clone())).collect();
+    let mut cluster = Cluster::start(3, Options { programs, ..Options::default() });
+    cluster.nodes[0].kill();
+    cluster.nodes[0].program = None;
+    cluster.nodes[0].start();
+
+    let waiting = json!({"kind": "noop", "payload": {}, "delay": "240h"});
+    let mut ids = Vec::new();
+    for killed_program in [Some(released), None] {
+        cluster.nodes[2].kill();
+        cluster.nodes[2].program = killed_program;
+        cluster.nodes[2].start();
+        cluster.await_whole();
+        hand_over(&cluster, 2, &[0, 1, 2]);
+        let (_, epoch) = cluster.dispatcher();
+
+        cluster.nodes[2].kill();
+        let (elected, _) = cluster.successor(2, epoch);
+        for leader in [1 - elected, elected] {
+            hand_over(&cluster, leader, &[0, 1]);
+            let id = cluster.nodes[leader].submit(&waiting);
+            let cancel = format!("/v1/jobs/{id}:cancel");
+            cluster.until("the cancellation", |cluster| {
+                let _ = cluster.nodes[1 - leader].ask("POST", &cancel, r#"{"reason": "trop tôt"}"#);
+                cluster.nodes[leader].read(&format!("/v1/jobs/{id}")).filter(|job| job["state"] == "cancelled")
+            });
+            ids.push(id);
+        }
+        cluster.nodes[2].start();
+    }
+
+    cluster.await_whole();
+    for (node, id) in cluster.nodes.iter().flat_map(|node| ids.iter().map(move |id| (node, id))) {
+        let job = cluster.until("the job", |_| node.read(&format!("/v1/jobs/{id}")));
+        assert_eq!(job["error"]["message"], "cancelled: trop tôt", "{} shows {job}", node.name);
+    }
+}
+
 /// Starts a cluster whose nodes share a copy of `original` in `folder`.
 fn start_with_copy(original: &Path, folder: &Path) -> Cluster {
     let installed = folder.join("it's relais");

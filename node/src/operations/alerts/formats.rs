@@ -1,5 +1,6 @@
 //! An alert in the form of each channel. Users' text stands only where the receiver reads no markup, so it can't mention anybody.
 
+use relais_api::reason::code_and_details;
 use super::notice::{Entry, Notice};
 use crate::jobs::channels::markup::{
     LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, TEAMS_BODY_BYTES, slack_block, slack_pieces, teams_card,
@@ -70,6 +71,7 @@ pub(super) fn webhook(notice: &Notice) -> Value {
 pub(super) fn data_of(notice: &Notice) -> Value {
     let message = &notice.message;
     let alert = &message.alert;
+    let (code, details) = code_and_details(alert.cause.text.decoded());
 
     // Receivers know a scan for files by the name of its job.
     let mut subject = alert.subject.kind();
@@ -89,6 +91,8 @@ pub(super) fn data_of(notice: &Notice) -> Value {
         "since": alert.since.rfc3339(),
         "count": alert.count,
         "error": alert.cause.text.text(),
+        "code": code,
+        "details": details,
         "output": alert.cause.output,
         "job": alert.cause.job.map(|id| id.to_string()),
         "url": notice.link,
@@ -103,6 +107,7 @@ pub(super) fn data_of(notice: &Notice) -> Value {
 pub(super) fn fields_of(entry: &Entry) -> Value {
     let state = &entry.state;
     let alert = state.current();
+    let (code, details) = code_and_details(alert.cause.text.decoded());
     json!({
         "id": state.id(),
         "work": state.work.kind.as_str(),
@@ -110,6 +115,8 @@ pub(super) fn fields_of(entry: &Entry) -> Value {
         "since": alert.since.rfc3339(),
         "count": alert.count,
         "error": alert.cause.text.text(),
+        "code": code,
+        "details": details,
         "output": alert.cause.output,
         "job": alert.cause.job.map(|id| id.to_string()),
         "jobs_without_success": state.jobs.ids().map(|id| id.to_string()).collect::<Vec<_>>(),

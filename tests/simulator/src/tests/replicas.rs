@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// The planted bugs, each with a seed that finds it. If the simulator changes, the search goes on from there.
 const PLANTED: [(&str, u64); 4] =
-    [("sync-skipped", 2), ("early-acknowledgement", 1), ("old-raft-id-reused", 25), ("read-round-skipped", 7)];
+    [("sync-skipped", 5), ("early-acknowledgement", 1), ("old-raft-id-reused", 25), ("read-round-skipped", 7)];
 /// The largest number of seeds in which each planted bug is searched.
 const PLANTED_SEEDS: u64 = 200;
 
