@@ -60,7 +60,7 @@ impl Reason {
         (!matches!(self, Self::Text(text) if text.is_empty())).then_some(self)
     }
 
-    /// Returns the code and details, including those of an earlier release's sentence that something depends on.
+    /// Returns the code and details. An earlier release's sentence is translated if something depends on it.
     #[must_use]
     pub fn decoded(&self) -> Option<Cow<'_, Coded>> {
         match self {

@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 512 << 10;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-/// A request that has ended.
+/// A request and its outcome.
 struct Answered {
     previous: Option<LogId>,
     /// The last entry that the peer has if the request succeeded.

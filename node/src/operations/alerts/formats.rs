@@ -1,6 +1,5 @@
 //! An alert in the form of each channel. Users' text stands only where the receiver reads no markup, so it can't mention anybody.
 
-use relais_api::reason::code_and_details;
 use super::notice::{Entry, Notice};
 use crate::jobs::channels::markup::{
     LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, TEAMS_BODY_BYTES, slack_block, slack_pieces, teams_card,
@@ -8,6 +7,7 @@ use crate::jobs::channels::markup::{
 };
 use lettre::Message;
 use lettre::message::header::ContentType;
+use relais_api::reason::code_and_details;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_state::WorkKind;
 use relais_spec::channel::Email;

@@ -1,4 +1,6 @@
 //! Reads and prints dates and times of ISO 8601, for the years 1 to 9999.
+//!
+//! jiff's parser takes twice as long per value, and would silently load `20260304` as a date and `23:59:60` as `23:59:59`.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
