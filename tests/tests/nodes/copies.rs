@@ -185,7 +185,8 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
 #[ignore = "needs the released programs"]
 fn nodes_of_the_last_release_keep_copies() {
     let mut cluster = Cluster::in_upgrade(Options::labelled(3, 8));
-    let jobs = cluster.submit_all(&(0..10).map(|_| script(&cluster, 0, "echo hello")).collect::<Vec<_>>());
+    // Shorter output is stored with its attempt, and needs no copy.
+    let jobs = cluster.submit_all(&(0..10).map(|_| script(&cluster, 0, "seq 2000")).collect::<Vec<_>>());
     for job in &jobs {
         cluster.await_state(job, "succeeded");
         await_copy(&cluster, 0, job, "");
@@ -194,6 +195,6 @@ fn nodes_of_the_last_release_keep_copies() {
     for job in &jobs {
         let read = |cluster: &Cluster| cluster.nodes[1].ask("GET", &format!("/v1/jobs/{job}/logs"), "");
         let text = cluster.until("the output", |cluster| read(cluster).filter(|answer| answer.status == 200));
-        assert_eq!(text.text(), "hello\n");
+        assert_eq!(text.text(), numbers(2000));
     }
 }

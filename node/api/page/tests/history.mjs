@@ -124,7 +124,7 @@ async function continueTheOthers({ node, page, open, click, tab, shows, has, che
 async function summary({ node, page, open, shows, has, check }) {
   const [run] = (await ask(node, "/v1/runs")).runs;
   await page.route(`**/v1/runs/${run.id}*`, (route) =>
-    route.fulfill({ status: 404, json: { detail: "its summary is still available" } }),
+    route.fulfill({ status: 404, json: { code: "only_summary", detail: "the run was deleted" } }),
   );
   await open(`/runs/${run.id}`);
   await shows("Run summary");
