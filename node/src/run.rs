@@ -59,7 +59,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
     }
     crate::base::logging::init(config.log_format);
     // It fails if this process has installed a provider already, which is the same one.
-    let _ = relais_host::tls::crypto_provider().install_default();
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let system = actix_rt::System::new();
     let ended = match CoreRuntime::start().and_then(|core| Ok((core, handler_runtime(handlers)?))) {
         Ok((core, runtime)) => {

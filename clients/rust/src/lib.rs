@@ -23,7 +23,6 @@ mod client;
 mod error;
 mod jobs;
 mod request;
-pub mod sse;
 pub mod trust;
 pub mod types;
 pub mod url;

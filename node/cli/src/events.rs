@@ -1,13 +1,14 @@
 //! `relais events`: prints the cluster's events, and follows them across failovers and from node to node.
 
 use crate::args::ClientOptions;
+use crate::event_stream;
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
-use relais_client::sse::{Event, Parser};
 use relais_client::url::Query;
 use relais_client::{Client, Request};
 use serde_json::Value;
+use sse_core::{MessageEvent, SseDecoder};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -45,7 +46,7 @@ impl Events {
             unless_interrupted(follow(&client, &request, printer)).await.unwrap_or(Ok(()))?;
         } else {
             let response = client.open_stream(&request, None).await?;
-            print_stream(response, &mut Parser::default(), printer).await?;
+            print_stream(response, &mut event_stream::decoder(), printer).await?;
         }
         Ok(0)
     }
@@ -68,35 +69,33 @@ impl Events {
 /// Prints events without end. If the stream breaks, it reconnects, to another node if there is one, and resumes after
 /// the last event.
 async fn follow(client: &Client, request: &Request, printer: Printer) -> Result<(), Failure> {
-    let mut parser = Parser::default();
+    let mut decoder = event_stream::decoder();
     let mut last_received = Instant::now();
     loop {
-        let last_id = parser.last_id().map(str::to_owned);
+        let last_id = decoder.last_event_id().cloned();
         let response = client.open_stream(request, last_id.as_deref()).await?;
-        if print_stream(response, &mut parser, printer).await? {
+        if print_stream(response, &mut decoder, printer).await? {
             last_received = Instant::now();
         } else if last_received.elapsed() > client.retry_for_waiting() {
             let message = "the nodes keep closing the event stream; check them with `relais nodes`";
             return Err(Failure::Local(message.to_owned()));
         }
         client.switch_node();
-        parser.restart();
+        decoder.reconnect();
         sleep(RECONNECT_DELAY).await;
     }
 }
 
 /// Prints events until the stream ends. Returns true if it received any bytes.
-async fn print_stream(mut response: reqwest::Response, parser: &mut Parser, printer: Printer) -> Result<bool, Failure> {
+async fn print_stream(
+    mut response: reqwest::Response,
+    decoder: &mut SseDecoder,
+    printer: Printer,
+) -> Result<bool, Failure> {
     let mut received_bytes = false;
     while let Ok(Ok(Some(bytes))) = timeout(IDLE_TIMEOUT, response.chunk()).await {
         received_bytes = true;
-        let events = parser.feed(&bytes).map_err(|error| {
-            Failure::Local(format!(
-                "{error}; check that the address points \
-            to a Relais node"
-            ))
-        })?;
-        for event in events {
+        for event in event_stream::decode(decoder, &bytes)? {
             printer.line(&format_event(&event, printer)?)?;
         }
     }
@@ -104,10 +103,10 @@ async fn print_stream(mut response: reqwest::Response, parser: &mut Parser, prin
 }
 
 /// Formats an event as one line: JSON with the event's name added, or text.
-fn format_event(event: &Event, printer: Printer) -> Result<String, Failure> {
+fn format_event(event: &MessageEvent, printer: Printer) -> Result<String, Failure> {
     let mut data: Value = serde_json::from_str(&event.data).map_err(relais_client::Error::from)?;
     if matches!(printer.format, Format::Json | Format::Jsonl) {
-        data["event"] = event.name.clone().into();
+        data["event"] = event.event.clone().into();
         return Ok(data.to_string());
     }
     let time = data["at"].as_str().unwrap_or("-").to_owned();
@@ -115,5 +114,5 @@ fn format_event(event: &Event, printer: Printer) -> Result<String, Failure> {
     for (name, value) in data.as_object().into_iter().flatten().filter(|(name, _)| *name != "at" && *name != "state") {
         fields.push(format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
     }
-    Ok(format!("{time}  {:<22} {}", event.name, crate::failure::one_line(&fields.join(" "))))
+    Ok(format!("{time}  {:<22} {}", event.event, crate::failure::one_line(&fields.join(" "))))
 }

@@ -43,6 +43,7 @@ mod cursors;
 mod dev;
 mod doctor;
 mod drill;
+mod event_stream;
 mod events;
 mod job_actions;
 mod job_commands;

@@ -11,4 +11,3 @@ pub mod keyring;
 pub mod metrics;
 pub mod network;
 pub mod new_file;
-pub mod tls;

@@ -112,7 +112,7 @@ pub(super) fn name_of(cluster: ClusterId, node: NodeId) -> String {
 }
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(relais_host::tls::crypto_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 fn roots<'a>(cas: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Result<RootCertStore, rustls::Error> {

@@ -54,7 +54,7 @@ fn shared() -> Arc<Shared> {
 
 /// Makes a certificate authority and a server for `localhost`. Returns the authority's certificate as PEM text.
 fn secure() -> (String, Arc<ServerConfig>) {
-    let provider = Arc::new(relais_host::tls::crypto_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut params = CertificateParams::new(Vec::new()).expect("valid names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().expect("a key");

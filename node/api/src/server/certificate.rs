@@ -63,7 +63,7 @@ impl CertificateFiles {
             let (certificate, key) = (certificate.display(), key.display());
             format!("can't use {certificate} with {key}: {error}; the key must match the first certificate")
         };
-        let provider = Arc::new(relais_host::tls::crypto_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(mismatch)?.with_no_client_auth();
         let mut config = builder.with_single_cert(chain, private).map_err(mismatch)?;

@@ -3,15 +3,16 @@
 //! If the connection breaks before the `end` event, the follower reconnects, to another node if there is one, and
 //! resumes after the last complete event. It never prints output twice.
 
+use crate::event_stream;
 use crate::failure::Failure;
 use crate::logs::Selection;
 use crate::logs::printer::OutputPrinter;
 use crate::output::{Format, Printer};
-use relais_client::sse::{Event, Parser};
 use relais_client::types::{LogEnd, LogGap, LogMissing, LogOutput};
 use relais_client::{Client, Request, types};
 use relais_protocol::backoff::Backoff;
 use relais_worker::output::LineStamper;
+use sse_core::{MessageEvent, SseDecoder};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,7 +37,7 @@ pub(crate) struct LogFollower {
     has_attempt: bool,
     pub(super) output: OutputPrinter,
     label: Option<String>,
-    parser: Parser,
+    decoder: SseDecoder,
     /// The offset up to which each stream of each attempt is printed.
     printed: BTreeMap<(u64, String), u64>,
     attempt: u64,
@@ -93,7 +94,7 @@ impl LogFollower {
             has_attempt: selection.attempt.is_some(),
             output: OutputPrinter::new(printer).labelled(selection.label.as_deref()),
             label: selection.label.clone(),
-            parser: Parser::default(),
+            decoder: event_stream::decoder(),
             printed: BTreeMap::new(),
             attempt: 0,
             missing_reported: 0,
@@ -115,7 +116,7 @@ impl LogFollower {
             if !self.follows || state.is_err() {
                 return state;
             }
-            (self.parser, self.is_repeating) = (Parser::default(), true);
+            (self.decoder, self.is_repeating) = (event_stream::decoder(), true);
         }
         let request =
             if self.follows { Request::stream(self.path.clone(), client.retry_for_waiting()) } else { present };
@@ -126,7 +127,7 @@ impl LogFollower {
         let mut delay = RECONNECT_DELAY.first();
         let mut last_received = Instant::now();
         loop {
-            let last_id = self.parser.last_id().map(str::to_owned);
+            let last_id = self.decoder.last_event_id().cloned();
             let response = client.open_stream(request, last_id.as_deref()).await?;
             if let Some(node) = response.headers().get(COPY_HEADER).filter(|_| !self.is_copy) {
                 let node = String::from_utf8_lossy(node.as_bytes());
@@ -147,7 +148,7 @@ impl LogFollower {
                 StreamEnd::Disconnected { .. } => delay = RECONNECT_DELAY.after(delay),
             }
             client.switch_node();
-            self.parser.restart();
+            self.decoder.reconnect();
             sleep(delay).await;
         }
     }
@@ -156,13 +157,7 @@ impl LogFollower {
         let mut received_bytes = false;
         while let Ok(Ok(Some(bytes))) = timeout(IDLE_TIMEOUT, response.chunk()).await {
             received_bytes = true;
-            let events = self.parser.feed(&bytes).map_err(|error| {
-                Failure::Local(format!(
-                    "{error}; check that the address points \
-                    to a Relais node"
-                ))
-            })?;
-            for event in events {
+            for event in event_stream::decode(&mut self.decoder, &bytes)? {
                 let reported = self.missing_reported;
                 if let Some(state) = self.handle(&event)? {
                     return Ok(StreamEnd::JobEnded(state));
@@ -206,9 +201,9 @@ impl LogFollower {
     }
 
     /// Prints an event. If it is the last one, returns the job's state.
-    fn handle(&mut self, event: &Event) -> Result<Option<String>, Failure> {
+    fn handle(&mut self, event: &MessageEvent) -> Result<Option<String>, Failure> {
         let invalid = |error: serde_json::Error| Failure::from(relais_client::Error::from(error));
-        match event.name.as_str() {
+        match &*event.event {
             "output" => {
                 let output: LogOutput = serde_json::from_str(&event.data).map_err(invalid)?;
                 if let Some(bytes) = self.take_new_bytes(&output)? {
@@ -255,7 +250,7 @@ impl LogFollower {
         }
     }
 
-    fn json_line(&self, event: &Event) -> serde_json::Result<String> {
+    fn json_line(&self, event: &MessageEvent) -> serde_json::Result<String> {
         let Some(label) = &self.label else { return Ok(event.data.clone()) };
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&event.data)?;
         members.insert("source".to_owned(), label.as_str().into());

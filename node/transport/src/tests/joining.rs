@@ -71,7 +71,7 @@ async fn a_server_with_another_join_protocol_is_reported() {
     let cluster = Cluster::new(5);
     let identity = cluster.identity(1);
     let chain = vec![identity.certificate.0.clone(), identity.ca.certificate().clone()];
-    let provider = Arc::new(relais_host::tls::crypto_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

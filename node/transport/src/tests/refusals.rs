@@ -98,11 +98,12 @@ async fn a_client_without_a_certificate_is_refused() {
     let node = cluster.node(2);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(cluster.ca.certificate().clone()).unwrap();
-    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(relais_host::tls::crypto_provider()))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let mut config =
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
     config.alpn_protocols = vec![tls::ALPN_PEER.to_vec()];
     let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let client = quic::client(config.try_into().unwrap());

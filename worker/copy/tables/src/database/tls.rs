@@ -3,7 +3,8 @@
 use super::network::authorities;
 use relais_copy_spec::{DatabaseServer, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ fn config_with(
     if server.tls == Tls::Verify {
         roots.add_parsable_certificates(authorities(server)?);
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(versions)
         .expect("AWS-LC supports TLS 1.2 and 1.3");
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
@@ -45,10 +46,6 @@ fn config_with(
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
     }
     Ok(config)
-}
-
-fn provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 #[derive(Debug)]
@@ -127,7 +124,7 @@ mod tests {
 
     #[test]
     fn sha_1_is_offered_only_where_no_signature_is_checked() {
-        let algorithms = provider().signature_verification_algorithms;
+        let algorithms = default_provider().signature_verification_algorithms;
         let offers_sha_1 = |proof| {
             AnyCertificate { algorithms, proof }.supported_verify_schemes().contains(&SignatureScheme::RSA_PKCS1_SHA1)
         };
