@@ -9,7 +9,7 @@ x-node: &node
   image: relais
   build: {context: ../.., dockerfile: deploy/container/Dockerfile}
   init: true
-  stop_grace_period: 2m
+  stop_grace_period: 12m
   # This is the only policy that restarts a container after a reboot in both Docker and Podman.
   restart: always
 

@@ -22,8 +22,8 @@ spec:
       enableServiceLinks: false
       # This lets the pod's first process reap the processes that jobs leave behind.
       shareProcessNamespace: true
-      # Must be longer than RELAIS_STOP_TIMEOUT plus a job's grace period.
-      terminationGracePeriodSeconds: 210
+      # Must be longer than the stop timeout (10m by default) plus a job's grace period.
+      terminationGracePeriodSeconds: 750
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
@@ -57,8 +57,6 @@ spec:
               value: https://relais.$(NAMESPACE).svc:7700
             - name: RELAIS_DATA_DIR
               value: /var/lib/relais/data
-            - name: RELAIS_STOP_TIMEOUT
-              value: 1m
             # A volume's device number can change when it is reattached. The StatefulSet never runs two copies of a node.
             - name: RELAIS_ACCEPT_MOVED
               value: "1"

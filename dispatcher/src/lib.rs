@@ -42,8 +42,6 @@ pub trait DispatcherContext: Send + Sync + 'static {
     fn now(&self) -> Now;
     /// Sends orders to a worker. Failures are reported with [`Input::OrdersFailed`].
     fn order(&self, to: NodeId, orders: Orders);
-    /// Probes the port of a silent node. A closed port is reported with [`Input::Gone`].
-    fn probe(&self, node: NodeId);
     /// Called when proposals are held back and none is in flight.
     fn drained(&self);
     /// Called when a `Promote` record could not be committed.
@@ -235,7 +233,6 @@ impl DispatcherActor {
                     self.parts.context.order(to, Orders { dispatcher_term, incarnation, orders });
                 }
             }
-            Effect::Probe(node) => self.parts.context.probe(node),
             Effect::Drained => self.parts.context.drained(),
             Effect::PromoteFailed => self.parts.context.promote_failed(),
         }

@@ -30,8 +30,6 @@ impl DispatcherContext for FrozenNode {
 
     fn order(&self, _to: NodeId, _orders: Orders) {}
 
-    fn probe(&self, _node: NodeId) {}
-
     fn drained(&self) {}
 
     fn promote_failed(&self) {}

@@ -78,7 +78,8 @@ def attend(lease: Any, asked_at: float) -> None:
         while not ours.poll(HEARTBEAT):
             sent_at = time.monotonic()
             status, answer = call(f"{path}:heartbeat", {}, end)
-            if status != 200 or answer["cancel_requested"]:
+            # Work that has finished in the meantime is reported anyway, because a late result may still count.
+            if (status != 200 or answer["cancel_requested"]) and not ours.poll():
                 break
             end = sent_at + LEASE
             if not ours.poll():
@@ -89,9 +90,9 @@ def attend(lease: Any, asked_at: float) -> None:
         report = (":fail", {"error": {"message": "its process has died, or was stopped at its time limit"}})
     child.kill()
     child.join()
-    status, answer = call(path + report[0], report[1], end)
+    status, answer = call(path + report[0], report[1])
     if status not in (200, 409):
-        call(f"{path}:fail", {"error": {"message": f"the result was refused: {answer}"}, "retryable": False}, end)
+        call(f"{path}:fail", {"error": {"message": f"the result was refused: {answer}"}, "retryable": False})
 
 
 if __name__ == "__main__":

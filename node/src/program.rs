@@ -60,7 +60,7 @@ impl Program {
     pub fn main(self) -> ExitCode {
         let first = std::env::args_os().nth(1);
         match first.as_deref().and_then(|argument| argument.to_str()) {
-            Some("__spawner") => relais_worker::spawner::main(),
+            Some("__spawner") => relais_worker::spawner::main(crate::run::death_notice::announce),
             Some(crate::jobs::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
             Some(crate::operations::drill::RESTART_COMMAND) => crate::operations::drill::restart_main(),
             Some(crate::operations::drill::RESUME_COMMAND) => crate::operations::drill::resume_main(),

@@ -9,6 +9,7 @@ mod actors;
 mod addresses;
 mod api_backend;
 mod container_engine;
+pub(crate) mod death_notice;
 mod election_thread;
 mod facts;
 mod gpus;
@@ -26,7 +27,6 @@ mod stop;
 mod term;
 mod worker;
 mod worker_rights;
-mod worker_settings;
 
 use crate::base::exit::Ending;
 use crate::base::logging::{print_error, print_line};

@@ -103,6 +103,9 @@ pub enum Feature {
     RewordedReasons,
     /// Reasons are stored as [codes](crate::reason) instead of sentences.
     ReasonCodes,
+    /// An attempt that nothing could replace outlives its lease. A split pair holds back all shared work, silence doesn't time an
+    /// external attempt out, and a stopping node starts work that can run nowhere else.
+    UndisturbedAttempts,
 }
 
 impl Feature {
@@ -142,7 +145,7 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
-            Self::ReasonCodes => 10,
+            Self::ReasonCodes | Self::UndisturbedAttempts => 10,
         }
     }
 

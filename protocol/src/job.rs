@@ -150,6 +150,12 @@ impl Job {
         (last.end.as_ref()?.outcome == AttemptOutcome::Lost).then_some(last.fence)
     }
 
+    /// Returns whether the newest attempt outlives its lease, because nothing could start in its place.
+    #[must_use]
+    pub fn keeps_running(&self) -> bool {
+        self.attempts.last().is_some_and(|last| last.fields.keeps_running().is_some())
+    }
+
     /// Returns the [number](WebhookDelivery::rerun) of the webhook for the current ending.
     #[must_use]
     pub fn webhook_number(&self) -> u16 {

@@ -10,6 +10,7 @@ use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use crate::network::{Link, NodeAddress};
 use crate::node::NodeFacts;
+use crate::patience::Patience;
 use crate::record::{Finish, GrownLease, Outcomes, Record};
 use crate::secret::{Plaintext, SealedFor};
 use crate::spec::{OnDisconnect, Origin};
@@ -290,7 +291,7 @@ pub struct Report {
 /// The dispatcher's reply to a [`Report`]. It is sent after the reported ends are committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportAnswer {
-    /// The report was accepted.
+    /// The report was accepted, and every attempt's lease ends with the node's. This is the answer while 0.9.0 is involved.
     Taken {
         /// The term of the dispatcher.
         dispatcher_term: DispatcherTerm,
@@ -319,6 +320,21 @@ pub enum ReportAnswer {
         stop: Vec<(JobId, Fence)>,
         /// The grown leases, which count from `sent_at`, too.
         grown: Vec<GrownLease>,
+    },
+    /// Like `Taken`, but attempts get [leases of their own](crate::patience).
+    Renewed {
+        /// As in `Taken`.
+        dispatcher_term: DispatcherTerm,
+        /// The node's lease, in ms from `sent_at`.
+        lease_ms: u64,
+        /// As in `Taken`.
+        settled: Vec<(JobId, Fence)>,
+        /// As in `Taken`.
+        stop: Vec<(JobId, Fence)>,
+        /// The settings that determine the attempts' leases.
+        patience: Patience,
+        /// Those leases count from this long before `sent_at`, in ms, if the dispatcher last heard its majority a while ago.
+        backdated_ms: u64,
     },
 }
 

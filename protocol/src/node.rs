@@ -256,10 +256,25 @@ impl NodeRow {
     /// Returns whether the node gets new jobs.
     #[must_use]
     pub fn accepts_work(&self) -> bool {
-        self.node_state == NodeState::Online
-            && !self.draining
-            && !self.facts.witness
-            && self.facts.fields.unhealthy().is_none()
+        self.node_state == NodeState::Online && self.is_able_to_work()
+    }
+
+    /// Returns whether the node is stopping, but still accepts the jobs that no other node can run.
+    #[must_use]
+    pub fn accepts_exclusive_work(&self) -> bool {
+        self.node_state == NodeState::Leaving
+            && self.facts.fields.starts_exclusive_work().is_some()
+            && self.is_able_to_work()
+    }
+
+    /// Returns whether the node has stopped reporting without saying goodbye.
+    #[must_use]
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self.node_state, NodeState::Suspect | NodeState::Offline)
+    }
+
+    fn is_able_to_work(&self) -> bool {
+        !self.draining && !self.facts.witness && self.facts.fields.unhealthy().is_none()
     }
 
     /// Returns why the node judges itself unfit. Facts that 0.7.0 stored contain only the failure of the health command.

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().collect();
     match args.get(1).map(String::as_str) {
-        Some("__spawner") => relais_worker::spawner::main(),
+        Some("__spawner") => relais_worker::spawner::main(|_| {}),
         Some("hold") => hold(&args[2..]),
         Some("measure") => measure(&args[2..]),
         _ => {
@@ -39,7 +39,7 @@ fn hold(command: &[String]) -> ExitCode {
             stdin: None,
             stdout: nowhere()?.into(),
             stderr: nowhere()?.into(),
-            leased: false,
+            lease: None,
             group: None,
             user: None,
             umask: None,
@@ -115,8 +115,7 @@ fn task(number: u64, output: &Output, work_dir: PathBuf) -> Task {
         node_name: "n1".to_owned(),
         extra_env: Vec::new(),
         work_dir,
-        pause: Default::default(),
-        leased: false,
+        lease: None,
         input: Default::default(),
         output: output.capture(job, 1),
         progress: None,

@@ -10,7 +10,7 @@ mod results;
 pub use handle::{WorkerHandle, WorkerStatus};
 
 use crate::core::{Effect, Input, Worker};
-use crate::executor::{Executors, Pause, StopReason, Task, origin};
+use crate::executor::{Executors, StopReason, Task, origin};
 use crate::output::Output;
 use crate::spawner::Spawner;
 use actix::prelude::*;
@@ -22,7 +22,6 @@ use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
 use relais_protocol::role::JobRole;
-use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
 use results::finish;
 use std::collections::BTreeMap;
@@ -60,7 +59,7 @@ pub struct WorkerParts {
     /// This node's name, which jobs see in their environment.
     pub name: String,
     pub executors: Executors,
-    /// The process that starts jobs, and pauses them when the lease expires. `None` on a witness.
+    /// The process that starts jobs, and kills them when their leases end. `None` on a witness.
     pub spawner: Option<Spawner>,
     pub output: Output,
     /// The parent of each attempt's working directory.
@@ -77,8 +76,7 @@ struct WorkerActor {
     running: BTreeMap<(JobId, Fence), watch::Sender<Option<StopReason>>>,
     /// Results that the core hasn't seen yet. It gets them together, so that they go out in one report.
     ended: Vec<Finish>,
-    /// Pauses and resumes the attempts that run inside the node's process.
-    is_leased: watch::Sender<bool>,
+    was_leased: bool,
     /// The sender of the orders that the core is handling.
     orders_reply: Option<Responder<OrdersAnswer>>,
     persisted_term: PersistedTerm,
@@ -98,7 +96,7 @@ pub fn start(parts: WorkerParts, handle: &WorkerHandle, exit_guard: Box<dyn Send
         handle: handle.clone(),
         running: BTreeMap::new(),
         ended: Vec::new(),
-        is_leased: watch::Sender::new(false),
+        was_leased: false,
         orders_reply: None,
         is_gathering: false,
         unsettled_ticks: None,
@@ -153,6 +151,7 @@ impl WorkerActor {
             runs_jobs: core.runs_jobs(),
             unsettled: core.unsettled().len(),
             is_finishing: core.is_finishing(),
+            starts_exclusive_work: core.starts_exclusive_work(),
             counts: core.counts(),
             last_active_at: self.parts.context.now(),
         };
@@ -188,7 +187,7 @@ impl WorkerActor {
     }
 
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
-        // This clock is read first, so a pause anywhere below makes the spawner's lease no longer than the core's.
+        // This clock is read first, so a stall anywhere below makes the spawner's lease no longer than the core's.
         let boot_ms = crate::spawner::boot_ms();
         let now = self.parts.context.now();
         let may_change_lease = matches!(input, Input::Answered(..) | Input::Alone(_));
@@ -196,17 +195,15 @@ impl WorkerActor {
             self.note_committed_output(answer);
         }
         let effects = self.parts.core.handle(now, input);
-        // The effects come first: attempts that were reassigned must be killed before a new lease resumes the others.
         for effect in effects {
             self.perform(effect, ctx);
         }
         let core = &self.parts.core;
         let is_leased = core.is_leased(now);
-        if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease && is_leased) {
-            // The remaining time, not the full lease: the lease counts from when the report was sent.
-            spawner.set_lease(boot_ms.saturating_add(core.lease_left_ms(now)), core.pause_limit_ms());
+        if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease) {
+            spawner.set_lease(core.lease(), now, boot_ms);
         }
-        if is_leased != *self.is_leased.borrow() {
+        if is_leased != std::mem::replace(&mut self.was_leased, is_leased) {
             self.announce_lease(is_leased);
         }
         if let Some(until) = self.parts.core.gathers_until(now).filter(|_| !self.is_gathering) {
@@ -220,7 +217,7 @@ impl WorkerActor {
 
     /// Tells the output store which attempts need no files, because their output was committed with their results.
     fn note_committed_output(&self, answer: &ReportAnswer) {
-        let (ReportAnswer::Taken { settled, .. } | ReportAnswer::TakenWithLeases { settled, .. }) = answer else {
+        let (ReportAnswer::Taken { settled, .. } | ReportAnswer::Renewed { settled, .. }) = answer else {
             return;
         };
         let results = settled.iter().filter_map(|attempt| self.parts.core.unsettled_result(attempt));
@@ -232,10 +229,11 @@ impl WorkerActor {
     fn announce_lease(&self, is_leased: bool) {
         match (is_leased, self.parts.core.running()) {
             (_, 0) => {}
-            (true, jobs) => tracing::info!(jobs, "the lease was renewed; resuming paused jobs"),
-            (false, jobs) => tracing::warn!(jobs, "the lease expired; jobs are paused until the dispatcher responds"),
+            (true, jobs) => tracing::info!(jobs, "the dispatcher is responding again"),
+            (false, jobs) => {
+                tracing::warn!(jobs, "lost contact with the dispatcher; running jobs continue until their leases end")
+            }
         }
-        self.is_leased.send_replace(is_leased);
     }
 
     fn perform(&mut self, effect: Effect, ctx: &mut Context<Self>) {
@@ -244,9 +242,6 @@ impl WorkerActor {
             Effect::Stop { job, fence, kill } => {
                 if let Some(stop) = self.running.get(&(job, fence)) {
                     stop.send_replace(Some(if kill { StopReason::Fenced } else { StopReason::Cancel }));
-                }
-                if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| kill) {
-                    spawner.fence(job, fence);
                 }
             }
             Effect::Report(to, number, report) => {
@@ -282,9 +277,6 @@ impl WorkerActor {
             | JobRole::Wait(..)
             | JobRole::Scan(_) => Output::capture,
         };
-        let leased = order.on_disconnect == OnDisconnect::Stop;
-        let pause =
-            if leased { Pause::without_lease(self.is_leased.subscribe(), stopped.clone()) } else { Pause::default() };
         let mut output = capture(&self.parts.output, order.job, order.fence.number());
         if order.fields.accepts_inline_output().is_some() {
             output = self.parts.output.with_inline_output(output);
@@ -300,8 +292,7 @@ impl WorkerActor {
             node_name: self.parts.name.clone(),
             extra_env: origin::env_vars(order.job, order.origin.as_ref(), order.traced.as_deref()),
             work_dir: self.parts.work_dir.clone(),
-            leased,
-            pause,
+            lease: self.parts.core.lease_of(order.job),
             input: Default::default(),
             output,
             progress: Some(self.handle.progress.begin((order.job, order.fence))),

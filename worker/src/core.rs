@@ -2,9 +2,8 @@
 //! [`Input`] and the time, and returns [`Effect`]s.
 //!
 //! - **Terms.** The worker obeys the highest dispatcher term that it has seen, and refuses orders of lower ones.
-//! - **Leases.** Nothing runs without a lease, unless this node is the whole cluster. A lease counts from when the
-//!   report that renewed it was *sent*. Attempts are paused while the worker has no lease, and resume only after the
-//!   dispatcher confirms that they still belong here.
+//! - **Leases.** Nothing starts without a lease, unless this node is the whole cluster. A lease counts from when the
+//!   report that renewed it was *sent*. An attempt runs undisturbed until [its own lease](crate::lease) ends, and is then killed.
 //! - **Results.** Each result is reported until the dispatcher has settled it, that is, committed it to the journal.
 //!   Settled attempts are remembered for a while, so that a late or repeated order does not run them again.
 
@@ -13,17 +12,17 @@ mod flights;
 mod leases;
 mod report;
 
+use crate::lease::{AttemptLease, NodeLease};
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
-use leases::{Lease, lost_result};
+use leases::lost_result;
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::kind::JobKind;
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::node::NodeFacts;
-use relais_protocol::patience::Patience;
+use relais_protocol::patience::{LeaseKind, Patience};
 use relais_protocol::record::{BATCH_BYTES_MAX, Finish};
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,10 +80,10 @@ pub enum Input {
     Facts(NodeFacts),
     /// Whether this node is the whole cluster. Then it needs no lease, since no other node can take over its jobs.
     Alone(bool),
-    /// The settings that limit how long attempts stay paused have changed.
-    Patience(Patience),
     /// Whether the voters are far away. Then a report does not wait for the answer to the last one.
     Far(bool),
+    /// This node will leave. Until the jobs that are running now have ended, it still starts work that can run nowhere else.
+    AwaitJobs,
     /// This node will leave: finish the running attempts and start no new ones.
     Finish,
     /// This node leaves now: kill the running attempts and say goodbye to the dispatcher.
@@ -129,10 +128,8 @@ pub struct WorkerCounts {
 
 struct Running {
     fence: Fence,
-    on_disconnect: OnDisconnect,
-    started_at: Mono,
-    /// Whether it is a process, as opposed to a task inside the node.
-    is_process: bool,
+    /// `None` if it runs without a lease, or has already been killed for it.
+    lease: Option<AttemptLease>,
     /// Whether it was asked to stop.
     stopping: bool,
     /// What it has to itself.
@@ -147,12 +144,9 @@ pub struct Worker {
     facts: NodeFacts,
     dispatcher_term: DispatcherTerm,
     dispatcher: Option<NodeId>,
-    lease: Option<Lease>,
+    lease: NodeLease,
     /// Whether this node is the whole cluster.
     alone: bool,
-    patience: Patience,
-    /// When the worker noticed that its lease had expired.
-    paused_since: Option<Mono>,
     running: BTreeMap<JobId, Running>,
     unsettled: BTreeMap<(JobId, Fence), Finish>,
     /// Results that are not in a report yet.
@@ -166,6 +160,8 @@ pub struct Worker {
     /// No report is sent before this time, since the last one failed.
     no_report_before: Mono,
     finishing: bool,
+    /// The jobs that were running at [`Input::AwaitJobs`], and still are.
+    awaited: BTreeSet<JobId>,
     leaving: Option<Mono>,
     counts: WorkerCounts,
 }
@@ -192,10 +188,8 @@ impl Worker {
             facts: NodeFacts::default(),
             dispatcher_term,
             dispatcher: None,
-            lease: None,
+            lease: NodeLease::NONE,
             alone: false,
-            patience: Patience::default(),
-            paused_since: None,
             running: BTreeMap::new(),
             unreported: unsettled.keys().copied().collect(),
             unsettled,
@@ -207,6 +201,7 @@ impl Worker {
             heartbeat_at: Mono(0),
             no_report_before: Mono(0),
             finishing: false,
+            awaited: BTreeSet::new(),
             leaving: None,
             counts: WorkerCounts::default(),
         }
@@ -215,11 +210,13 @@ impl Worker {
     /// Processes an input.
     pub fn handle(&mut self, now: Mono, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
+        // This comes first, so that a late answer can't renew a lease that has already ended.
+        self.enforce_leases(now, &mut effects);
         match input {
             Input::Tick => {}
             Input::Orders(orders) => self.on_orders(now, orders, &mut effects),
-            Input::Ended(finish) => self.on_ended(now, *finish),
-            Input::AllEnded(finishes) => finishes.into_iter().for_each(|finish| self.on_ended(now, finish)),
+            Input::Ended(finish) => self.on_ended(*finish),
+            Input::AllEnded(finishes) => finishes.into_iter().for_each(|finish| self.on_ended(finish)),
             Input::Answered(number, answer) => {
                 if let Some(sent) = self.in_flight.end(number) {
                     self.on_answered(now, &sent, answer, &mut effects);
@@ -237,14 +234,17 @@ impl Worker {
             }
             Input::Far(is_far) => self.in_flight.set_far(is_far),
             Input::Alone(alone) => self.alone = alone,
-            Input::Patience(patience) => self.patience = patience,
-            Input::Finish => {
-                self.finishing = true;
-                self.heartbeat_at = now;
+            Input::AwaitJobs => {
+                let jobs = self.running.keys().copied().filter(|job| !self.is_instance(*job));
+                self.begin_finishing(now, jobs.collect());
             }
+            Input::Finish => self.begin_finishing(now, BTreeSet::new()),
             Input::Leave => self.on_leave(now, &mut effects),
         }
-        self.enforce_lease(now, &mut effects);
+        if self.awaited.extract_if(.., |job| !self.running.contains_key(job)).count() > 0 && self.awaited.is_empty() {
+            // The report that frees the last slot must also say that the node accepts nothing more.
+            self.heartbeat_at = now;
+        }
         self.maybe_report(now, &mut effects);
         effects
     }
@@ -290,10 +290,22 @@ impl Worker {
         self.finishing
     }
 
+    /// Returns whether the worker is finishing, but still starts work that can run nowhere else.
+    #[must_use]
+    pub fn starts_exclusive_work(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
     /// Returns whether this node is the whole cluster.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.alone
+    }
+
+    fn begin_finishing(&mut self, now: Mono, awaited: BTreeSet<JobId>) {
+        self.finishing = true;
+        self.awaited = awaited;
+        self.heartbeat_at = now;
     }
 
     fn accept_term(&mut self, dispatcher_term: DispatcherTerm, effects: &mut Vec<Effect>) {
@@ -362,14 +374,10 @@ impl Worker {
                     effects.push(Effect::Stop { job: start.job, fence: older, kill: true });
                     self.settle((start.job, older));
                 }
-                let running = Running {
-                    fence: start.fence,
-                    on_disconnect: start.on_disconnect,
-                    started_at: now,
-                    is_process: JobKind::named(&start.kind).runs_program(),
-                    stopping: false,
-                    claims,
-                };
+                let kind = LeaseKind::of(JobRole::of_order(&start.fields), start.fields.cannot_move().is_none());
+                let lease =
+                    (start.on_disconnect == OnDisconnect::Stop).then_some(AttemptLease { kind, started_at: now });
+                let running = Running { fence: start.fence, lease, stopping: false, claims };
                 self.running.insert(start.job, running);
                 self.counts.started += 1;
                 effects.push(Effect::Start(start));
@@ -387,7 +395,6 @@ impl Worker {
                     }
                 } else {
                     self.running.remove(&job);
-                    self.counts.fenced += u64::from(self.paused_since.is_some());
                     effects.push(Effect::Stop { job, fence, kill: true });
                 }
             }
@@ -409,31 +416,33 @@ impl Worker {
         self.unsettled.insert((job, fence), lost_result(self.me, (job, fence), why));
     }
 
-    fn on_ended(&mut self, now: Mono, finish: Finish) {
-        // Attempts that were killed for their lease are no longer in `running`. They are reported already.
+    fn on_ended(&mut self, finish: Finish) {
+        // Attempts that the dispatcher has withdrawn are no longer in `running`, and need no report.
         let key = (finish.job, finish.fence);
         if self.running.get(&key.0).is_none_or(|running| running.fence != key.1) {
             return;
         }
-        // If this process was frozen for a while, the spawner has killed the attempt on its own.
-        let was_fenced = finish.outcome == AttemptOutcome::Cancelled && !self.is_leased(now);
-        self.counts.fenced += u64::from(was_fenced);
         self.running.remove(&key.0);
         self.unreported.insert(key);
         self.unsettled.insert(key, finish);
     }
 
     fn on_answered(&mut self, now: Mono, sent: &InFlight, answer: ReportAnswer, effects: &mut Vec<Effect>) {
+        let (patience, backdated_ms) = match answer {
+            ReportAnswer::Renewed { patience, backdated_ms, .. } => (patience, backdated_ms),
+            _ => (Patience::NONE, 0),
+        };
         match answer {
             ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }
-            | ReportAnswer::TakenWithLeases { dispatcher_term, lease_ms, settled, stop, .. } => {
+            | ReportAnswer::Renewed { dispatcher_term, lease_ms, settled, stop, .. } => {
                 if dispatcher_term < self.dispatcher_term {
                     self.retry_report(now);
                     return;
                 }
                 self.accept_term(dispatcher_term, effects);
                 if self.in_flight.note_taken(sent) {
-                    self.renew_lease(now, sent, lease_ms);
+                    let sent_at = if is_planted("lease-from-answer") { now } else { sent.sent_at };
+                    self.renew_lease(NodeLease { sent_at, lease_ms, patience, backdated_ms });
                 }
                 for key in settled {
                     self.settle(key);
@@ -458,7 +467,7 @@ impl Worker {
                 self.dispatcher = other.or(self.dispatcher);
                 self.retry_report(now);
             }
-            ReportAnswer::Busy => self.retry_report(now),
+            ReportAnswer::Busy | ReportAnswer::TakenWithLeases { .. } => self.retry_report(now),
         }
     }
 

@@ -12,7 +12,6 @@ pub mod kind;
 pub mod message;
 mod noop;
 pub mod origin;
-mod pause;
 pub mod payload;
 
 pub use exec::{
@@ -22,8 +21,8 @@ pub use exec::{
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
 pub use noop::Noop;
-pub use pause::Pause;
 
+use crate::lease::AttemptLease;
 use crate::mask::Masks;
 use crate::output::{Capture, OutputSummary, Stream};
 use futures::future::BoxFuture;
@@ -69,10 +68,8 @@ pub struct Task {
     pub extra_env: Vec<(String, String)>,
     /// The folder for private folders, progress files and result files.
     pub work_dir: PathBuf,
-    /// Whether the spawner pauses the process when the node's lease expires.
-    pub leased: bool,
-    /// Pauses the rest of the attempt, which runs inside the node.
-    pub pause: Pause,
+    /// The spawner kills the attempt's processes when this lease ends.
+    pub lease: Option<AttemptLease>,
     /// Stores the output.
     pub output: Capture,
     /// Receives the progress, if anything needs it.
@@ -181,7 +178,7 @@ impl AttemptStatus {
         let message = match stop {
             StopReason::Cancel => "stopped because the job was cancelled",
             StopReason::Shutdown => "stopped because its node was shutting down",
-            StopReason::Fenced => "killed because its node's lease expired",
+            StopReason::Fenced => "killed because its lease ended while its node was cut off from the dispatcher",
         };
         let error = Some((ErrorKind::Cancelled, message.to_owned()));
         Self { stopped: Some(stop), ..Self::new(Outcome::Cancelled, error) }
@@ -310,7 +307,7 @@ where
                 Err((kind, message)) => AttemptStatus::failed(kind, message),
             }
         };
-        let status = run_with_limits(ended, task.timeout_ms, &task.pause, stop).await;
+        let status = run_with_limits(ended, task.timeout_ms, stop).await;
         status.with(task.output, started_at, clock())
     })
 }
@@ -319,14 +316,20 @@ where
 async fn run_with_limits(
     work: impl Future<Output = AttemptStatus>,
     timeout_ms: Option<u64>,
-    pause: &Pause,
     mut stop: StopSignal,
 ) -> AttemptStatus {
     tokio::select! {
-        status = pause.run(work) => status,
+        status = work => status,
         reason = wait_for_stop(&mut stop, None) => AttemptStatus::stopped(reason),
-        ms = pause.timeout(timeout_ms) => AttemptStatus::timed_out(ms),
+        ms = wait_for_timeout(timeout_ms) => AttemptStatus::timed_out(ms),
     }
+}
+
+/// Waits for a timeout and returns it in ms. Never completes if there is none.
+async fn wait_for_timeout(timeout_ms: Option<u64>) -> u64 {
+    let Some(ms) = timeout_ms else { return std::future::pending().await };
+    tokio::time::sleep(std::time::Duration::from_millis(ms)).await;
+    ms
 }
 
 /// Waits for a reason to stop that is more urgent than `known`. Never completes if the sender is gone.

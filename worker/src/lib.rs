@@ -11,6 +11,7 @@ pub mod control_groups;
 pub mod core;
 pub mod executor;
 pub mod http_client;
+pub mod lease;
 pub mod mask;
 pub mod output;
 #[doc(hidden)]

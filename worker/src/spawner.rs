@@ -31,7 +31,6 @@ mod launcher;
 mod messages;
 mod node_socket;
 mod orphans;
-mod paused;
 mod proc_files;
 mod processes;
 mod starts;
@@ -51,7 +50,9 @@ use std::process::ExitCode;
 /// Call this at the start of `main`, before any thread or
 /// runtime exists, with one end of the node's socket pair as standard input. It closes all descriptors above 2. It
 /// returns once the other end of the socket is closed and no descendant is left.
-pub fn main() -> ExitCode {
+///
+/// If the node has died and all its jobs are gone, `announce_death` gets the node's last [death notice](Spawner::set_death_notice).
+pub fn main(announce_death: impl FnOnce(&str)) -> ExitCode {
     if let Some(code) = init::main() {
         return code;
     }
@@ -63,7 +64,12 @@ pub fn main() -> ExitCode {
         return launcher::main(&file);
     }
     match supervisor::serve() {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(death_notice) => {
+            if let Some(notice) = death_notice {
+                announce_death(&notice);
+            }
+            ExitCode::SUCCESS
+        }
         Err(error) => {
             complaints::complain(&format!(
                 "the spawner process failed: {error}; this process is only meant to be started by a \

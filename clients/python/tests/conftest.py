@@ -35,10 +35,6 @@ def is_alive(pid):
         return False
 
 
-def is_paused(pid):
-    return "State:\tT" in Path(f"/proc/{pid}/status").read_text()
-
-
 def reserve_network():
     """Returns a loopback network that no other test is using, and a socket that reserves the network until it is closed."""
     claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)

@@ -2,10 +2,11 @@
 
 import contextlib
 import signal
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from conftest import IS_LONG, is_alive, is_paused, until
+from conftest import IS_LONG, is_alive, until
 from shop import charge, file, hang, square
 
 from relais_jobs import JobFailed
@@ -56,10 +57,11 @@ def test_no_task_that_runs_at_most_once_begins_twice(cluster, worker):
     def kill_all_nodes(process, task):
         for name in cluster.hosts:
             cluster.kill(name)
-        until("the task to pause", lambda: is_paused(task))
+        # The task must outlive its lease, because nothing could start in its place.
+        time.sleep(5)
+        assert is_alive(task)
         for name in cluster.hosts:
             cluster.start(name)
-        until("the task to resume", lambda: not is_paused(task))
         stop_twice(process, task)
 
     def kill_worker(process, _task):
@@ -68,10 +70,10 @@ def test_no_task_that_runs_at_most_once_begins_twice(cluster, worker):
 
     def freeze_worker(process, task):
         process.send_signal(signal.SIGSTOP)
-        until("the task to pause", lambda: is_paused(task))
         until("the loss of the task", lambda: jobs[held].state() == "failed")
         process.send_signal(signal.SIGCONT)
-        until("the end of the task", lambda: not is_alive(task))
+        assert is_alive(task)
+        stop_twice(process, task)
 
     def stop_dispatcher_and_worker(process, task):
         name = cluster.await_whole()

@@ -3,13 +3,14 @@
 import json
 import signal
 import subprocess
+import time
 import sys
 
 import pytest
-from conftest import HERE, is_alive, is_paused, until
+from conftest import HERE, is_alive, until
 from shop import add, hang
 
-from relais_jobs.worker.guard import Deadlines, Guard
+from relais_jobs.worker.guard import Guard
 
 
 def started(job):
@@ -36,49 +37,39 @@ def test_the_task_of_a_killed_worker_is_dead_before_its_next_attempt(worker):
     job.cancel()
 
 
-def test_the_task_of_a_frozen_worker_is_paused_before_its_next_attempt_and_never_resumes(cluster, worker, name):
+def test_the_task_of_a_frozen_worker_is_dead_before_its_next_attempt(cluster, worker, name):
     process, job = worker("shop:app", "--concurrency", "1", "--lease", "5"), hang.submit(name)
     pids = started(job)
     process.send_signal(signal.SIGSTOP)
     until("the end of the lease", lambda: job.state() == "queued")
-    assert all(is_paused(pid) for pid in pids)
+    assert not any(is_alive(pid) for pid in pids)
 
-    # If the first attempt resumed, it would return "done".
     (cluster.folder / name).touch()
     process.send_signal(signal.SIGCONT)
     assert job.result(60) == "again"
-    assert not any(is_alive(pid) for pid in pids)
 
 
 @pytest.mark.parametrize("mode", ["--preload", "--no-preload"])
-def test_a_task_pauses_during_an_outage_and_resumes_afterwards(cluster, worker, name, mode):
-    worker("shop:app", "--concurrency", "1", "--lease", "5", mode)
-    job = hang.submit(name)
-    pids = started(job)
+def test_a_task_keeps_working_during_an_outage_that_outlasts_its_timeout(cluster, worker, name, mode):
+    worker("shop:app", "--concurrency", "1", "--lease", "60", mode)
+    job = hang.options(timeout=5).submit(name)
+    started(job)
     cluster.nodes["n1"].send_signal(signal.SIGSTOP)
-    until("the pause", lambda: all(is_paused(pid) for pid in pids))
-
     (cluster.folder / name).touch()
+    # There is no condition to wait for, since the passing time is the fault.
+    time.sleep(7)
+
     cluster.nodes["n1"].send_signal(signal.SIGCONT)
     assert job.result(60) == "done"
 
 
-def test_after_a_node_has_paused_the_whole_worker_only_leased_tasks_resume():
+def test_the_guard_kills_only_the_tasks_whose_deadlines_have_passed():
     leased, unleased = tasks = [subprocess.Popen(["sleep", "600"], start_new_session=True) for _ in range(2)]
     guard = Guard()
     try:
-        guard.update({leased.pid: Deadlines(), unleased.pid: Deadlines(pause_at=0)})
-        until("the pause", lambda: is_paused(unleased.pid))
-        for process in (guard.process, leased):
-            process.send_signal(signal.SIGSTOP)
-        until("the node's pause", lambda: is_paused(guard.process.pid) and is_paused(leased.pid))
-
-        guard.process.send_signal(signal.SIGCONT)
-        until("the leased task to resume", lambda: not is_paused(leased.pid))
-        assert is_paused(unleased.pid)
-
-        guard.update({leased.pid: Deadlines(), unleased.pid: Deadlines(pause_at=0, kill_at=0)})
+        guard.update({leased.pid: time.monotonic() + 600, unleased.pid: 0})
         assert unleased.wait(60) == -signal.SIGKILL
+        assert leased.poll() is None
     finally:
         guard.close()
         for process in tasks:

@@ -9,6 +9,7 @@
 //! the first has ended. An idle dispatcher proposes at once, and a busy one adapts its batches to the speed of the disk.
 //! The caller must report the ends of batches in the order in which they were proposed.
 
+mod attempt_leases;
 mod batches;
 mod clock;
 mod external_workers;
@@ -29,6 +30,7 @@ pub use space::Space;
 
 use crate::ledger::{Event, Ledger};
 use crate::network::RoundTrip;
+use attempt_leases::AttemptLeases;
 use batches::{Batches, GATHER_MS, Overlap};
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
@@ -46,6 +48,7 @@ use relais_protocol::record::{Batch, Committed, Record};
 use relais_protocol::time::{Mono, UnixMs};
 use retention::Retention;
 use schedules::Schedules;
+use std::collections::BTreeSet;
 use workers::Workers;
 
 #[derive(Clone, Copy, Debug)]
@@ -128,8 +131,12 @@ pub enum Input {
     /// This dispatcher term and all earlier ones have ended. A later one has not: its start and this end are reported
     /// in different ways, and can arrive in either order.
     Deposed(DispatcherTerm),
-    /// There is evidence that the process of this node has ended.
+    /// This node's port is closed, or its connection was reset. That isn't proof of anything, but it gets no new jobs.
     Gone(NodeId),
+    /// This run of a node's process has ended, and its supervisor has killed all its jobs.
+    Dead(NodeId, Incarnation),
+    /// This silent node is being removed, so only its attempts are worth waiting for.
+    Unwanted(NodeId),
     /// Orders could not be delivered to this worker.
     OrdersFailed(NodeId),
     /// Whether a majority of the voters was heard within a lease.
@@ -166,8 +173,6 @@ pub enum Effect {
     Answer(Ticket, ReportAnswer),
     /// Send orders to a worker.
     Order(NodeId, Incarnation, Vec<Order>),
-    /// Check whether the port of this silent node is closed, and if so, pass [`Input::Gone`].
-    Probe(NodeId),
     /// Proposals are held back, and none is in flight.
     Drained,
     /// The `Promote` record could not be committed.
@@ -203,6 +208,9 @@ pub struct DispatcherCore {
     proof: MajorityProof,
     voters: usize,
     longer_lease: LongerLease,
+    attempt_leases: AttemptLeases,
+    /// The runs of node processes that are proven dead. Every voter keeps them, because it may be the next dispatcher.
+    dead: BTreeSet<(NodeId, Incarnation)>,
     /// The extension of leases, as last read from the ledger, in ms.
     lease_extension_ms: u64,
     batches: Batches,
@@ -245,6 +253,8 @@ impl DispatcherCore {
             proof: MajorityProof::default(),
             voters: 0,
             longer_lease: LongerLease::default(),
+            attempt_leases: AttemptLeases::default(),
+            dead: BTreeSet::new(),
             lease_extension_ms: 0,
             batches: Batches::default(),
             pacing: Pacing::default(),
@@ -304,7 +314,7 @@ impl DispatcherCore {
         if matches!(input, Input::Applied(_) | Input::Tick) {
             self.lease_extension_ms = ledger.lease_extension_ms();
         }
-        self.follow_lease(now.mono, ledger);
+        self.follow_lease(now, ledger);
         match input {
             Input::Tick => self.tick(now, ledger, &mut effects),
             Input::Paused => self.pause.begin(self.dispatcher_term.is_some()),
@@ -335,7 +345,9 @@ impl DispatcherCore {
             Input::Applied(events) => self.applied(now, ledger, &events, &mut effects),
             Input::Deposed(over) if self.dispatcher_term.is_some_and(|own| own > over) => {}
             Input::Deposed(_) => self.depose(&mut effects),
-            Input::Gone(node) => self.presume_dead(ledger, node),
+            Input::Gone(node) => self.suspect(ledger, node),
+            Input::Dead(node, incarnation) => self.note_death(ledger, node, incarnation),
+            Input::Unwanted(node) => self.stop_waiting_for(ledger, node),
             Input::OrdersFailed(node) => self.workers.orders_failed(node),
             Input::Majority(majority) => self.majority = majority,
             Input::MajorityHeard(at) => self.proof.heard(at),
@@ -492,8 +504,8 @@ impl DispatcherCore {
         if self.pause.is_active() {
             self.probe_term();
         } else {
-            self.watch_silent_nodes(now, ledger, effects);
-            self.tick_leases(now, effects);
+            self.watch_silent_nodes(now, ledger);
+            self.tick_leases(now, ledger, effects);
         }
         if let Some(record) = self.recorder.write(now) {
             self.batches.add_own(vec![record]);

@@ -36,9 +36,8 @@ pub struct Request {
 pub enum Step {
     /// Ask again in a moment.
     Wait,
-    /// Tell the dispatcher that the node is gone, and ask again in a moment. Whoever removes a silent node doesn't want to wait
-    /// for its return.
-    PresumeDead,
+    /// Tell the dispatcher not to wait for the node's return, and ask again in a moment. Its attempts keep their leases.
+    StopWaiting,
     /// Call [`Reconciler::release`], end the release together with the removal, and ask again.
     Release,
     /// Tell the node to kill its jobs and to leave, and ask again.
@@ -216,10 +215,11 @@ impl Removal {
             Phase::Retiring if is_at_rest(ledger, row) || is_planted("removed-while-working") => Ok(Step::Commit),
             Phase::Releasing if waited_ms >= RELEASE_LIMIT_MS => Err(Refusal::StillMember(name)),
             _ if waited_ms >= SILENCE_LIMIT_MS => {
-                Err(Refusal::Silent { name, lease_s: ledger.settings().lease_ms / 1_000 })
+                let settings = ledger.settings();
+                Err(Refusal::Silent { name, lease_s: settings.patience.longest_ms().max(settings.lease_ms) / 1_000 })
             }
             _ if is_heard || dry_run => Ok(Step::Wait),
-            _ => Ok(Step::PresumeDead),
+            _ => Ok(Step::StopWaiting),
         }
     }
 

@@ -30,11 +30,11 @@ const nodes = addresses.split(",").map((address) => new URL("/v1/leases", addres
 let turn = 0;
 
 /** Tries the nodes in turn. All tries have one key, so a lost answer loses no job. */
-async function post(path: string, body: string, giveUp: AbortSignal): Promise<Answer | undefined> {
+async function post(path: string, body: string, giveUp?: AbortSignal): Promise<Answer | undefined> {
   const headers = new Headers({ "Content-Type": "application/json", "Idempotency-Key": crypto.randomUUID() });
   if (process.env.RELAIS_TOKEN) headers.set("Authorization", `Bearer ${process.env.RELAIS_TOKEN}`);
 
-  while (!giveUp.aborted) {
+  while (!giveUp?.aborted) {
     const url = `${nodes[turn % nodes.length]}${path}`;
     const sentAt = performance.now();
     try {
@@ -96,10 +96,11 @@ async function attempt(lease: Lease, leasedAt: number): Promise<[action: string,
   }
 }
 
+/** Keeps trying until a node answers, because a late result may still count. */
 async function report(lease: Lease, action: string, body: string): Promise<void> {
-  const answer = await post(`/${lease.lease_id}:${action}`, body, AbortSignal.timeout(LEASE_MS));
+  const answer = await post(`/${lease.lease_id}:${action}`, body);
   if (answer?.status === 200) return;
-  console.warn(`the report on ${lease.lease_id} was not accepted: ${answer?.text ?? "no node has answered"}`);
+  console.warn(`the report on ${lease.lease_id} was not accepted: ${answer?.text}`);
 
   // The result is too long. Without a report, the job would be lost and run again.
   if (action === "complete" && (answer?.status === 400 || answer?.status === 413)) {

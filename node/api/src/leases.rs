@@ -47,6 +47,9 @@ pub(crate) struct LeaseView<'a> {
     expires_at: Time,
     /// The attempt's time limit. In the response to a repeated request, this is the time remaining.
     timeout_ms: Option<u64>,
+    /// If true, nothing can start in this attempt's place, so it may continue after its lease has ended. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    keep_running: bool,
     #[schema(value_type = JobView)]
     job: LeasedJob<'a>,
 }
@@ -157,6 +160,7 @@ async fn show(
                 fence: lease.fence.0,
                 expires_at: Time(lease.expires_at),
                 timeout_ms: time_left_ms(job, late_at),
+                keep_running: job.keeps_running(),
                 job: shown,
             });
         }

@@ -263,9 +263,7 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
         }
         NodeState::Joining => ("joining", reason("it has joined, but hasn't reported its status yet")),
         _ if live.limited.is_some() => ("limited", live.limited.clone()),
-        NodeState::Suspect => {
-            ("suspect", reason("it is unreachable; its jobs are paused until it reconnects or they are reassigned"))
-        }
+        NodeState::Suspect => ("suspect", reason("it is unreachable; its jobs keep running until their leases end")),
         NodeState::Online if live.suspect => {
             ("suspect", reason("it isn't responding to health probes from other nodes"))
         }

@@ -197,13 +197,25 @@ pub(crate) async fn find_node(api: &Api, name: &str) -> Result<NodeId, Problem> 
 }
 
 /// The names of all nodes, by id. Removed nodes keep theirs, but it may belong to another node now.
-pub(crate) struct NodeNames(BTreeMap<NodeId, String>, RemovedNodes);
+pub(crate) struct NodeNames {
+    current: BTreeMap<NodeId, String>,
+    removed: RemovedNodes,
+    unreachable: Vec<NodeId>,
+}
 
 impl NodeNames {
     /// Reads the names from the ledger.
     pub(crate) fn of(ledger: &Ledger) -> Self {
-        let names = ledger.nodes().map(|row| (row.id, row.name.clone())).collect();
-        Self(names, ledger.removed_nodes().clone())
+        Self {
+            current: ledger.nodes().map(|row| (row.id, row.name.clone())).collect(),
+            removed: ledger.removed_nodes().clone(),
+            unreachable: ledger.nodes().filter(|row| row.is_unreachable()).map(|row| row.id).collect(),
+        }
+    }
+
+    /// The name of a node, if it is unreachable.
+    pub(crate) fn if_unreachable(&self, id: NodeId) -> Option<String> {
+        self.unreachable.contains(&id).then(|| self.name(id))
     }
 
     /// The name of the node that runs an attempt; `None` for external workers.
@@ -213,20 +225,20 @@ impl NodeNames {
 
     /// The name of a node, or its id if it has no name.
     pub(crate) fn name(&self, id: NodeId) -> String {
-        let removed = || self.1.get(&id).map(|row| row.name.clone());
-        self.0.get(&id).cloned().or_else(removed).unwrap_or_else(|| id.to_string())
+        let removed = || self.removed.get(&id).map(|row| row.name.clone());
+        self.current.get(&id).cloned().or_else(removed).unwrap_or_else(|| id.to_string())
     }
 
     /// The names for an error message. A long list is cut off.
     pub(crate) fn list(&self) -> String {
-        let names: Vec<&str> = self.0.values().take(LISTED_NODES_MAX).map(String::as_str).collect();
-        let more = if self.0.len() > names.len() { " and others" } else { "" };
+        let names: Vec<&str> = self.current.values().take(LISTED_NODES_MAX).map(String::as_str).collect();
+        let more = if self.current.len() > names.len() { " and others" } else { "" };
         format!("{}{more}", names.join(", "))
     }
 
     /// The id of the node with this name.
     pub(crate) fn id(&self, name: &str) -> Option<NodeId> {
-        self.0.iter().find(|(_, known)| *known == name).map(|(id, _)| *id)
+        self.current.iter().find(|(_, known)| *known == name).map(|(id, _)| *id)
     }
 
     /// The id of the node that a body names at `pointer`.

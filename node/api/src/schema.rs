@@ -204,7 +204,8 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "lease" => (
             duration(),
-            "How long a node can be out of contact with the dispatcher before the node pauses its jobs (2s to 5m).",
+            "How long a node can be out of contact with the dispatcher before it stops accepting jobs (2s to 5m). The only instance \
+             of a service is killed at this point, so that it can move.",
         ),
         "pair_lease" => (
             duration(),
@@ -213,13 +214,13 @@ fn setting(key: &str) -> (Value, &'static str) {
         ),
         "reassign_after" => (
             duration(),
-            "How long a node can be unreachable before its jobs move to other nodes (0s to 10m). With 0s, they move as soon as \
-             its lease expires.",
+            "The shortest lease of a job: how long it keeps running on an unreachable node before it is killed and reassigned \
+             (0s to 10m).",
         ),
         "max_lease" => (
             duration(),
-            "How long a job can stay paused on an unreachable node before it is killed (0s to 10m). This also limits the extra \
-             wait before a long-running job is reassigned. The extra wait is 5% of the job's running time so far.",
+            "The longest lease of a job (0s to 10m). Between `reassign_after` and this limit, the lease is as long as the job \
+             has been running.",
         ),
         "retry_elsewhere" => (
             duration(),

@@ -143,7 +143,12 @@ fn cancel_body(reason: Option<String>) -> Value {
 /// Cancels jobs, groups or runs by their ids.
 pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Option<String>) -> Result<u8, Failure> {
     for_each_id(options, ids, "cancel", &cancel_body(reason), Consent::Given, |response, job| {
-        if response.status == 202 && !job.is_terminal() {
+        if let Some(node) = job.cancel_requested.as_ref().and_then(|cancel| cancel.unreachable_node.as_ref()) {
+            format!(
+                "{} may still be running, because its node {node} is unreachable; it will be stopped when the node returns",
+                job.id
+            )
+        } else if response.status == 202 && !job.is_terminal() {
             format!("{} is being stopped; run `relais wait {}` to wait for it", job.id, job.id)
         } else {
             format!("{} is {}", job.id, job.state)

@@ -127,7 +127,7 @@ pub(crate) struct Start {
     #[arg(long, value_name = "SIZE")]
     min_free: Option<String>,
     /// How long running jobs may continue after the node is told to stop; a second signal stops them immediately [default:
-    /// 5s]
+    /// 10m, or 5s with --ephemeral]
     #[arg(long, value_name = "DURATION")]
     stop_timeout: Option<String>,
     /// The disk space allowed for job output. Above this limit, the oldest output is deleted [default: a quarter of the disk]

@@ -5,6 +5,7 @@ use crate::base::node::Node;
 use crate::cluster::failover::handover::Handover;
 use relais_core::ledger::Ledger;
 use relais_journal::Journal;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
@@ -36,6 +37,8 @@ impl Departure {
 const TURN_LIMIT: Duration = Duration::from_secs(60);
 /// That wait outlasts a failover of this length.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(3);
+/// How long a stopping node waits after its last job has ended.
+const IDLE_LIMIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Nodes that are told to stop together have announced it within this time.
 const ANNOUNCEMENT_LIMIT: Duration = Duration::from_secs(2);
@@ -78,6 +81,36 @@ impl Departure {
             }
             // The sender exists as long as this service.
             let _ = ending.changed().await;
+        }
+    }
+
+    /// Announces the stop, but accepts work that can run nowhere else while this node has to wait for its running jobs anyway.
+    /// Returns when those have ended, or after `limit`.
+    pub(crate) async fn start_exclusive_work(&self, limit: Duration) {
+        if self.node.is_ephemeral || !Feature::UndisturbedAttempts.is_in(self.node.ledger.read().rules()) {
+            return;
+        }
+        self.node.election.set_ready(false);
+        self.node.worker.await_jobs().await;
+        let began = Instant::now();
+        while self.node.worker.state().starts_exclusive_work && began.elapsed() < limit {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns once no job has needed this node for a while. Service instances and unreported results aren't worth the whole stop
+    /// timeout: without a dispatcher, neither would ever finish.
+    pub(crate) async fn until_idle(&self) {
+        let mut needed_at = Instant::now();
+        while needed_at.elapsed() < self.node.network.limit(IDLE_LIMIT) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let view = self.node.election.view();
+            let helps_others = view.is_voter
+                && view.dispatcher.is_some()
+                && is_vote_needed(self.node.id, &view.voters, &self.node.ledger.read(), false);
+            if helps_others || self.node.worker.state().runs_jobs {
+                needed_at = Instant::now();
+            }
         }
     }
 

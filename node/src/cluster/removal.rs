@@ -191,8 +191,8 @@ impl Removal {
             let step = self.voters.decide(&status(), |_, facts, ledger| steps.next(facts, ledger));
             match step.map_err(|refusal| OperationFailed::Refused(refusal.to_string()))? {
                 Step::Wait => sleep(PAUSE).await,
-                Step::PresumeDead => {
-                    self.node.dispatcher.input(relais_core::dispatcher::Input::Gone(node));
+                Step::StopWaiting => {
+                    self.node.dispatcher.input(relais_core::dispatcher::Input::Unwanted(node));
                     sleep(PAUSE).await;
                 }
                 Step::Release => {

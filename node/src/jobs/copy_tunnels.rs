@@ -245,8 +245,7 @@ impl CopyTunnels {
             extra_env: copy_tasks::engine_env(&self.node).chain([socket.variable()]).collect(),
             work_dir: folder.clone(),
             // The engine acts only on requests of the attempt, which has a lease.
-            leased: false,
-            pause: Default::default(),
+            lease: None,
             // No attempt has this number, so nobody takes it for the job's output.
             output: self.output.capture(job, 0),
             progress: None,

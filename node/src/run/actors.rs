@@ -16,7 +16,7 @@ use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Orders, Orders
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Finish;
 use relais_protocol::time::Mono;
-use relais_transport::{ClosedPortProbe, Probe, Purpose};
+use relais_transport::Purpose;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,8 +37,6 @@ const ORDERS_LIMIT: Duration = Duration::from_secs(2);
 const ORDERS_BYTES_MAX: usize = 1 << 20;
 /// Time for the dispatcher to answer a report. It answers once the ends in the report are committed.
 const REPORT_LIMIT: Duration = Duration::from_secs(2);
-/// Time for the machine of a silent node to say that the node's port is closed.
-const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The node, as the dispatcher actor sees it.
 pub(crate) struct NodeOfDispatcher {
@@ -66,16 +64,6 @@ impl DispatcherContext for NodeOfDispatcher {
                 }
             }
         }
-    }
-
-    fn probe(&self, silent: NodeId) {
-        let Some(address) = self.node.network.direct_addresses.lock().get(&silent).copied() else { return };
-        let node = self.node.clone();
-        self.node.runtime.spawn(async move {
-            if ClosedPortProbe::new(PROBE_LIMIT).probe(address).await == Probe::Refused {
-                node.dispatcher.input(Input::Gone(silent));
-            }
-        });
     }
 
     fn drained(&self) {

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use relais_core::dispatcher::Input as DispatcherInput;
 use relais_journal::Journal;
 use relais_protocol::codec;
+use relais_protocol::ids::Incarnation;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, OrdersAnswer, Reply,
@@ -141,6 +142,12 @@ impl Inbound for NodeInbound {
             services.node.dispatcher.input(DispatcherInput::Gone(node));
         }
         services.node.network.changed.send_replace(());
+    }
+
+    fn peer_died(&self, node: NodeId, incarnation: Incarnation) {
+        let Some(services) = self.0.upgrade() else { return };
+        tracing::warn!(%node, name = services.node.name_of(node), "a node's process died, and its jobs were killed");
+        services.node.dispatcher.input(DispatcherInput::Dead(node, incarnation));
     }
 }
 

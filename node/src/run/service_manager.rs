@@ -8,7 +8,9 @@ const EXTENSION_US: u32 = 60_000_000;
 
 /// The node serves requests.
 pub(super) fn ready() {
+    // A node that restarted in the same process must clear its last status.
     notify(&[NotifyState::Ready]);
+    set_status("");
 }
 
 /// The node is being stopped.
@@ -19,6 +21,11 @@ pub(super) fn stopping() {
 /// The node waits for running jobs. Must be called again within a minute.
 pub(super) fn extend_stop() {
     notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_US)]);
+}
+
+/// Sets the line that `systemctl status` shows.
+pub(super) fn set_status(status: &str) {
+    notify(&[NotifyState::Status(status)]);
 }
 
 fn notify(state: &[NotifyState<'_>]) {

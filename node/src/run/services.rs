@@ -169,7 +169,6 @@ impl Services {
         vital::spawn(runtime, "replica", self.replica.clone().run());
         vital::spawn(runtime, "addresses", Addresses::new(self.node.clone(), self.replica.clone()).run());
         vital::spawn(runtime, "links", links::run(self.node.clone(), self.replica.clone()));
-        vital::spawn(runtime, "worker settings", super::worker_settings::follow(self.node.clone()));
         vital::spawn(runtime, "removal", self.removal.clone().run());
         vital::spawn(runtime, "shortages", self.shortage_watch.clone().run());
         vital::spawn(runtime, "takeover", self.takeover.clone().run());

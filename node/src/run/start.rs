@@ -57,6 +57,7 @@ pub(super) struct Running {
     pub(super) shutdown: Shutdown,
     /// Time for running jobs to finish when the node is stopped.
     pub(super) stop_timeout: Duration,
+    pub(super) spawner: Option<Spawner>,
 }
 
 pub(super) async fn start(
@@ -105,7 +106,7 @@ pub(super) async fn start(
     print_addresses(&config, node, join_line.as_deref());
 
     let stop_timeout = Duration::from_millis(config.stop_timeout_ms);
-    Ok((Running { services, journal, net, server, shutdown, stop_timeout }, signals))
+    Ok((Running { services, journal, net, server, shutdown, stop_timeout, spawner }, signals))
 }
 
 /// Returns the capacity, labels and job kinds that the node advertises to the dispatcher.
@@ -181,6 +182,7 @@ async fn start_background_work(
     services.run();
     if let Some(spawner) = spawner {
         vital::spawn(&node.runtime, "process check", fitness::processes::watch(node.clone(), spawner.clone()));
+        vital::spawn(&node.runtime, "death notice", super::death_notice::keep_current(node.clone(), spawner.clone()));
     }
     vital::spawn(&node.runtime, "own address", own_address::follow(node.clone(), Arc::new(config.clone())));
     vital::spawn(&node.runtime, "dispatcher tasks", term::follow(services.clone()));

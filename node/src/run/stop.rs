@@ -64,6 +64,8 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
         );
     }
     let all_jobs_ended = async {
+        // A job that starts late must have a fair chance to finish before the stop timeout.
+        departure.start_exclusive_work(limit.map_or(Duration::MAX, |limit| limit / 2)).await;
         departure.clone().wait_for_jobs().await;
         departure.wait_for_other_nodes(began).await;
     };
@@ -107,6 +109,7 @@ async fn end_jobs_after(node: &Running, limit: Option<Duration>, term: &mut Sign
         () = report_running_jobs(&node.services.node, limit) => {
             tracing::info!("the stop timeout expired; sending SIGTERM to the running jobs");
         }
+        () = node.services.departure.until_idle(), if limit.is_some() => {}
         () = stop_signal(term, int) => {
             restart::set_requested(false);
             if limit.is_some() {
@@ -140,9 +143,11 @@ async fn report_running_jobs(node: &Node, limit: Option<Duration>) {
             let at_most = left.map_or_else(String::new, |left| {
                 format!(" for up to {}", duration_text(left.as_secs_f64().round() as u64 * 1_000))
             });
+            let named = named.join(", ") + more;
+            service_manager::set_status(&format!("Stopping: waiting{at_most} for running jobs: {named}"));
             tracing::info!(
                 running = jobs.len(),
-                jobs = named.join(", ") + more,
+                jobs = named,
                 "waiting for running jobs{at_most}; send a second signal to kill them"
             );
         }
@@ -171,7 +176,7 @@ async fn hand_over(node: &Running) {
 }
 
 async fn stop(node: Running) {
-    let Running { services, journal, net, server, shutdown, .. } = node;
+    let Running { services, journal, net, server, shutdown, spawner, .. } = node;
     shutdown.begin();
     let left = services.departure.clone().leave();
     if timeout(services.node.network.limit(LEAVE_LIMIT), left).await.is_err() {
@@ -180,6 +185,9 @@ async fn stop(node: Running) {
         );
     }
     services.node.election.goodbye();
+    if let Some(spawner) = spawner {
+        spawner.set_death_notice(None);
+    }
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;
     let close = relais_journal::Journal::shutdown(&*journal);
     upgrade::apply_rules(&services.node);

@@ -1,6 +1,7 @@
 //! Accepts connections from other nodes, limits concurrent handshakes, and checks each peer.
 
 use crate::connections::activate;
+use crate::death_notice;
 use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, HelloReply};
 use crate::join;
 use crate::link::Link;
@@ -67,6 +68,7 @@ async fn handle_incoming(shared: &Arc<Shared>, incoming: Incoming, joins: &join:
         Some(tls::ALPN_PEER) => timeout(HANDSHAKE_TIMEOUT, accept_peer(shared, connection)).await?,
         Some(tls::ALPN_JOIN) => timeout(join::ANSWER_TIMEOUT, join::serve(shared, connection, joins)).await?,
         Some(tls::ALPN_TUNNEL) => timeout(HANDSHAKE_TIMEOUT, tunnel::accept(shared, connection)).await?,
+        Some(tls::ALPN_DEATH) => timeout(HANDSHAKE_TIMEOUT, death_notice::accept(shared, connection)).await?,
         Some(tls::ALPN_CHECK) => dial_check::accept(shared, &connection),
         _ => connection.close(VarInt::from_u32(CLOSE_REFUSED), b"unknown protocol"),
     }

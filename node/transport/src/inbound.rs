@@ -134,4 +134,7 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// A peer was connected or disconnected. If a peer restarts, its disconnect is reported first.
     fn peer_changed(&self, node: NodeId, connected: bool, detail: PeerInfo);
+
+    /// This run of a peer's process is [dead](crate::announce_death), and so are its jobs.
+    fn peer_died(&self, _node: NodeId, _incarnation: Incarnation) {}
 }

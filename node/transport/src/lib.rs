@@ -25,6 +25,7 @@ mod config;
 mod connections;
 mod counters;
 mod credentials;
+mod death_notice;
 mod dial;
 mod dial_check;
 mod dialler;
@@ -45,6 +46,7 @@ mod tunnel;
 
 pub use config::{NetConfig, NetError};
 pub use counters::NetCounters;
+pub use death_notice::announce_death;
 pub use gateway::{ANY_GATEWAY, GatewayError, address_behind_gateway};
 pub use inbound::{DisconnectReason, Inbound, JoinOutcome, LinkStats, Peer, PeerInfo, Tunnel, VersionRange};
 pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, JoinServer, join};

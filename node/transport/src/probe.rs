@@ -1,7 +1,8 @@
 //! Checks whether any process listens at a UDP port. If none does, the kernel of that machine answers a packet with an
 //! ICMP error, which a connected socket reports as "connection refused".
 //!
-//! [`Probe::Refused`] is evidence that the process is dead. [`Probe::NoAnswer`] proves nothing: the process may be
+//! [`Probe::Refused`] suggests that the process is dead, though a firewall can send the same error.
+//! [`Probe::NoAnswer`] proves nothing: the process may be
 //! alive (it ignores the packet), the machine may be down, or a firewall may drop the answer.
 
 use std::io;

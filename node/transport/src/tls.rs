@@ -24,6 +24,8 @@ pub(super) const ALPN_PEER: &[u8] = b"relais/1";
 pub(super) const ALPN_TUNNEL: &[u8] = b"relais-tunnel/1";
 /// ALPN protocol of [checks](crate::dial_check).
 pub(super) const ALPN_CHECK: &[u8] = b"relais-check/1";
+/// ALPN protocol of [death notices](crate::death_notice).
+pub(super) const ALPN_DEATH: &[u8] = b"relais-death/1";
 /// ALPN protocol for joining, without a client certificate.
 pub(super) const ALPN_JOIN: &[u8] = b"relais-join/1";
 
@@ -53,7 +55,7 @@ pub(super) fn server(identity: &Identity, clock: &Clock) -> Result<QuicServerCon
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain(identity), identity.key.to_der())?;
-    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec(), ALPN_TUNNEL.to_vec(), ALPN_CHECK.to_vec()];
+    config.alpn_protocols = [ALPN_PEER, ALPN_JOIN, ALPN_TUNNEL, ALPN_CHECK, ALPN_DEATH].map(Vec::from).into();
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     QuicServerConfig::try_from(config).map_err(|_| TlsError::Suite)

@@ -340,4 +340,12 @@ fields! {
     pub AcceptsInlineOutput(()) as accepts_inline_output, of [StartOrder];
     /// Of a finished attempt whose `output_tail` is its whole output: the stream and the time of each part.
     pub OutputParts(Vec<OutputPart>) as output_parts, of [Attempt Finish];
+    /// Of an attempt: nothing could start in its place, so it isn't killed when its lease ends.
+    pub KeepsRunning(()) as keeps_running, since UndisturbedAttempts, of [Attempt];
+    /// Of an instance's attempt: no other node had the labels that it requires, so a short lease would gain nothing.
+    pub CannotMove(()) as cannot_move, since UndisturbedAttempts, of [Attempt StartOrder];
+    /// Of an external attempt with a timeout: only its worker's report or heartbeat shows that it has timed out.
+    pub TimedByWorker(()) as timed_by_worker, since UndisturbedAttempts, of [Attempt];
+    /// Of a stopping node: it is still waiting for jobs, and meanwhile starts work that can run nowhere else.
+    pub StartsExclusiveWork(()) as starts_exclusive_work, since UndisturbedAttempts, of [NodeFacts];
 }

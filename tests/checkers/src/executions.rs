@@ -97,15 +97,15 @@ pub fn outages_restart_no_running_job(history: &History) -> Vec<String> {
     seen
 }
 
-/// A short outage never makes a job with `on_lost: fail` and a single attempt run twice, not even in a pair that it splits.
+/// A short outage never makes a job with a single attempt run twice, not even in a pair that it splits.
 #[must_use]
-pub fn outages_repeat_no_at_most_once_job(history: &History) -> Vec<String> {
+pub fn outages_repeat_no_job(history: &History) -> Vec<String> {
     if history.outages.is_empty() {
         return Vec::new();
     }
 
     let mut seen = Vec::new();
-    for job in history.finals.iter().filter(|job| job.losses_max == 0 && job.failures_max == 1) {
+    for job in history.finals.iter().filter(|job| job.failures_max == 1) {
         let executions: Vec<&Execution> = history.executions.iter().filter(|one| one.job == job.id).collect();
         if executions.len() > 1 {
             seen.push(format!("{} may run only once, but ran as {executions:?}", job.id));

@@ -42,7 +42,7 @@ pub fn check_all(history: &History) -> Vec<Violation> {
         ("job-history", jobs::legal_state_changes),
         ("bounded-executions", executions::bounded_executions),
         ("outages-restart-nothing", executions::outages_restart_no_running_job),
-        ("at-most-once", executions::outages_repeat_no_at_most_once_job),
+        ("outages-repeat-nothing", executions::outages_repeat_no_job),
         ("limits-hold", queues::limits_hold),
         ("queues-hold", queues::rates_and_pauses_hold),
         ("room-holds", placement::capacity_holds),

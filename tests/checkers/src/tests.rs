@@ -137,15 +137,8 @@ fn overlapping_repeated_and_unknown_executions_are_found() {
 }
 
 #[test]
-fn repeated_at_most_once_jobs_are_found() {
-    let outage = |h: &mut History| h.outages.push(At(1)..At(9));
-    assert_eq!(found(outage), Vec::<&str>::new());
-
-    let at_most_once = |h: &mut History| {
-        outage(h);
-        h.finals[0].losses_max = 0;
-    };
-    assert_eq!(found(at_most_once), ["at-most-once"]);
+fn jobs_that_an_outage_repeats_are_found() {
+    assert_eq!(found(|h| h.outages.push(At(1)..At(9))), ["outages-repeat-nothing"]);
 }
 
 #[test]

@@ -308,6 +308,9 @@ impl Simulation {
                 self.on_alert_answer(id, call, None);
                 self.on_propose_answer(id, call, None);
             }
+            ProcessEvent::PeerDied(node, incarnation) => {
+                self.step_dispatcher(id, relais_core::dispatcher::Input::Dead(node, incarnation));
+            }
             ProcessEvent::PortClosed(of) => self.on_port_closed(id, of),
             ProcessEvent::JobEnded(job, fence) => self.on_job_ended(id, job, fence),
             ProcessEvent::BatchAbandoned(number) => self.on_batch_abandoned(id, number),

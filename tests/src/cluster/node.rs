@@ -117,6 +117,8 @@ impl Node {
             command.args(["--join", at]).env("RELAIS_JOIN_TOKEN", token);
         }
         command.env("RELAIS_TOLERATED_STALL_MS", self.tolerated_stall_ms.to_string());
+        // Many tests stop a node whose jobs never end.
+        command.env("RELAIS_STOP_TIMEOUT", "5s");
         command.envs(self.env.iter().map(|(name, value)| (name, value))).env("NO_COLOR", "1");
         // Signals for the test's process group must not reach the nodes.
         command.process_group(0).stdin(Stdio::piped()).stdout(self.file("out")).stderr(self.file("log"));

@@ -17,8 +17,8 @@ const STEP_DOWN_LIMIT: Duration = Duration::from_secs(1);
 /// The time limit for the failover: a lease of 0.4 s and the election.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(30);
-/// The time limit for pausing the jobs of a frozen node, which is its lease.
-const PAUSED: Duration = Duration::from_millis(3_500);
+/// The time limit for killing the jobs of a frozen node, which is its lease.
+const KILLED: Duration = Duration::from_millis(3_500);
 
 /// A paused dispatcher.
 pub(crate) const F4: Fault = Fault {
@@ -116,7 +116,7 @@ fn worker(run: &mut Run) {
     let mut scenario = Scenario::start(run, 3, Options { slots: 32, ..Options::default() });
     let (reader, epoch) = scenario.cluster.dispatcher();
     // The shortest wait leaves the least time between two attempts.
-    scenario.cluster.nodes[reader].set(&json!({"reassign_after": "0s"}));
+    scenario.cluster.nodes[reader].set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
     let hit = scenario.cluster.others(reader)[run.number % 2];
     let name = scenario.cluster.nodes[hit].name.clone();
     let (in_pause, after_pause) = (scenario.cluster.gate("in-pause"), scenario.cluster.gate("after-pause"));
@@ -129,8 +129,8 @@ fn worker(run: &mut Run) {
     assert!(!states().is_empty(), "the job has no process");
     let fault = scenario.inject(hit, |node| node.signal(Signal::SIGSTOP));
     in_pause.open();
-    // The frozen node can't pause its jobs. Its process supervisor does, when the lease expires.
-    until("the job to be paused", SOON, || states().iter().any(|state| state.starts_with('T')).then_some(()));
+    // The frozen node can't kill its jobs. Its process supervisor does, when their leases end.
+    until("the job to be killed", SOON, || states().is_empty().then_some(()));
     for id in [&short, &long] {
         scenario.cluster.until("a newer attempt elsewhere", |cluster| {
             let attempts = attempts(cluster, reader, id)?;
@@ -143,7 +143,6 @@ fn worker(run: &mut Run) {
     until("the node to have no report left", SOON, || {
         scenario.cluster.nodes[hit].figure("relais_reports_unsettled").filter(|count| *count == 0)
     });
-    until("the paused job to be killed", SOON, || states().is_empty().then_some(()));
     after_pause.open();
     let stopped = scenario.at(fault.at);
     scenario.cluster.await_whole();
@@ -153,9 +152,9 @@ fn worker(run: &mut Run) {
     assert_eq!(scenario.cluster.dispatcher(), (reader, epoch), "there was no other election");
     let closed = scenario.close(run);
     check_attempts(&closed.jobs, &[&short, &long], &name, &closed.verdict);
-    let paused = dead_before_the_next(&closed, &long).saturating_sub(Duration::from_millis(stopped.0));
-    run.note(format!("paused after {} ms, run elsewhere after {} ms", paused.as_millis(), lost.as_millis()));
-    run.assert_within("pausing its job", paused, PAUSED);
+    let killed = dead_before_the_next(&closed, &long).saturating_sub(Duration::from_millis(stopped.0));
+    run.note(format!("killed after {} ms, run elsewhere after {} ms", killed.as_millis(), lost.as_millis()));
+    run.assert_within("killing its job", killed, KILLED);
 }
 
 /// Checks that the executions of a job don't overlap, and returns when the first one ended.

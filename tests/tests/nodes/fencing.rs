@@ -66,8 +66,12 @@ fn a_dispatcher_without_a_majority_renews_no_lease() {
     let (number, _) = cluster.dispatcher();
     let (node, file) = (&cluster.nodes[number], cluster.folder().join("pid"));
     let command = ["sh", "-c", &format!("echo $$ > '{}'; exec sleep 600", file.display())];
-    let _ = node
-        .submit(&json!({"kind": "exec", "payload": {"command": command}, "requires": cluster.requires_node(number)}));
+    node.set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
+    // Without a concurrency key, a job that is bound to its node would need no lease.
+    let (requires, concurrency) = (cluster.requires_node(number), json!({"key": "lock", "limit": 1}));
+    let _ = node.submit(
+        &json!({"kind": "exec", "payload": {"command": command}, "requires": requires, "concurrency": concurrency}),
+    );
     let pid: u32 = cluster.until("the job's process", |_| std::fs::read_to_string(&file).ok()?.trim().parse().ok());
     let _ = node.submit(&json!({"kind": "external", "payload": {}}));
     let leases = cluster.retry_until_accepted("POST", "/v1/leases", &json!({"worker": "w", "lease": "10m"}));
@@ -78,7 +82,7 @@ fn a_dispatcher_without_a_majority_renews_no_lease() {
     cluster.until("a heartbeat of an external worker that is refused", |_| {
         node.ask("POST", &heartbeat, "{}").filter(|answer| answer.status == 503)
     });
-    cluster.until("the job on the dispatcher's own node to pause", |_| {
-        std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?.contains("State:\tT").then_some(())
+    cluster.until("the job on the dispatcher's own node to be killed", |_| {
+        (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
     });
 }

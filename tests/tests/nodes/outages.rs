@@ -1,6 +1,5 @@
-//! Network outages: running jobs pause and resume, none starts again, and a result counts however late it arrives.
+//! Network outages: running jobs continue, none starts again, and a result counts however late it arrives.
 
-use super::stops::has_paused_job;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use relais_tests::cluster::{Cluster, Gate, Options};
@@ -56,25 +55,66 @@ fn set_network(cluster: &Cluster, nodes: &[usize], rule: Rule) {
 }
 
 #[test]
-fn a_job_pauses_while_its_node_is_cut_off_and_resumes_afterwards() {
+fn a_job_keeps_working_while_its_node_is_cut_off() {
     let cluster = Cluster::start(3, Options { proxy: true, ..Options::labelled(3, 2) });
     let (dispatcher, _) = cluster.dispatcher();
     let worker = cluster.others(dispatcher)[0];
     // A busy machine must not turn this short outage into a long one.
     cluster.nodes[dispatcher].set(&json!({"reassign_after": "10m"}));
     let payment = Payment::begin(&cluster, "payment", Some(worker), "fail");
+    let cancelled = Payment::begin(&cluster, "cancelled", Some(worker), "retry");
 
     set_network(&cluster, &[worker], Rule::cut());
     let explanation = format!("/v1/jobs/{}/explain", payment.id);
-    cluster.until("the job to pause", |cluster| {
+    cluster.until("the node's lease to expire", |cluster| {
         let why = cluster.nodes[dispatcher].read(&explanation)?.to_string();
-        (why.contains("will resume if the node returns") && has_paused_job(&cluster.nodes[worker])).then_some(())
+        let has_noticed = cluster.nodes[worker].log().contains("lost contact with the dispatcher");
+        (why.contains("may still be running") && has_noticed).then_some(())
     });
     payment.gate.open();
-    assert_eq!(payment.written(), "debit\n");
+    cluster.until("the job to finish", |_| (payment.written() == "debit\ncredit\n").then_some(()));
+
+    let cancel = cluster.nodes[dispatcher].relais(&["cancel", &cancelled.id]);
+    assert!(String::from_utf8_lossy(&cancel.stdout).contains("may still be running"), "{cancel:?}");
 
     set_network(&cluster, &[worker], Rule::pass());
     payment.assert_ran_once(&cluster);
+    cluster.await_state(&cancelled.id, "cancelled");
+}
+
+#[test]
+fn jobs_that_nothing_could_replace_outlive_their_leases() {
+    let options = Options { proxy: true, ..Options::labelled(3, 2) };
+    let cluster = Cluster::with_settings(3, options, &json!({"reassign_after": "0s", "max_lease": "0s"}));
+    let (dispatcher, _) = cluster.dispatcher();
+    let worker = cluster.others(dispatcher)[0];
+    let [once, bound] = ["fail", "retry"].map(|on_lost| Payment::begin(&cluster, on_lost, Some(worker), on_lost));
+
+    set_network(&cluster, &[worker], Rule::cut());
+    cluster.until("the dispatcher to give up", |cluster| {
+        cluster.nodes[dispatcher].read(&format!("/v1/jobs/{}", once.id)).filter(|job| job["state"] == "failed")
+    });
+    set_network(&cluster, &[worker], Rule::pass());
+    cluster.await_whole();
+
+    for payment in [once, bound] {
+        payment.gate.open();
+        cluster.await_state(&payment.id, "succeeded");
+        payment.assert_ran_once(&cluster);
+    }
+}
+
+#[test]
+fn the_jobs_of_a_killed_node_are_retried_without_waiting_for_their_leases() {
+    for count in [3, 2] {
+        // Without proof of the node's death, this test would time out.
+        let mut cluster = Cluster::with_settings(count, Options::default(), &json!({"reassign_after": "10m"}));
+        let payment = Payment::begin(&cluster, "payment", None, "retry");
+        let name = cluster.await_state(&payment.id, "running")["node"].clone();
+        cluster.nodes.iter_mut().find(|node| name == node.name.as_str()).expect("its node").kill();
+
+        cluster.until("the second attempt", |_| (payment.written() == "debit\ndebit\n").then_some(()));
+    }
 }
 
 #[test]
@@ -82,8 +122,7 @@ fn a_result_counts_after_its_job_was_given_up_and_its_node_restarted() {
     let mut cluster = Cluster::start(3, Options { proxy: true, ..Options::labelled(3, 2) });
     let (dispatcher, _) = cluster.dispatcher();
     let worker = cluster.others(dispatcher)[0];
-    // The jobs must finish before the lease expires and pauses them, even on a busy machine.
-    cluster.nodes[dispatcher].set(&json!({"lease": "8s", "reassign_after": "0s"}));
+    cluster.nodes[dispatcher].set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
     let payments = ["left-alone", "retried"].map(|name| Payment::begin(&cluster, name, Some(worker), "fail"));
 
     set_network(&cluster, &[worker], Rule::cut());

@@ -157,7 +157,7 @@ fn a_split_pair_says_that_a_merge_is_due_and_merges_after_a_reboot() {
     let url = format!("http://{}/", receiver.local_addr().expect("an address"));
     cluster.retry_until_accepted("PUT", "/v1/channels/ops", &json!({"type": "webhook", "url": url}));
     // An idle node is reported 30 seconds after it is declared offline.
-    cluster.nodes[0].set(&json!({"alert_to": "ops", "reassign_after": "0s"}));
+    cluster.nodes[0].set(&json!({"alert_to": "ops", "reassign_after": "0s", "max_lease": "0s"}));
 
     cluster.proxy.as_ref().expect("a network proxy").set_all(Rule::cut());
     let jobs = [0, 1].map(|node| {

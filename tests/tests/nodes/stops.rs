@@ -36,13 +36,6 @@ fn processes(node: &Node) -> (i32, Vec<i32>, Vec<i32>) {
     (pid, spawners, jobs)
 }
 
-/// Returns whether a process of one of the node's jobs is stopped by a signal.
-pub(crate) fn has_paused_job(node: &Node) -> bool {
-    let (.., jobs) = processes(node);
-    let status = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    jobs.iter().any(|pid| status(pid).contains("State:\tT"))
-}
-
 fn signal_all(pids: impl IntoIterator<Item = i32>, signal: Signal) {
     for pid in pids {
         // It may have exited because of a signal to another process.
@@ -116,6 +109,50 @@ fn a_shutdown_waits_for_jobs_until_its_limit_or_a_second_signal() {
     cluster.nodes[0].stop(LIMIT);
     cluster.nodes[0].start();
     cluster.await_row(&id, "begun again", |job| outcomes(job) == ["lost", "running"]);
+}
+
+#[test]
+fn a_stopping_node_starts_only_the_work_that_can_run_nowhere_else() {
+    let env = (0..3).map(|node| (node, "RELAIS_STOP_TIMEOUT", "1h".to_owned())).collect();
+    let mut cluster = Cluster::start(3, Options { env, ..Options::labelled(3, 4) });
+    let (dispatcher, _) = cluster.dispatcher();
+    let stopping = cluster.others(dispatcher)[0];
+    let (name, bound) = (cluster.nodes[stopping].name.clone(), cluster.requires_node(stopping));
+    let gate = cluster.gate("end");
+    let long = cluster.nodes[dispatcher]
+        .submit(&json!({"kind": "exec", "payload": gate.payload("exit 0"), "requires": bound}));
+    cluster.until("the job's process", |_| gate.is_reached().then_some(()));
+
+    cluster.nodes[stopping].signal(Signal::SIGTERM);
+    cluster.until("the node to be stopping", |cluster| {
+        cluster.nodes[dispatcher].read(&format!("/v1/nodes/{name}")).filter(|node| node["status"] == "draining")
+    });
+    let quick = |requires: &Value| json!({"kind": "exec", "payload": {"command": ["true"]}, "requires": requires});
+    for id in cluster.submit_all(&vec![quick(&json!({})); 20]) {
+        assert_ne!(cluster.await_state(&id, "succeeded")["node"], name.as_str());
+    }
+    cluster.await_state(&cluster.nodes[dispatcher].submit(&quick(&bound)), "succeeded");
+
+    gate.open();
+    assert!(cluster.nodes[stopping].reap(LIMIT).success());
+    assert_eq!(outcomes(&cluster.await_state(&long, "succeeded")), ["succeeded"]);
+}
+
+#[test]
+fn a_node_without_jobs_stops_promptly_even_if_its_cluster_is_gone() {
+    let env = (0..3).map(|node| (node, "RELAIS_STOP_TIMEOUT", "1h".to_owned())).collect();
+    let mut cluster = Cluster::start(3, Options { env, ..Options::labelled(3, 4) });
+    let gate = cluster.gate("end");
+    let spec = json!({"kind": "exec", "payload": gate.payload("exit 0"), "requires": cluster.requires_node(2)});
+    let id = cluster.nodes[0].submit(&spec);
+    cluster.until("the job's process", |_| gate.is_reached().then_some(()));
+
+    // The result can't be reported, so it has to wait on the disk.
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    gate.open();
+    cluster.nodes[2].stop(LIMIT);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    assert_eq!(outcomes(&cluster.await_state(&id, "succeeded")), ["succeeded"]);
 }
 
 #[test]
@@ -194,7 +231,7 @@ fn a_dispatcher_continues_its_jobs_after_a_sleep_without_a_failover() {
 #[test]
 fn a_dispatcher_ends_its_jobs_after_a_sleep_with_a_failover() {
     let options = Options { shipped_timers: true, ..Options::default() };
-    let cluster = Cluster::with_settings(3, options, &json!({"reassign_after": "0s"}));
+    let cluster = Cluster::with_settings(3, options, &json!({"reassign_after": "0s", "max_lease": "0s"}));
     let (old, epoch) = cluster.dispatcher();
     let gate = cluster.gate("end");
     let specs = vec![json!({"kind": "exec", "payload": gate.payload("exit 0")}); 6];

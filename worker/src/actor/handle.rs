@@ -21,6 +21,8 @@ pub struct WorkerStatus {
     pub unsettled: usize,
     /// Whether the worker has stopped accepting new attempts.
     pub is_finishing: bool,
+    /// Whether it nevertheless starts work that can run nowhere else.
+    pub starts_exclusive_work: bool,
     pub last_active_at: Mono,
     pub counts: WorkerCounts,
 }
@@ -46,7 +48,12 @@ impl WorkerHandle {
 
     /// Stops accepting new attempts. When this returns, [`Self::state`] includes every attempt that was started.
     pub async fn finish(&self) {
-        self.mailbox.request(StopAccepting).await;
+        self.mailbox.request(StopAccepting(Input::Finish)).await;
+    }
+
+    /// Like [`Self::finish`], but accepts work that can run nowhere else until the jobs that are running now have ended.
+    pub async fn await_jobs(&self) {
+        self.mailbox.request(StopAccepting(Input::AwaitJobs)).await;
     }
 
     /// Tells all running attempts that the node is stopping. Processes get SIGTERM, and SIGKILL after their grace period.

@@ -55,13 +55,13 @@ impl Handler<Notify> for WorkerActor {
 
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct StopAccepting;
+pub(super) struct StopAccepting(pub(super) Input);
 
 impl Handler<StopAccepting> for WorkerActor {
     type Result = ();
 
-    fn handle(&mut self, _: StopAccepting, ctx: &mut Context<Self>) {
-        self.step(Input::Finish, ctx);
+    fn handle(&mut self, StopAccepting(input): StopAccepting, ctx: &mut Context<Self>) {
+        self.step(input, ctx);
         // The caller reads the status as soon as it has the reply.
         self.publish_status();
     }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use relais_protocol::ids::{Epoch, Generation, Incarnation};
 use relais_protocol::message::Order;
 use relais_protocol::node::NodeFacts;
+use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::UnixMs;
 use relais_test_support::wait::eventually;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,9 @@
 
 use super::{Effect, GOODBYE_MS, InFlight, Worker};
 use relais_protocol::codec;
+use relais_protocol::fields::field;
 use relais_protocol::message::Report;
+use relais_protocol::node::NodeFacts;
 use relais_protocol::record::Finish;
 use relais_protocol::time::Mono;
 
@@ -73,11 +75,17 @@ impl Worker {
                 sent_at: now,
                 running,
                 finished,
-                facts: heartbeat.then(|| Box::new(self.facts.clone())),
+                facts: heartbeat.then(|| Box::new(self.current_facts())),
                 leaving: self.finishing,
                 goodbye,
             }),
         ));
+    }
+
+    fn current_facts(&self) -> NodeFacts {
+        let mut facts = self.facts.clone();
+        facts.fields.extend(self.starts_exclusive_work().then_some(field::StartsExclusiveWork(())));
+        facts
     }
 
     /// Takes as many unreported results as fit into one report. Also returns about how many bytes they have.

@@ -1,9 +1,10 @@
 //! Tests of the worker's core: leases, fencing, settled results, and late orders.
 
-mod pauses;
+mod leases;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Generation};
+use relais_protocol::job::AttemptOutcome;
 use relais_protocol::message::StartOrder;
 
 const ME: NodeId = NodeId(2);
@@ -65,6 +66,10 @@ fn leased() -> Worker {
     worker
 }
 
+fn lease_left_ms(worker: &Worker, now: Mono) -> u64 {
+    worker.lease().unwrap().until().since(now)
+}
+
 fn answer_of(effects: &[Effect]) -> OrdersAnswer {
     effects.iter().find_map(|e| if let Effect::Answer(answer) = e { Some(*answer) } else { None }).unwrap()
 }
@@ -77,7 +82,7 @@ fn the_latest_lease_counts_even_if_it_is_shorter() {
         let [Effect::Report(_, number, _)] = effects[..] else { panic!("{effects:?}") };
         let (dispatcher_term, settled, stop) = (dispatcher_term(5), vec![], vec![]);
         worker.handle(now, Input::Answered(number, ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }));
-        assert_eq!(worker.lease_left_ms(now), lease_ms);
+        assert_eq!(lease_left_ms(&worker, now), lease_ms);
     }
 }
 
@@ -127,7 +132,7 @@ fn a_single_node_cluster_needs_no_lease() {
     let mut worker = leased();
     worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
     worker.handle(Mono(30), Input::Alone(true));
-    assert_eq!(worker.lease_left_ms(Mono(30)), u64::MAX);
+    assert_eq!(worker.lease(), None);
     let slept = worker.handle(Mono(60_000), Input::Tick);
     assert!(!slept.iter().any(|e| matches!(e, Effect::Stop { .. })), "{slept:?}");
     let Input::Ended(end) = finish(1, 5) else { unreachable!("it is an end") };
@@ -148,9 +153,9 @@ fn answers_only_apply_to_their_own_report() {
     let new = number(&worker.handle(Mono(2_000), Input::Heard(dispatcher_term(6), NodeId(3))));
     assert_eq!(worker.handle(Mono(2_010), taken(old, 5, vec![])), []);
     assert_eq!(worker.handle(Mono(2_020), Input::Unanswered(old)), []);
-    assert_eq!(worker.lease_left_ms(Mono(2_020)), 980, "the lease of the first report");
+    assert_eq!(lease_left_ms(&worker, Mono(2_020)), 980, "the lease of the first report");
     worker.handle(Mono(2_030), taken(new, 6, vec![(JobId(1), Fence::new(Epoch(5), 1))]));
-    assert_eq!((worker.lease_left_ms(Mono(2_030)), worker.unsettled().len()), (2_970, 0));
+    assert_eq!((lease_left_ms(&worker, Mono(2_030)), worker.unsettled().len()), (2_970, 0));
 }
 
 #[test]
@@ -293,7 +298,7 @@ fn answers_to_overlapping_reports_may_come_in_any_order() {
     assert_eq!(worker.handle(Mono(210), settles(3, 2)), []);
     assert_eq!(worker.handle(Mono(220), settles(2, 1)), []);
     assert_eq!(worker.unsettled().len(), 0);
-    assert_eq!(worker.lease_left_ms(Mono(200)), 3_000);
+    assert_eq!(lease_left_ms(&worker, Mono(200)), 3_000);
 }
 
 #[test]

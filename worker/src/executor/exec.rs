@@ -35,6 +35,7 @@ pub use kept::{KeptFiles, hash_of};
 pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
+use super::wait_for_timeout;
 use super::{
     AttemptResult, AttemptStatus, Clock, Executor, Outcome, StopReason, StopSignal, Task, wait_for_stop, write_message,
 };
@@ -194,7 +195,7 @@ impl Exec {
         let subject = context.user_subject();
         let make = move || context.make_files(true).map(|files| Unclaimed::new(files, AttemptFiles::discard));
         let making = blocking::call_about(subject, make);
-        let made = blocking::before_start(making, task.timeout_ms, &task.node_name, &task.pause, stop.clone()).await?;
+        let made = blocking::before_start(making, task.timeout_ms, &task.node_name, stop.clone()).await?;
         let files = made.map_err(|error| not_prepared(&error))?.claim();
 
         let folder = files.folder.clone().unwrap_or_default();
@@ -284,19 +285,12 @@ impl Exec {
             let prepared = prepare(payload, &env, &context, placed.map(Unclaimed::claim), group, container);
             prepared.map(|prepared| Unclaimed::new(prepared, |late: PreparedProcess| late.files.discard()))
         });
-        let prepared = match blocking::before_start(
-            preparing.boxed(),
-            task.timeout_ms,
-            &task.node_name,
-            &task.pause,
-            stop.clone(),
-        )
-        .await
-        {
-            Ok(Ok(prepared)) => prepared.claim(),
-            Ok(Err(error)) => return not_prepared(&error),
-            Err(status) => return status,
-        };
+        let prepared =
+            match blocking::before_start(preparing.boxed(), task.timeout_ms, &task.node_name, stop.clone()).await {
+                Ok(Ok(prepared)) => prepared.claim(),
+                Ok(Err(error)) => return not_prepared(&error),
+                Err(status) => return status,
+            };
         let PreparedProcess { start, stdout, stderr, files, report } = prepared;
         let files = Arc::new(files);
         let command = Command::of(&start);
@@ -386,7 +380,6 @@ impl Exec {
             surroundings: Surroundings::of(start, inside.unwrap_or_default()),
             spawner: &self.spawner,
             healthy: &self.healthy,
-            pause: &task.pause,
         })
     }
 
@@ -421,12 +414,12 @@ impl Exec {
         let mut cause: Option<Cause> = None;
         let mut stopping: Option<StopReason> = None;
         let mut next_signal: Option<Signal> = None;
-        let mut timeout = pin!(task.pause.timeout(task.timeout_ms));
+        let mut timeout = pin!(wait_for_timeout(task.timeout_ms));
         let mut signal_timer = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
         let disk = DiskWatch::begin(self.disk_space.clone());
         let written = self.spawner.write_counter(process);
-        let mut fills_disk = pin!(disk.until_filled(written, files.folder.as_deref(), &task.work_dir, &self.clock));
+        let mut fills_disk = pin!(disk.until_filled(written));
         let mut unhealthy = health
             .map_or_else(Fuse::terminated, |health| once_started(report, health.until_unhealthy()).boxed().fuse());
         loop {

@@ -3,12 +3,10 @@
 //! Handlers run on their own threads, so a handler that computes does not block the journal or other executors. When a
 //! handler must stop, it is notified and has a grace period to end. After that its future is dropped at its next
 //! `await`. A thread that it blocks can't be interrupted.
-//!
-//! While the node has no lease, a handler pauses at its next `await` or call of [`Call::is_cancelled`].
 
 use super::{
-    AttemptResult, AttemptStatus, Clock, Executor, Outcome, Pause, ProgressSink, StopReason, StopSignal, Task,
-    TaskInput, wait_for_stop,
+    AttemptResult, AttemptStatus, Clock, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task, TaskInput,
+    wait_for_stop, wait_for_timeout,
 };
 use futures::future::{BoxFuture, FutureExt};
 use relais_protocol::ids::{Fence, JobId};
@@ -25,8 +23,6 @@ use tokio::task::{JoinError, JoinHandle};
 
 /// How long a handler may take to end after it was asked to.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// How often a thread that is blocked by a pause checks whether the pause is over.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One attempt, as its handler sees it.
 pub struct Call {
@@ -44,7 +40,6 @@ pub struct Call {
     /// The name of this node.
     pub node: String,
     cancelled: watch::Receiver<bool>,
-    pause: Pause,
     progress: Option<ProgressSink>,
     input: TaskInput,
 }
@@ -60,13 +55,9 @@ impl Call {
         }
     }
 
-    /// Returns whether the attempt must stop. While the node is cut off from the cluster, this blocks until the answer is known.
+    /// Returns whether the attempt must stop.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        // A sender that is gone will never answer.
-        while self.pause.is_paused() && !*self.cancelled.borrow() && self.cancelled.has_changed().is_ok() {
-            std::thread::sleep(PAUSE_CHECK_INTERVAL);
-        }
         *self.cancelled.borrow()
     }
 
@@ -203,19 +194,16 @@ impl Handler {
             payload: task.payload_value(),
             node: task.node_name.clone(),
             cancelled,
-            pause: task.pause.clone(),
             progress: task.progress.clone(),
             input: task.input.clone(),
         };
-        let pause = task.pause.clone();
-        let handling = (self.function)(call);
-        let mut work = HandlerTask(self.runtime.spawn(async move { pause.run(handling).await }));
+        let mut work = HandlerTask(self.runtime.spawn((self.function)(call)));
         let (stopped, status) = tokio::select! {
             // If the handler has already returned, that takes precedence over any reason to stop it.
             biased;
             handled = &mut work.0 => return status_of(handled),
             reason = wait_for_stop(&mut stop, None) => (Some(reason), AttemptStatus::stopped(reason)),
-            ms = task.pause.timeout(task.timeout_ms) => (None, AttemptStatus::timed_out(ms)),
+            ms = wait_for_timeout(task.timeout_ms) => (None, AttemptStatus::timed_out(ms)),
         };
         cancel.send_replace(true);
         if stopped == Some(StopReason::Fenced) {

@@ -85,7 +85,7 @@ impl Executor for Http {
         async move {
             let started_at = (self.clock)();
             let status = match HttpPayload::parse_text(&task.payload) {
-                Ok(payload) => run_with_limits(self.exchange(payload, &task), task.timeout_ms, &task.pause, stop).await,
+                Ok(payload) => run_with_limits(self.exchange(payload, &task), task.timeout_ms, stop).await,
                 Err(error) => AttemptStatus::failed(ErrorKind::Http, error.to_string()),
             };
             status.with(task.output, started_at, (self.clock)())

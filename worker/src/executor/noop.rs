@@ -27,7 +27,7 @@ impl Executor for Noop {
         async move {
             let started_at = (self.clock)();
             let status = match NoopPayload::parse(&task.payload_value()) {
-                Ok(payload) => run_with_limits(pass(payload, task.attempt), task.timeout_ms, &task.pause, stop).await,
+                Ok(payload) => run_with_limits(pass(payload, task.attempt), task.timeout_ms, stop).await,
                 Err(error) => AttemptStatus::failed(ErrorKind::Spawn, error.to_string()),
             };
             status.with(task.output, started_at, (self.clock)())

@@ -5,7 +5,6 @@ use super::complaints::complain;
 use super::messages::CleanUp;
 use super::processes;
 use super::starts::Start;
-use rustix::fs::FlockOperation;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -16,14 +15,6 @@ const LIMIT_MS: u64 = 30_000;
 
 /// The locked file without which a container ends.
 pub(super) struct Lifeline(File);
-
-impl Lifeline {
-    /// Tells the [first process](super::init) of the container to pause or resume the others.
-    pub(super) fn set_paused(&self, is_paused: bool) -> io::Result<()> {
-        let operation = if is_paused { FlockOperation::NonBlockingLockShared } else { FlockOperation::Unlock };
-        Ok(rustix::fs::fcntl_lock(&self.0, operation)?)
-    }
-}
 
 impl Drop for Lifeline {
     fn drop(&mut self) {

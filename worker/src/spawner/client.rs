@@ -8,8 +8,9 @@ use super::messages::{Event, Exit, FrameBuffer, Request, RunAs, StartRequest, en
 use super::node_socket::DESCRIPTORS_MAX;
 use super::processes::{self, AttemptTag};
 use crate::control_groups::GroupSpec;
+use crate::lease::{AttemptLease, NodeLease};
 use parking_lot::Mutex;
-use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::time::Mono;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -47,8 +48,8 @@ pub struct ProcessSpec {
     pub stdout: OwnedFd,
     /// The standard error.
     pub stderr: OwnedFd,
-    /// Whether the process is paused when the lease set by [`Spawner::set_lease`] expires.
-    pub leased: bool,
+    /// The process is killed when this lease ends, unless [`Spawner::set_lease`] renews it.
+    pub lease: Option<AttemptLease>,
     /// The control group for the process and its descendants, if they have limits.
     pub group: Option<GroupSpec>,
     /// The user that it runs as, which only root can choose; `None` for the user of the node.
@@ -77,9 +78,8 @@ pub enum SpawnError {
 
 enum QueuedRequest {
     Start(u64, Box<ProcessSpec>),
-    Signal(u64, i32),
-    Lease { until_ms: u64, pause_limit_ms: u64 },
-    Fence(AttemptTag),
+    /// A request without descriptors.
+    Plain(Box<Request>),
 }
 
 struct PendingProcess {
@@ -149,17 +149,20 @@ impl Spawner {
         }
     }
 
-    /// Sets the lease, and resumes paused processes. At `until_ms` by [`boot_ms`](super::boot_ms), every `leased` process is
-    /// paused, and after `pause_limit_ms` more it is killed. The spawner keeps the time itself, so this also happens if the
-    /// node hangs.
-    pub fn set_lease(&self, until_ms: u64, pause_limit_ms: u64) {
-        // The channel is closed only when the runtime shuts down. Then the spawner ends, too.
-        self.queue.send(QueuedRequest::Lease { until_ms, pause_limit_ms }).ok();
+    /// Passes on the node's lease. The spawner keeps the time itself, so it also kills attempts if the node hangs. `now` and
+    /// [`boot_ms`](super::boot_ms) are the same moment on the two clocks.
+    pub fn set_lease(&self, lease: Option<NodeLease>, now: Mono, boot_ms: u64) {
+        self.send(Request::Lease { lease, clock_offset_ms: boot_ms.wrapping_sub(now.0) });
     }
 
-    /// Kills the processes of an attempt before any later lease takes effect.
-    pub fn fence(&self, job: JobId, fence: Fence) {
-        self.queue.send(QueuedRequest::Fence(AttemptTag::new(job, fence))).ok();
+    /// Sets the text that [`main`](super::main) passes on if this process dies.
+    pub fn set_death_notice(&self, notice: Option<String>) {
+        self.send(Request::DeathNotice(notice));
+    }
+
+    fn send(&self, request: Request) {
+        // The channel is closed only when the runtime shuts down. Then the spawner ends, too.
+        self.queue.send(QueuedRequest::Plain(Box::new(request))).ok();
     }
 
     /// From now on SIGTERM and SIGINT do not end this process. They only set a flag, see [`Spawner::is_stopping`]. Jobs
@@ -196,7 +199,7 @@ impl Spawner {
             stdin: None,
             stdout: writer.into(),
             stderr: reader.into(),
-            leased: false,
+            lease: None,
             group: None,
             user: None,
             umask: None,
@@ -221,8 +224,10 @@ impl Spawner {
 impl Process {
     /// Sends a signal to the process group. It is fine if the process has already ended.
     pub fn signal(&self, signal: nix::sys::signal::Signal) {
-        // As in [`Spawner::set_lease`]: without a runtime there is no process to signal.
-        self.queue.send(QueuedRequest::Signal(self.token, signal as i32)).ok();
+        // As in [`Spawner::send`]: without a runtime there is no process to signal.
+        self.queue
+            .send(QueuedRequest::Plain(Box::new(Request::Signal { token: self.token, signal: signal as i32 })))
+            .ok();
     }
 
     /// Waits for the end of the process. Cancel safe. Don't call it again after it has returned.
@@ -331,7 +336,7 @@ async fn send_requests(
         let is_pending = |request: &QueuedRequest| match request {
             // Skip processes that have already failed because the previous spawner died.
             QueuedRequest::Start(token, _) => shared.pending.lock().contains_key(token),
-            QueuedRequest::Signal(..) | QueuedRequest::Lease { .. } | QueuedRequest::Fence(_) => true,
+            QueuedRequest::Plain(_) => true,
         };
         let requests: Vec<Request> =
             batch.drain(..).filter(is_pending).map(|request| into_request(request, &mut descriptors)).collect();
@@ -385,16 +390,14 @@ fn into_request(request: QueuedRequest, descriptors: &mut Vec<OwnedFd>) -> Reque
                 env: start.env,
                 cwd: start.cwd,
                 stdin,
-                leased: start.leased,
+                lease: start.lease,
                 group: start.group,
                 user: start.user,
                 umask: start.umask,
                 clean_up: start.clean_up,
             })
         }
-        QueuedRequest::Signal(token, signal) => Request::Signal { token, signal },
-        QueuedRequest::Lease { until_ms, pause_limit_ms } => Request::Lease { until_ms, pause_limit_ms },
-        QueuedRequest::Fence(tag) => Request::Fence(tag),
+        QueuedRequest::Plain(request) => *request,
     }
 }
 

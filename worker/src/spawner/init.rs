@@ -8,21 +8,17 @@
 //! Init waits for the lock, and exits when it gets it. The kernel frees the lock however the spawner ends, and kills all
 //! processes of a container with its first one. So the end of a container needs neither the node nor the engine.
 //!
-//! While the node has no lease, the spawner also holds a POSIX record lock on the request, which is independent of the first
-//! lock. Init pauses the other processes for as long as it sees that lock.
-//!
 //! The report says whether the command has started, and how it has ended. The exit code of an engine does not tell that.
 //!
 //! During an upgrade, a node mounts the program of the next version. So the two files may only gain optional fields.
 
 use super::grace::GracePeriod;
-use super::paused::PausedProcesses;
 use super::processes::{self, Children, EndedChild};
 use super::usage;
 use crate::control_groups::{OomScore, Shortages};
 use nix::sys::stat::{Mode, umask};
 use relais_protocol::usage::Usage;
-use rustix::process::{Flock, FlockType, Signal, WaitStatus};
+use rustix::process::{Signal, WaitStatus};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -33,7 +29,6 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 /// The arguments that make the program the first process.
 pub(crate) const RUN: [&str; 2] = ["__spawner", "--init"];
@@ -47,8 +42,6 @@ pub(crate) const REPORT_FILE: &str = "/.relais/report";
 const PASSED_ON: [Signal; 6] = [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The exit code if the command has no result.
 const NO_RESULT: u8 = 126;
-/// How often init checks whether to pause. The dispatcher waits a second after the end of a lease, which leaves room for this.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What to run. The engine never sees the variables, so it can't store their secrets on a disk.
 #[derive(Serialize, Deserialize)]
@@ -114,7 +107,6 @@ fn run() -> io::Result<u8> {
     let mut signals = Signals::listen()?;
     let request = Request::read()?;
     end_with_spawner()?;
-    pause_with_spawner()?;
     // The options of the node can put another init in front of this one.
     nix::sys::prctl::set_child_subreaper(true)?;
     umask(Mode::from_bits_truncate(request.umask));
@@ -154,25 +146,6 @@ fn end_with_spawner() -> io::Result<()> {
             Children::open().descendants(|_| false).into_iter().for_each(processes::kill_process);
         }
         std::process::exit(NO_RESULT.into());
-    })?;
-    Ok(())
-}
-
-/// Pauses and resumes all other processes when the spawner says so.
-fn pause_with_spawner() -> io::Result<()> {
-    let lifeline = File::open(REQUEST_FILE)?;
-    let mut paused = PausedProcesses::default();
-    std::thread::Builder::new().spawn(move || {
-        loop {
-            let lock = rustix::process::fcntl_getlk(&lifeline, &Flock::from(FlockType::WriteLock));
-            if lock.is_ok_and(|lock| lock.is_some()) {
-                while paused.add(Children::open().direct()) {}
-            } else if lifeline.try_lock_shared().is_err() {
-                // The spawner still holds its first lock. If it let go of both, the container is about to end.
-                paused.resume();
-            }
-            std::thread::sleep(PAUSE_CHECK_INTERVAL);
-        }
     })?;
     Ok(())
 }

@@ -3,8 +3,8 @@
 //! Both sides are the same program on the same machine, so the messages have no version, and their sender is trusted.
 //! The length is still limited, so that a bug can't use up all memory.
 
-use super::processes::AttemptTag;
 use crate::control_groups::{GroupSpec, MemoryShortage};
+use crate::lease::{AttemptLease, NodeLease};
 use relais_protocol::usage::Usage;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,15 +26,14 @@ pub(super) enum Request {
         /// The signal number.
         signal: i32,
     },
-    /// Resumes the `leased` processes. They are paused again unless another lease arrives in time.
+    /// Replaces the node's lease. With `None`, no attempt's lease ends.
     Lease {
-        /// The end by [`boot_ms`](super::boot_ms). A duration would grow by the time that the request waits.
-        until_ms: u64,
-        /// How long they may stay paused before they are killed.
-        pause_limit_ms: u64,
+        lease: Option<NodeLease>,
+        /// How far [`boot_ms`](super::boot_ms) is ahead of the node's monotonic clock. It wraps around if it is behind.
+        clock_offset_ms: u64,
     },
-    /// Kills the processes of an attempt that has lost its right to run, so that no lease resumes them.
-    Fence(AttemptTag),
+    /// Replaces what the spawner passes on if the node dies.
+    DeathNotice(Option<String>),
 }
 
 /// The process to start.
@@ -52,8 +51,8 @@ pub(super) struct StartRequest {
     pub(super) cwd: PathBuf,
     /// Whether the frame carries a descriptor for standard input. Otherwise the input is empty.
     pub(super) stdin: bool,
-    /// Whether the process is paused when the lease expires.
-    pub(super) leased: bool,
+    /// The process is killed when this lease ends.
+    pub(super) lease: Option<AttemptLease>,
     /// The control group to create for the process, if it has limits.
     pub(super) group: Option<GroupSpec>,
     /// The user that the process runs as; `None` for the spawner's own.

@@ -108,9 +108,10 @@ impl Orphans {
         self.known.iter().filter(move |(_, owner)| **owner == Owner::Token(token)).map(|(pid, _)| *pid)
     }
 
-    /// Returns the orphans that may belong to any running job.
-    pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
-        self.known.iter().filter(|(_, owner)| matches!(owner, Owner::UpTo(_))).map(|(pid, _)| *pid)
+    /// If this job may own an orphan without a tag, returns the highest token of any job that may own it as well.
+    pub(super) fn last_possible_owner(&self, token: u64) -> Option<u64> {
+        let last_owner = |owner: &Owner| if let Owner::UpTo(last) = owner { Some(*last) } else { None };
+        self.known.values().filter_map(last_owner).filter(|last| *last >= token).max()
     }
 
     /// Returns the orphans to kill. `runs` tells whether a job is running, and `lowest_running` is the lowest running

@@ -1,7 +1,6 @@
 //! System calls on processes: children, descendants, signals, and the tags of attempts.
 
 use super::proc_files;
-use relais_protocol::ids::{Fence, JobId};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
@@ -25,8 +24,6 @@ const FENCE_KEY: &str = "RELAIS_FENCE";
 pub const KEEP_VARIABLE: (&str, &str) = ("RELAIS_BACKGROUND", "keep");
 /// The variable that marks a process whose parent decides when it stops, and its value.
 const SPARE_VARIABLE: (&str, &str) = ("RELAIS_SIGTERM", "spare");
-/// The variable that marks a process whose parent decides whether it resumes after a pause, and its value.
-const STAY_PAUSED_VARIABLE: (&str, &str) = ("RELAIS_SIGCONT", "spare");
 /// The most characters of a command line that are shown.
 const COMMAND_LINE_CHARS: usize = 80;
 /// How long to wait for a process that starts another program. It is short, because the spawner also enforces leases.
@@ -37,10 +34,6 @@ const STAT_MEMORY_SIZE: usize = 23;
 const STAT_START_OF_CODE: usize = 26;
 
 impl AttemptTag {
-    pub(super) fn new(job: JobId, fence: Fence) -> Self {
-        Self { job: job.to_string(), fence: fence.to_string() }
-    }
-
     /// Returns the tag in an environment if it has both variables.
     pub(super) fn of<'a>(env: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Self> {
         let (mut job, mut fence) = (None, None);
@@ -69,11 +62,6 @@ pub(super) fn is_marked_to_keep(pid: i32) -> bool {
 /// Returns whether a process was started with [`SPARE_VARIABLE`].
 pub(super) fn is_marked_to_spare(pid: i32) -> bool {
     variables(&environment(pid)).any(|variable| variable == SPARE_VARIABLE)
-}
-
-/// Returns whether a process was started with [`STAY_PAUSED_VARIABLE`].
-pub(super) fn is_marked_to_stay_paused(pid: i32) -> bool {
-    variables(&environment(pid)).any(|variable| variable == STAY_PAUSED_VARIABLE)
 }
 
 /// Reads the environment that a process was started with. It is empty if that is not possible.

@@ -19,7 +19,7 @@ use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
 use super::starts::Start;
 use crate::control_groups::{self, AttemptGroup, MemoryKills, OomScore};
-use leases::Lease;
+use leases::Leases;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use running::Running;
@@ -28,17 +28,20 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, parent_id};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The interval between two checks for remaining processes of an ended job.
 const CLEANUP_INTERVAL_MS: u16 = 20;
 /// After this many checks (two seconds) the end is reported anyway: a process that survives SIGKILL for so long hangs
 /// in the kernel.
 const CLEANUP_CHECKS_MAX: u32 = 100;
+/// How long a dead node may take to release its memory and exit, in ms.
+const EXIT_LIMIT_MS: u64 = 2_000;
 /// How many of the processes that a command has left running are described.
 const DESCRIBED_MAX: usize = 5;
 
@@ -65,17 +68,20 @@ struct Supervisor {
     children: Children,
     oom_score: OomScore,
     memory_kills: MemoryKills,
-    lease: Lease,
+    leases: Leases,
+    death_notice: Option<String>,
     /// Set when this process has received a signal to end.
     spawner_signalled: Arc<AtomicBool>,
     check_again: bool,
 }
 
 /// Serves the node at the other end of standard input until the socket is closed. Then it kills all descendants.
+/// Returns the node's death notice if the node is dead and none of its jobs has survived.
 ///
 /// # Errors
 /// If standard input is not a socket, or a system call fails that every Linux since 3.4 supports.
-pub(super) fn serve() -> io::Result<()> {
+pub(super) fn serve() -> io::Result<Option<String>> {
+    let node = parent_id();
     let spawner_signalled = Arc::default();
     let mut wakeups = setup::prepare(&spawner_signalled)?;
     let mut supervisor = Supervisor {
@@ -91,12 +97,13 @@ pub(super) fn serve() -> io::Result<()> {
         children: Children::open(),
         oom_score: OomScore::open(),
         memory_kills: MemoryKills::default(),
-        lease: Lease::new()?,
+        leases: Leases::new()?,
+        death_notice: None,
         spawner_signalled,
         check_again: false,
     };
     let served = supervisor.turn_until_closed(&mut wakeups);
-    supervisor.end_all(&mut wakeups);
+    let are_jobs_gone = supervisor.end_all(&mut wakeups);
     if supervisor.clean_ups.start_all() {
         supervisor.running.clear();
         supervisor.end_all(&mut wakeups);
@@ -104,7 +111,16 @@ pub(super) fn serve() -> io::Result<()> {
     if let Some(jobs) = &supervisor.jobs_group {
         control_groups::remove_all(jobs);
     }
-    served
+    served.map(|()| supervisor.death_notice.filter(|_| are_jobs_gone && has_exited(node)))
+}
+
+/// A closed socket doesn't prove that the node is gone, but a new parent does. That follows a moment after the socket closes.
+fn has_exited(parent: u32) -> bool {
+    let give_up_at_ms = boot_ms() + EXIT_LIMIT_MS;
+    while parent_id() == parent && boot_ms() < give_up_at_ms {
+        std::thread::sleep(Duration::from_millis(CLEANUP_INTERVAL_MS.into()));
+    }
+    parent_id() != parent
 }
 
 /// Reads all bytes from the wake-up socket.
@@ -116,7 +132,7 @@ fn drain(wakeups: &mut UnixStream) {
 impl Supervisor {
     fn turn_until_closed(&mut self, wakeups: &mut UnixStream) -> io::Result<()> {
         loop {
-            let (requests, lease_expired) = self.wait(wakeups)?;
+            let requests = self.wait(wakeups)?;
             let mut ended = false;
             if requests && !self.socket.fill()? {
                 return Ok(());
@@ -127,11 +143,9 @@ impl Supervisor {
                 ended |= self.reap();
                 self.handle(batch)?;
             }
-            if lease_expired {
-                self.on_lease_timer()?;
-            }
             drain(wakeups);
             ended |= self.reap();
+            self.enforce_leases()?;
             if ended || self.check_again || self.may_any_hang() {
                 self.settle();
             }
@@ -142,24 +156,23 @@ impl Supervisor {
         }
     }
 
-    /// Waits for an event. Returns whether the node sent data, and whether the lease has expired.
-    fn wait(&self, wakeups: &UnixStream) -> io::Result<(bool, bool)> {
+    /// Waits for an event. Returns whether the node sent data.
+    fn wait(&self, wakeups: &UnixStream) -> io::Result<bool> {
         let towards_node =
             if self.socket.has_output() { PollFlags::POLLIN | PollFlags::POLLOUT } else { PollFlags::POLLIN };
         let mut fds = [
             PollFd::new(self.socket.fd(), towards_node),
             PollFd::new(wakeups.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.lease.timer.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.leases.timer.as_fd(), PollFlags::POLLIN),
         ];
         let timeout = if self.check_again { PollTimeout::from(CLEANUP_INTERVAL_MS) } else { PollTimeout::NONE };
         match poll(&mut fds, timeout) {
             Ok(_) => {}
-            Err(nix::errno::Errno::EINTR) => return Ok((false, false)),
+            Err(nix::errno::Errno::EINTR) => return Ok(false),
             Err(error) => return Err(error.into()),
         }
         let readable = PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR;
-        let ready = |fd: &PollFd<'_>| fd.revents().is_some_and(|events| events.intersects(readable));
-        Ok((ready(&fds[0]), ready(&fds[2])))
+        Ok(fds[0].revents().is_some_and(|events| events.intersects(readable)))
     }
 
     fn handle(&mut self, batch: Vec<Request>) -> io::Result<()> {
@@ -169,8 +182,8 @@ impl Supervisor {
             match request {
                 Request::Start(command) => self.start(command, &mut descriptors),
                 Request::Signal { token, signal } => self.signal(token, signal),
-                Request::Lease { until_ms, pause_limit_ms } => self.on_lease(until_ms, pause_limit_ms)?,
-                Request::Fence(attempt) => self.fence(Some(&attempt)),
+                Request::Lease { lease, clock_offset_ms } => self.on_lease(lease, clock_offset_ms)?,
+                Request::DeathNotice(notice) => self.death_notice = notice,
             }
         }
         Ok(())
@@ -189,8 +202,8 @@ impl Supervisor {
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
         // The node was frozen after it had decided to start this process. The job may run elsewhere by now.
-        if command.leased && self.lease.is_expired {
-            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the node's lease has expired");
+        if command.lease.is_some_and(|attempt| self.leases.has_ended(attempt)) {
+            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the attempt's lease has ended");
         }
         let lifeline = match command.clean_up.as_ref().map(hold_lifeline).transpose() {
             Ok(lifeline) => lifeline,
@@ -219,7 +232,7 @@ impl Supervisor {
                     pid,
                     start,
                     tag,
-                    leased: command.leased,
+                    lease: command.lease,
                     keeps,
                     launch,
                     lifeline,
@@ -427,9 +440,13 @@ impl Supervisor {
         self.check_again = any_has_grace || !self.ended_jobs.is_empty() || !to_kill.is_empty() || self.may_any_hang();
     }
 
-    /// Kills all descendants, in any process group, until none is left but those that may go on or hang.
-    fn end_all(&mut self, wakeups: &mut UnixStream) {
+    /// Kills all descendants, in any process group, until none is left but those that may go on or hang. Returns whether all
+    /// that had to die are dead.
+    fn end_all(&mut self, wakeups: &mut UnixStream) -> bool {
         self.running.values_mut().for_each(|running| running.signal(Signal::KILL));
+        // Only its control group can kill a process that has changed its user.
+        let of_running_jobs = self.groups.iter().filter(|(token, _)| self.running.contains_key(token));
+        of_running_jobs.for_each(|(_, group)| group.kill());
         let give_up_at_ms = boot_ms() + hanging::KILL_LIMIT_MS;
         loop {
             let is_last_round = boot_ms() >= give_up_at_ms && !self.clean_ups.is_any_running();
@@ -439,7 +456,7 @@ impl Supervisor {
             self.clean_ups.kill_overdue();
             loop {
                 match processes::peek_ended() {
-                    EndedChild::Childless => return,
+                    EndedChild::Childless => return true,
                     EndedChild::Nothing => break,
                     EndedChild::Child(pid) => {
                         processes::reap(Some(pid));
@@ -455,7 +472,7 @@ impl Supervisor {
             let is_done = self.children.direct().into_iter().all(is_released)
                 && self.children.descendants(is_released).is_empty();
             if is_done || is_last_round {
-                return;
+                return is_done;
             }
             let mut fds = [PollFd::new(wakeups.as_fd(), PollFlags::POLLIN)];
             // If the wait fails or is interrupted, the next check comes earlier.

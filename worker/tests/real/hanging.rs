@@ -42,7 +42,7 @@ impl HungStart {
         until("the program is held", || node.path("held").exists()).await;
 
         let mut task = node.task("exec", json!({"command": [node.path("program")]}));
-        task.leased = true;
+        task.lease = Some(crate::node::SHORT_LEASE);
         let (ended, stop) = node.begin(task);
         until("the start hangs", || node.path("opened").exists()).await;
 

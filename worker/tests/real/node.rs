@@ -1,7 +1,16 @@
 //! Shared by the tests: a stand-in for a node, with a spawner, an output store and a work folder.
 
 use relais_protocol::ids::{Epoch, Fence, JobId};
+use relais_protocol::patience::{LeaseKind, Patience};
+use relais_protocol::time::Mono;
 use relais_protocol::time::UnixMs;
+use relais_worker::lease::{AttemptLease, NodeLease};
+const NOW: Mono = Mono(3_600_000);
+/// Ends with the node's lease.
+pub(crate) const SHORT_LEASE: AttemptLease = AttemptLease { kind: LeaseKind::Short, started_at: NOW };
+/// Ends two minutes after the node's last report.
+pub(crate) const LONG_LEASE: AttemptLease = AttemptLease { kind: LeaseKind::Growing, started_at: Mono(0) };
+
 pub(crate) use relais_test_support::wait::eventually as until;
 use relais_worker::executor::{AttemptResult, Clock, Exec, Executors, Grace, StopReason, Task};
 use relais_worker::output::{Output, StreamLimits};
@@ -71,8 +80,7 @@ impl Node {
             node_name: "n1".to_owned(),
             extra_env: Vec::new(),
             work_dir: self.work(),
-            leased: false,
-            pause: Default::default(),
+            lease: None,
             input: Default::default(),
             output: self.output.capture(job, 1),
             progress: None,
@@ -84,9 +92,10 @@ impl Node {
         self.task("exec", json!({"command": ["sh", "-c", script]}))
     }
 
-    /// Grants a lease after which processes are killed without a pause.
+    /// Grants the node a lease of `ms`. On the node's clock, it is now an hour after the start.
     pub(crate) fn lease(&self, ms: u64) {
-        self.spawner.set_lease(relais_worker::spawner::boot_ms() + ms, 0);
+        let lease = NodeLease { sent_at: NOW, lease_ms: ms, patience: Patience::default(), backdated_ms: 0 };
+        self.spawner.set_lease(Some(lease), NOW, relais_worker::spawner::boot_ms());
     }
 
     /// Runs a task without stopping it.

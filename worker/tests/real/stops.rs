@@ -76,7 +76,7 @@ async fn the_lease_ends_the_grace_of_a_process_behind_a_script() {
     let script =
         format!("setsid sh -c 'trap \"\" TERM; echo $PPID >> {0}; echo $$ >> {0}; exec sleep 600'; :", seen.display());
     let mut task = node.shell(&script);
-    task.leased = true;
+    task.lease = Some(crate::node::SHORT_LEASE);
     let (ended, stop) = node.begin(task);
     until("both run", || pids(&seen).len() == 2).await;
 
@@ -130,7 +130,7 @@ async fn the_spawner_enforces_the_lease_itself() {
     let node = Node::start();
     let (leased, kept) = (node.path("leased"), node.path("kept"));
     let mut task = node.shell(&format!("echo $$ > {}; exec sleep 600", leased.display()));
-    task.leased = true;
+    task.lease = Some(crate::node::SHORT_LEASE);
     let (ended, _stop) = node.begin(task);
     let (other, stop_other) = node.begin(node.shell(&format!("echo $$ > {}; exec sleep 600", kept.display())));
     until("both run", || pids(&leased).len() == 1 && pids(&kept).len() == 1).await;
@@ -142,12 +142,12 @@ async fn the_spawner_enforces_the_lease_itself() {
     let mark = node.path("late");
     let late = || {
         let mut task = node.shell(&format!("touch {}", mark.display()));
-        task.leased = true;
+        task.lease = Some(crate::node::SHORT_LEASE);
         task
     };
     assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
     assert!(!mark.exists(), "no process starts after the end of the lease");
-    // A node that was paused sends what it had queued before.
+    // A node that was frozen sends what it had queued before.
     node.lease(0);
     assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
     assert!(!mark.exists(), "a lease that ended on its way starts no process");

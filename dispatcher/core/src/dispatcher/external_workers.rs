@@ -10,6 +10,8 @@
 //! tracks the end of each lease on its monotonic clock, and a new dispatcher renews all leases in full. Without a
 //! majority no lease is renewed, since another dispatcher may have given it up.
 //!
+//! Silence isn't a timeout, because the attempt may have finished in time. Only a heartbeat after the deadline shows that it hasn't.
+//!
 //! Each attempt stores the id of its request. So any dispatcher can answer a repeated request with the same leases.
 
 use super::batches::{Batches, is_stale};
@@ -29,10 +31,15 @@ use std::collections::BTreeMap;
 
 /// How much the proof of a majority may be overdue when a lease is renewed, in ms.
 const PROOF_LATE_MS: u64 = 400;
+/// A heartbeat that arrives long after a timeout may have been stuck in the network. The result gets this long to follow, in ms.
+const LATE_RESULT_MS: u64 = 3_000;
+
 /// A lease of an external worker.
 struct ExternalLease {
     request: Option<LeaseRequestId>,
     until: Mono,
+    /// Set once a heartbeat has shown that the attempt has reached its timeout.
+    times_out_at: Option<Mono>,
     /// Whether its end was proposed.
     ending: bool,
     /// The last progress that the worker reported to this dispatcher.
@@ -44,7 +51,11 @@ impl ExternalLease {
     fn full(now: Mono, ledger: &Ledger, job: JobId, fence: Fence) -> Self {
         let worker = ledger.external_worker(job, fence).map(|(worker, _)| worker);
         let until = now.plus(worker.map_or(0, |worker| worker.lease_ms));
-        Self { request: worker.map(|worker| worker.ask), until, ending: false, progress: None }
+        Self { request: worker.map(|worker| worker.ask), until, times_out_at: None, ending: false, progress: None }
+    }
+
+    fn ends_at(&self, lost_after_ms: u64) -> Mono {
+        self.times_out_at.unwrap_or_else(|| self.until.plus(lost_after_ms))
     }
 }
 
@@ -249,16 +260,25 @@ impl DispatcherCore {
             return HeartbeatAnswer::Busy;
         }
         let Some((external_worker, cancel)) = ledger.external_worker(heartbeat.job, heartbeat.fence) else {
+            if ledger.awaits_late_result(heartbeat.job, heartbeat.fence) {
+                return HeartbeatAnswer::Held { expires_at: now.unix, cancel: false };
+            }
             return HeartbeatAnswer::Over;
         };
         // External workers count a whole lease from each answer, so they can't be given a shorter one.
         if self.proof.lease_ms(now.mono, external_worker.lease_ms) + PROOF_LATE_MS < external_worker.lease_ms {
             return HeartbeatAnswer::Busy;
         }
+        let grace_left_ms = ledger.timeout_grace_left_ms(heartbeat.job, heartbeat.fence, self.stamp(now, ledger));
         match self.external_workers.held.get_mut(&(heartbeat.job, heartbeat.fence)) {
             // The next entry may already give the job to another worker.
             Some(held) if held.ending => HeartbeatAnswer::Over,
+            Some(held) if grace_left_ms == Some(0) => {
+                held.times_out_at.get_or_insert(now.mono.plus(LATE_RESULT_MS));
+                HeartbeatAnswer::Over
+            }
             Some(held) => {
+                held.times_out_at = held.times_out_at.or(grace_left_ms.map(|ms| now.mono.plus(ms)));
                 held.until = held.until.max(now.mono.plus(external_worker.lease_ms));
                 if heartbeat.progress.is_some() {
                     held.progress.clone_from(&heartbeat.progress);
@@ -339,29 +359,30 @@ impl DispatcherCore {
         }
     }
 
-    /// Replies to requests whose wait time has passed, and ends leases that were not renewed.
-    pub(super) fn tick_leases(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    /// Replies to requests whose wait time has passed, and ends leases that were not renewed or have timed out.
+    pub(super) fn tick_leases(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
         self.reply_to_expired_requests(now, effects);
         if self.batches.is_stopped() {
             return;
         }
         let mut expired = Vec::new();
-        for ((job, fence), held) in &mut self.external_workers.held {
-            if !held.ending && now.mono >= held.until.plus(self.config.lost_after_ms) {
-                held.ending = true;
-                expired.push(Record::LeaseEnd(Box::new(LeaseEnd {
-                    job: *job,
-                    fence: *fence,
-                    how: LeaseOutcome::Expired,
-                })));
+        for (&(job, fence), held) in &mut self.external_workers.held {
+            if held.ending || now.mono < held.ends_at(self.config.lost_after_ms) {
+                continue;
             }
+            held.ending = true;
+            let timed_out = held.times_out_at.and_then(|_| ledger.timeout_result(ledger.running_job(job, fence)?.0));
+            expired.push(match timed_out {
+                Some(finish) => Record::Finish(Box::new(finish)),
+                None => Record::LeaseEnd(Box::new(LeaseEnd { job, fence, how: LeaseOutcome::Expired })),
+            });
         }
         expired.into_iter().for_each(|record| self.batches.add_own(vec![record]));
     }
 
     /// Returns when the first lease expires, or the first request has waited long enough.
     pub(super) fn next_lease_end_at(&self) -> Option<Mono> {
-        let leases = self.external_workers.held.values().map(|held| held.until.plus(self.config.lost_after_ms));
+        let leases = self.external_workers.held.values().map(|held| held.ends_at(self.config.lost_after_ms));
         leases.chain(self.external_workers.waiting.iter().map(|waiter| waiter.until)).min()
     }
 

@@ -4,7 +4,7 @@
 //! worker that is cut off in that moment keeps its longer lease. So every voter remembers the old length, and waits for it if
 //! it takes over soon.
 
-use super::DispatcherCore;
+use super::{DispatcherCore, Now};
 use crate::ledger::Ledger;
 use relais_protocol::time::Mono;
 
@@ -35,9 +35,10 @@ impl LongerLease {
 
 impl DispatcherCore {
     /// Sets the length of leases from the ledger.
-    pub(super) fn follow_lease(&mut self, now: Mono, ledger: &Ledger) {
+    pub(super) fn follow_lease(&mut self, now: Now, ledger: &Ledger) {
+        self.attempt_leases.follow(now, ledger, self.lost_after_ms());
         self.config.lease_ms = ledger.settings().lease_of_ms(self.voters) + self.lease_extension_ms;
-        self.longer_lease.follow(now, self.config.lease_ms);
+        self.longer_lease.follow(now.mono, self.config.lease_ms);
 
         // Workers report six times per lease, so this is three missed reports.
         self.config.suspect_after_ms = self.config.lease_ms / 2;

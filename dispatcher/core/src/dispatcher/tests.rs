@@ -35,22 +35,27 @@ struct Fixture {
     ledger: Ledger,
     index: u64,
     ms: u64,
+    clock_behind_ms: u64,
     slots: u32,
     effects: Vec<Effect>,
 }
 
 impl Fixture {
     fn new() -> Self {
+        Self::with_first_records(Vec::new())
+    }
+
+    /// Returns the dispatcher of a cluster that still uses the rules of the last release.
+    fn upgrading() -> Self {
+        Self::with_first_records(vec![Record::Setting { key: "upgrade_rules".into(), value: "9".into() }])
+    }
+
+    fn with_first_records(mut records: Vec<Record>) -> Self {
+        records.insert(0, Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() });
         let core = DispatcherCore::new(DispatcherConfig::default(), NodeId(1), Incarnation(1));
         let ledger = Ledger::new(Arc::new(MemoryRows::default()));
-        let mut fixture = Self { core, ledger, index: 0, ms: 1_000, slots: 1, effects: Vec::new() };
-        fixture.commit(Batch {
-            rules: 1,
-            generation: Generation(0),
-            epoch: Epoch(0),
-            stamp: UnixMs(0),
-            records: vec![Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() }],
-        });
+        let mut fixture = Self { core, ledger, index: 0, ms: 1_000, clock_behind_ms: 0, slots: 1, effects: Vec::new() };
+        fixture.commit(Batch { rules: 1, generation: Generation(0), epoch: Epoch(0), stamp: UnixMs(0), records });
         fixture.input(Input::Majority(true));
         fixture.input(Input::MajorityHeard(ALWAYS));
         fixture.input(Input::Promote(NodeId(1), Incarnation(1)));
@@ -60,9 +65,8 @@ impl Fixture {
 
     /// Returns a dispatcher that reassigns jobs as soon as that is safe.
     fn impatient() -> Self {
-        let mut fixture = Self::new();
-        fixture.change_setting("reassign_after", "0");
-        fixture
+        let zero = |key: &str| Record::Setting { key: key.into(), value: "0".into() };
+        Self::with_first_records(vec![zero("reassign_after"), zero("max_lease")])
     }
 
     fn change_setting(&mut self, key: &str, value: &str) {
@@ -70,7 +74,7 @@ impl Fixture {
     }
 
     fn now(&self) -> Now {
-        Now { mono: Mono(self.ms), unix: UnixMs(self.ms) }
+        Now { mono: Mono(self.ms), unix: UnixMs(self.ms - self.clock_behind_ms) }
     }
 
     fn commit(&mut self, batch: Batch) -> Committed {
@@ -233,7 +237,7 @@ fn leases_follow_the_settings_and_are_never_shortened() {
     let mut fixture = Fixture::impatient();
     let lease =
         |fixture: &Fixture| match fixture.effects.iter().rev().find(|effects| matches!(effects, Effect::Answer(..))) {
-            Some(Effect::Answer(_, ReportAnswer::Taken { lease_ms, .. })) => *lease_ms,
+            Some(Effect::Answer(_, ReportAnswer::Renewed { lease_ms, .. })) => *lease_ms,
             other => panic!("{other:?}"),
         };
     fixture.input(Input::Voters(2));
@@ -314,7 +318,7 @@ fn finished_attempts_are_confirmed_after_the_commit_and_free_their_slot_at_once(
     let fence = fixture.fence();
     fixture.report(5, vec![], vec![finish(1, fence)]);
     assert_eq!(fixture.index, index + 1);
-    let settled = fixture.effects.iter().any(|e| matches!(e, Effect::Answer(Ticket(5), ReportAnswer::Taken { settled, .. }) if settled[..] == [(JobId(1), fence)]));
+    let settled = fixture.effects.iter().any(|e| matches!(e, Effect::Answer(Ticket(5), ReportAnswer::Renewed { settled, .. }) if settled[..] == [(JobId(1), fence)]));
     assert!(settled, "{:?}", fixture.effects);
     assert!(matches!(&fixture.orders()[..], [Order::Start(start)] if start.job == JobId(2)));
 }
@@ -413,7 +417,7 @@ fn without_disk_space_leases_are_renewed_but_nothing_is_proposed() {
     assert!(matches!(fixture.effects[..], [Effect::Reply(_, Err(Rejection::Full))]), "{:?}", fixture.effects);
     fixture.effects.clear();
     fixture.report(3, vec![], vec![finish(1, fence)]);
-    let reported_ends = |effect: &Effect, wanted: usize| matches!(effect, Effect::Answer(_, ReportAnswer::Taken { lease_ms: 3_000, settled, .. }) if settled.len() == wanted);
+    let reported_ends = |effect: &Effect, wanted: usize| matches!(effect, Effect::Answer(_, ReportAnswer::Renewed { lease_ms: 3_000, settled, .. }) if settled.len() == wanted);
     assert!(fixture.effects.iter().any(|effect| reported_ends(effect, 0)), "{:?}", fixture.effects);
     fixture.ms += 2_000;
     fixture.input(Input::Tick);

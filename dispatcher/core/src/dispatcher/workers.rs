@@ -8,11 +8,11 @@ use super::{DispatcherCore, Effect, Now, Ticket};
 use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
 use relais_protocol::codec;
-use relais_protocol::feature::rules_of;
+use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
-use relais_protocol::node::NodeState;
+use relais_protocol::node::{NodeFacts, NodeState};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One worker.
 struct Worker {
     /// When it last reported.
-    heard: Now,
+    heard: Mono,
     lease_until: Mono,
     /// The silence that its last lease has allowed, in ms. It keeps the pace of that lease until it hears of a shorter one.
     allowed_silence_ms: u64,
     /// Whether it was proposed to be suspected.
     is_suspected: bool,
-    is_presumed_dead: bool,
-    next_probe_at: Mono,
+    /// Whether an operator is removing it.
+    is_unwanted: bool,
     /// The run of the node's process that was proposed to be given up.
     giving_up: Option<Incarnation>,
     /// The attempts that were proposed to be given up.
@@ -42,12 +42,11 @@ impl Worker {
     /// Returns a worker that was heard at `now` and got a full lease.
     fn leased(now: Now, lease_ms: u64) -> Self {
         Self {
-            heard: now,
+            heard: now.mono,
             lease_until: now.mono.plus(lease_ms),
             allowed_silence_ms: 0,
             is_suspected: false,
-            is_presumed_dead: false,
-            next_probe_at: Mono(0),
+            is_unwanted: false,
             giving_up: None,
             expiring: BTreeSet::new(),
             retry_at: Mono(0),
@@ -56,17 +55,17 @@ impl Worker {
     }
 
     fn renew(&mut self, now: Now, lease_ms: u64) {
-        self.heard = now;
+        self.heard = now.mono;
         // A lease is never shortened after it was granted.
         self.lease_until = self.lease_until.max(now.mono.plus(lease_ms));
         self.is_suspected = false;
-        self.is_presumed_dead = false;
+        self.is_unwanted = false;
         self.giving_up = None;
         self.expiring.clear();
     }
 
     fn suspect_at(&self, suspect_after_ms: u64) -> Mono {
-        self.heard.mono.plus(suspect_after_ms.max(self.allowed_silence_ms))
+        self.heard.plus(suspect_after_ms.max(self.allowed_silence_ms))
     }
 }
 
@@ -199,12 +198,17 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         }
+        let patience = may_outlast_node_lease(ledger, row, &report).then(|| ledger.settings().patience);
+        let backdated_ms = self.config.lease_ms - lease_ms;
+        let accept = |settled, stop| match patience {
+            Some(patience) => {
+                ReportAnswer::Renewed { dispatcher_term, lease_ms, settled, stop, patience, backdated_ms }
+            }
+            None => ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop },
+        };
         if self.batches.is_stopped() {
             self.renew(now, &report);
-            // This answer resumes paused attempts, too, so it must name those that were reassigned.
-            let stop = reassigned_attempts(ledger, &report);
-            let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: Vec::new(), stop };
-            effects.push(Effect::Answer(ticket, answer));
+            effects.push(Effect::Answer(ticket, accept(Vec::new(), reassigned_attempts(ledger, &report))));
             return;
         }
         let node_state = self.state_records(ledger, &report);
@@ -219,7 +223,7 @@ impl DispatcherCore {
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
         let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
         let records: Vec<Record> = ends.chain(node_state).collect();
-        let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop };
+        let answer = accept(settled.clone(), stop);
         if records.is_empty() && settled.is_empty() {
             effects.push(Effect::Answer(ticket, answer));
             return;
@@ -256,11 +260,7 @@ impl DispatcherCore {
             return vec![Record::NodeStateChanged { node, incarnation, node_state: NodeState::Left }];
         }
         if report.leaving {
-            let news =
-                (row.node_state != NodeState::Leaving && row.incarnation == incarnation).then_some(NodeState::Leaving);
-            return news
-                .map(|node_state| vec![Record::NodeStateChanged { node, incarnation, node_state }])
-                .unwrap_or_default();
+            return leaving_records(row, report);
         }
         if report.facts.is_none() && row.incarnation < incarnation && row.node_state == NodeState::Online {
             // First, the worker reports how the attempts of its previous run ended. Meanwhile, that run gets no new
@@ -282,6 +282,8 @@ impl DispatcherCore {
         let worker = self.workers.workers.entry(report.node).or_insert_with(fresh);
         worker.allowed_silence_ms = self.config.suspect_after_ms;
         worker.renew(now, lease_ms);
+        // A copy of the node's data directory may have run, and died, under the same number.
+        self.dead.remove(&(report.node, report.incarnation));
     }
 
     /// Compares the attempts that the worker runs with those in the ledger. Repeats orders that the worker never
@@ -338,7 +340,38 @@ impl DispatcherCore {
 fn reassigned_attempts(ledger: &Ledger, report: &Report) -> Vec<(JobId, Fence)> {
     let belongs =
         |(job, fence): &(JobId, Fence)| ledger.running_job(*job, *fence).is_some_and(|(_, on)| on == report.node);
-    report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt)).collect()
+    let is_awaited = |(job, fence): &(JobId, Fence)| ledger.awaits_late_result(*job, *fence);
+    report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt) && !is_awaited(attempt)).collect()
+}
+
+/// Returns whether a worker may get [leases for its attempts](relais_protocol::patience). A dispatcher of 0.9.0 expects all
+/// attempts to stop with the node's lease, and any node of that version that isn't worker-only could be the next one.
+fn may_outlast_node_lease(ledger: &Ledger, row: &NodeRow, report: &Report) -> bool {
+    let knows_leases = |facts: &NodeFacts| Feature::UndisturbedAttempts.is_in(rules_of(&facts.version));
+    let stored_facts = (row.incarnation == report.incarnation).then_some(&row.facts);
+    let may_dispatch = |other: &&NodeRow| {
+        other.id != row.id
+            && !other.is_worker_only()
+            && !matches!(other.node_state, NodeState::Offline | NodeState::Left)
+    };
+
+    Feature::UndisturbedAttempts.is_in(ledger.required_rules())
+        || (report.facts.as_deref().or(stored_facts).is_some_and(knows_leases)
+            && ledger.nodes().filter(may_dispatch).all(|other| knows_leases(&other.facts)))
+}
+
+/// Returns the records for a stopping node. Its facts say whether it still accepts work that can run nowhere else.
+fn leaving_records(row: &NodeRow, report: &Report) -> Vec<Record> {
+    let (node, incarnation) = (report.node, report.incarnation);
+    let has_changed =
+        |facts: &&NodeFacts| facts.fields.starts_exclusive_work() != row.facts.fields.starts_exclusive_work();
+    let new_facts = report.facts.as_deref().filter(has_changed);
+    if row.incarnation != incarnation || (row.node_state == NodeState::Leaving && new_facts.is_none()) {
+        return Vec::new();
+    }
+
+    let update = new_facts.map(|facts| Record::NodeUp { node, incarnation, facts: Box::new(facts.clone()) });
+    update.into_iter().chain([Record::NodeStateChanged { node, incarnation, node_state: NodeState::Leaving }]).collect()
 }
 
 /// Returns whether a cancelled attempt can't start, because its worker runs another job with the same instance or the same unit,

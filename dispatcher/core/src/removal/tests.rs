@@ -110,7 +110,7 @@ fn without_force_a_node_must_be_drained_or_gone() {
     assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));
     assert_eq!(fixture.first_step(Request { dry_run: true, ..GENTLY }), Ok(Step::Done));
     fixture.set_state(NodeState::Suspect);
-    assert_eq!(fixture.first_step(GENTLY), Ok(Step::PresumeDead));
+    assert_eq!(fixture.first_step(GENTLY), Ok(Step::StopWaiting));
     assert_eq!(fixture.first_step(Request { dry_run: true, ..GENTLY }), Ok(Step::Done));
     fixture.set_state(NodeState::Offline);
     let mut removal = fixture.begin(GENTLY);
@@ -168,7 +168,7 @@ fn an_offline_node_is_removed_only_after_its_attempts_are_lost() {
     let mut removal = fixture.begin(FORCE);
     let steps = [0, 0, 0, SILENCE_LIMIT_MS].map(|ms| fixture.after(ms, &mut removal));
     let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: fixture.ledger.settings().lease_ms / 1_000 });
-    assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::PresumeDead), silent]);
+    assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::StopWaiting), silent]);
 
     fixture.apply(Record::LeasesExpired(vec![(job, fence)]));
     assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));

@@ -221,12 +221,20 @@ struct CancelView<'a> {
     /// The values that the reason mentions, by name.
     #[schema(value_type = BTreeMap<String, String>)]
     details: Details,
+    /// The job's node, if the cancellation can't reach it. The job may still be running there. Otherwise omitted.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable_node: Option<String>,
 }
 
 impl<'a> CancelView<'a> {
-    fn of(cancel: &'a Cancel) -> Self {
+    fn of(cancel: &'a Cancel, job: &Job, names: &NodeNames) -> Self {
+        let unreachable_node = match job.state {
+            JobState::Running { node, .. } => names.if_unreachable(node),
+            _ => None,
+        };
         let (code, details) = code_and_details(cancel.reason.decoded());
-        Self { at: Time(cancel.at), reason: cancel.reason.text(), code, details }
+        Self { at: Time(cancel.at), reason: cancel.reason.text(), code, details, unreachable_node }
     }
 }
 
@@ -391,7 +399,7 @@ impl<'a> JobView<'a> {
             progress: last.and_then(|last| last.end.as_ref()?.progress.as_deref()).map(Cow::Borrowed),
             result: job.result.as_deref().map(stored_json),
             error: job.error.as_ref().map(error),
-            cancel_requested: job.cancel.as_ref().map(CancelView::of),
+            cancel_requested: job.cancel.as_ref().map(|cancel| CancelView::of(cancel, job, names)),
             durability,
             submitted_by: non_empty(&job.submitted_by),
             attempts: job.attempts.iter().map(|one| attempt(one, names)).collect(),

@@ -94,13 +94,12 @@ fn description(key: &str) -> &'static str {
         "name" => "the name of the cluster",
         "takeover" => "the takeover policy for a two-node cluster: available, off, tiebreak:HOST:PORT, fence:COMMAND",
         "takeover_after" => "how long the other node must be unreachable before a takeover",
-        "lease" => "how long jobs keep running without contact with the dispatcher",
+        "lease" => "how long a node starts jobs without contact with the dispatcher",
         "pair_lease" => "the same as `lease`, for a two-node cluster",
-        "reassign_after" => "how long a node can be unreachable before its jobs are reassigned",
-        "max_lease" => {
-            "how long a job can stay paused on an unreachable node; also the maximum delay before a long-running job is \
-             reassigned"
+        "reassign_after" => {
+            "how long a young job keeps running on an unreachable node before it is killed and reassigned"
         }
+        "max_lease" => "the same as `reassign_after`, for a job that has been running at least this long",
         "retry_elsewhere" => {
             "how long a retry waits for a different node before falling back to one where the job failed"
         }

@@ -89,7 +89,9 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("node", job.node.as_deref().unwrap_or_default());
     table.field("exit code", &job.exit_code.map(|n| n.to_string()).unwrap_or_default());
     table.field("error", &job.error.as_ref().map(ToString::to_string).unwrap_or_default());
-    if job.cancel_requested.is_some() && !job.is_terminal() {
+    if let Some(node) = job.cancel_requested.as_ref().and_then(|cancel| cancel.unreachable_node.as_ref()) {
+        table.field("cancel", &format!("requested, but node {node} is unreachable, so the job may still be running"));
+    } else if job.cancel_requested.is_some() && !job.is_terminal() {
         table.field("cancel", "requested, but the job is still running");
     }
     table.field("progress", job.progress.as_deref().unwrap_or_default());

@@ -36,8 +36,8 @@ pub(crate) struct JobOptions {
     grace: Option<String>,
     #[command(flatten)]
     retry: RetryOptions,
-    /// What to do while the job's node is unreachable. `stop` pauses the command, and kills it if another node takes over
-    /// the job. `continue` keeps the command running [default: stop]
+    /// What to do while the job's node is unreachable. `stop` kills the command when its lease ends, if other work could
+    /// start in its place. `continue` always keeps the command running [default: stop]
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "continue"])]
     on_disconnect: Option<String>,
     /// Set an environment variable for the command

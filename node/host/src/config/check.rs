@@ -18,7 +18,9 @@ use std::path::PathBuf;
 const HTTP_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7700);
 const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7800);
 const MIN_FREE_DEFAULT: u64 = 64 << 20;
-const STOP_TIMEOUT_DEFAULT_MS: u64 = 5_000;
+const STOP_TIMEOUT_DEFAULT_MS: u64 = 600_000;
+/// An ephemeral machine is about to disappear, whether or not its jobs have finished.
+const EPHEMERAL_STOP_TIMEOUT_DEFAULT_MS: u64 = 5_000;
 const PULL_TIMEOUT_DEFAULT_MS: u64 = 30 * 60_000;
 /// The highest limit on processes that Linux takes.
 const PROCESSES_MAX: u32 = 1 << 22;
@@ -133,7 +135,11 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         ephemeral,
         join: join(all.join, all.token, was_used)?,
         min_free: parsed("min_free", all.min_free, size::parse_bytes)?.unwrap_or(MIN_FREE_DEFAULT),
-        stop_timeout_ms: parsed("stop_timeout", all.stop_timeout, duration)?.unwrap_or(STOP_TIMEOUT_DEFAULT_MS),
+        stop_timeout_ms: parsed("stop_timeout", all.stop_timeout, duration)?.unwrap_or(if ephemeral {
+            EPHEMERAL_STOP_TIMEOUT_DEFAULT_MS
+        } else {
+            STOP_TIMEOUT_DEFAULT_MS
+        }),
         max_output: parsed("max_output", all.max_output, max_output)?,
         output_log: parsed("output_log", all.output_log, output_log)?,
         insecure_http: switch("insecure_http", all.insecure_http)?,

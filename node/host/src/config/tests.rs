@@ -30,7 +30,7 @@ fn defaults_match_the_documentation() {
     assert_eq!(config.min_free, 64 << 20);
     assert_eq!(load(Some("min_free = \"2GiB\""), &[], Layer::default()).unwrap().min_free, 2 << 30);
     assert_eq!(load(None, &[("RELAIS_MIN_FREE", "0")], Layer::default()).unwrap().min_free, 0);
-    assert_eq!(config.stop_timeout_ms, 5_000);
+    assert_eq!(config.stop_timeout_ms, 600_000);
     assert_eq!(load(Some("stop_timeout = \"30s\""), &[], Layer::default()).unwrap().stop_timeout_ms, 30_000);
     assert_eq!(load(None, &[("RELAIS_STOP_TIMEOUT", "1h")], Layer::default()).unwrap().stop_timeout_ms, 3_600_000);
     assert!(load(None, &[("RELAIS_MIN_FREE", "1 cup")], Layer::default()).unwrap_err().contains("64MiB"));
@@ -190,7 +190,7 @@ fn effective_settings_have_their_origin() {
     assert_eq!((row("labels.zone").value.as_str(), row("labels.zone").origin.clone()), ("eu", line(4)));
     assert_eq!((row("http").value.as_str(), row("http").origin.as_str()), ("127.0.0.1:8800", "RELAIS_HTTP"));
     assert_eq!((row("min_free").value.as_str(), row("min_free").origin.as_str()), ("64MiB", DEFAULT_ORIGIN));
-    assert_eq!((row("stop_timeout").value.as_str(), row("stop_timeout").origin.as_str()), ("5s", DEFAULT_ORIGIN));
+    assert_eq!((row("stop_timeout").value.as_str(), row("stop_timeout").origin.as_str()), ("10m", DEFAULT_ORIGIN));
     assert!(rows.iter().all(|row| !row.value.contains("rl1.secret")), "{rows:?}");
     assert_eq!(row("token").origin, "RELAIS_JOIN_TOKEN");
 }

@@ -166,7 +166,8 @@ fn of_attempts() -> Vec<Field> {
         Field::new(
             "on_disconnect",
             like::<schema::OnDisconnect>(),
-            "Whether the process pauses (`stop`, the default) or keeps running (`continue`) while its node is unreachable.",
+            "Whether a process on an unreachable node is killed when its lease ends (`stop`, the default) or keeps running \
+             (`continue`).",
         )
         .also_for_services(),
     ]

@@ -70,7 +70,7 @@ impl Services {
         let ignored = rights.remove_foreign_results(&mut report);
         let mut answer = self.node.dispatcher.report(report).await;
         // Otherwise the worker would report them forever.
-        if let ReportAnswer::Taken { settled, .. } | ReportAnswer::TakenWithLeases { settled, .. } = &mut answer {
+        if let ReportAnswer::Taken { settled, .. } | ReportAnswer::Renewed { settled, .. } = &mut answer {
             settled.extend(ignored);
         }
         answer

@@ -96,6 +96,8 @@ pub(crate) enum ProcessEvent {
     CallTimedOut(u64),
     /// A probe found the port of this node closed.
     PortClosed(NodeId),
+    /// The process supervisor of this node has announced its death.
+    PeerDied(NodeId, Incarnation),
     /// An attempt that ran here ended.
     JobEnded(JobId, Fence),
     /// The leader that this batch was proposed to is gone, and the time to wait for its outcome is over.
@@ -119,7 +121,7 @@ impl ProcessEvent {
             Self::Exit => 23,
             Self::Synced(_) => 24,
             Self::CallTimedOut(_) => 25,
-            Self::PortClosed(_) => 26,
+            Self::PortClosed(_) | Self::PeerDied(..) => 26,
             Self::JobEnded(..) => 27,
             Self::BatchAbandoned(_) => 28,
             Self::RetryRequest(_) => 29,

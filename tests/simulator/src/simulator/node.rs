@@ -339,7 +339,6 @@ impl Simulation {
         let compared = self.has_scheduled_times();
         let config = DispatcherConfig { clock_compared: compared, ..DispatcherConfig::default() };
         self.node(id).start_node(now, &mut rng, config);
-        self.step_worker(id, relais_worker::core::Input::Patience(self.plan.patience), None);
         self.trace.line(now, id.0.into(), || "boots".to_owned());
         self.start_pair_state(id);
         let ledger = self
@@ -360,12 +359,13 @@ impl Simulation {
     /// Ends it, in the middle of whatever it does.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let Some(process) = self.node(id).process.as_deref() else { return };
-        let waiting = process.requests.waiting();
+        let (waiting, incarnation) = (process.requests.waiting(), process.incarnation);
         self.trace.line(self.now, id.0.into(), || "crashes".to_owned());
         self.kill_all_jobs(id);
         let mut rng = self.rng.split();
         self.node(id).crash(&mut rng);
         self.end_connections(id);
+        self.announce_death(id, incarnation);
         for (client, call) in waiting {
             self.answer_client(client, call, None);
         }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The time before the first fault, in ms. The cluster is running by then.
 const FIRST_FAULT_MS: u64 = 1_500;
-const IMPATIENT: Patience = Patience { reassign_after_ms: 0, max_lease_ms: 120_000 };
+const IMPATIENT: Patience = Patience::NONE;
 
 /// A planned fault.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +81,12 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Returns whether a cut link answers probes like a closed port.
+    pub(crate) fn has_rejecting_firewall(&self) -> bool {
+        (self.long_jobs || !self.outages.is_empty())
+            && self.faults.first().is_some_and(|fault| fault.at.is_multiple_of(2))
+    }
+
     pub(crate) fn new(rng: &mut Rng) -> Self {
         let nodes = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6, 7]).unwrap_or(3);
         let voters = if nodes >= 5 && rng.chance(60) { 5 } else { 3 };

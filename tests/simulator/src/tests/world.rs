@@ -52,6 +52,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("lease-not-regranted", "dispatcher's core", Profile::Leases, 2),
     ("lease-without-majority", "dispatcher's core", Profile::Leases, 5),
     ("reassigned-without-patience", "dispatcher's core", Profile::Outages, 1),
+    ("closed-port-is-proof", "dispatcher's core", Profile::Outages, 1),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
     // A worker makes up for this bug when it is ordered to start the attempt again, so that rule is disabled with it.
     ("report-answered-early", "dispatcher's core", Profile::Any, 2),
@@ -86,7 +87,6 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("worker-ignores-epoch", "worker's core", Profile::Any, 169),
     ("order-without-incarnation", "worker's core", Profile::Any, 472),
     ("settled-forgotten", "worker's core", Profile::Any, 79),
-    ("fenced-not-reported", "worker's core", Profile::Any, 64),
     ("expired-lease-kills", "worker's core", Profile::Outages, 1),
     ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
@@ -169,7 +169,7 @@ fn has_no_violation(profile: Profile, quick: u64, long: u64) {
         Profile::Workflows | Profile::PairWorkflows => WORKFLOW_FEATURES,
         Profile::Services | Profile::PairServices => SERVICE_FEATURES,
         Profile::Sick => SICK_FEATURES,
-        Profile::Outages => &["lease: a paused job resumes"],
+        Profile::Outages => &["lease: a job outlasts its node's lease", "lease: a firewall fakes a closed port"],
         _ => &[],
     };
     let used = swept.features();

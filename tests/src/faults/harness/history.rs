@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The lease of a worker outside a pair, in ms. It counts from the last heartbeat sent, so a node may run nothing this
 /// long after the start of an outage.
-const LEASE_MS: u64 = 3_000;
+const LEASE_MS: u64 = 30_000;
 
 /// Everything that a scenario observed.
 pub(crate) struct Observations<'a> {

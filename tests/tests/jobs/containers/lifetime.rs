@@ -2,7 +2,6 @@
 
 use super::{IMAGE, Podman, in_container};
 use crate::jobs::workflows::{get, relais};
-use crate::nodes::stops::has_paused_job;
 use nix::sys::signal::Signal;
 use relais_tests::cluster::Cluster;
 use serde_json::json;
@@ -34,21 +33,19 @@ fn a_container_ends_although_neither_node_nor_spawner_can_clean_up() {
 
 #[test]
 #[ignore = "needs root and podman"]
-fn a_container_pauses_while_its_node_has_no_lease() {
+fn a_container_is_killed_when_its_lease_ends() {
     let podman = Podman::new();
     let cluster = podman.cluster(3);
-    cluster.nodes[0].set(&json!({"reassign_after": "10m"}));
-    podman.shell("mkdir -p shared && mkfifo shared/go");
-    let id = begin(&podman, &cluster, r#"echo up > "$RELAIS_PROGRESS_FILE"; read line < go"#);
+    cluster.nodes[0].set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
+    let id = begin(&podman, &cluster, r#"echo up > "$RELAIS_PROGRESS_FILE"; [ "$RELAIS_ATTEMPT" != 1 ] || sleep 600"#);
 
     let job = cluster.row(&id);
     let node = cluster.nodes.iter().find(|node| job["node"] == node.name.as_str()).expect("its node");
     node.signal(Signal::SIGSTOP);
-    cluster.until("the container to pause", |_| has_paused_job(node).then_some(()));
+    cluster.until("the end of the container", |_| (podman.containers() == 0).then_some(()));
     node.signal(Signal::SIGCONT);
 
-    podman.shell("echo > shared/go");
-    assert_eq!(cluster.await_state(&id, "succeeded")["attempts"].as_array().map(Vec::len), Some(1));
+    cluster.await_row(&id, "lost", |job| job["attempts"][0]["outcome"] == "lost");
 }
 
 #[test]

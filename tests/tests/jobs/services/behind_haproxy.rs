@@ -47,12 +47,9 @@ fn switch(cluster: &mut Cluster, fault: Fault, at: &Instance, on: bool) {
     }
 }
 
-/// An unreachable node can't know that its instance was replaced, so it keeps it paused. Otherwise the old process must be gone.
 fn assert_predecessor_was_out_of_the_way(cluster: &Cluster, fault: Fault) {
     let start = lines(cluster, "starts").pop().expect("a start");
-    let may_be_paused = matches!(fault, Fault::NodePaused | Fault::NodeCutOff);
-    let was_paused = start.ends_with(" beside a paused instance");
-    assert!(start.ends_with(" alone") || (may_be_paused && was_paused), "{fault:?}: {start}");
+    assert!(start.ends_with(" alone"), "{fault:?}: {start}");
 }
 
 fn has_exited(instance: &Instance) -> bool {

@@ -32,18 +32,15 @@ def state_of(lock):
 states = {state_of(lock) for lock in folder.glob("lock.*")} - {None}
 if not states:
     record("starts", f"{me} alone")
-elif states == {"T"}:
-    record("starts", f"{me} beside a paused instance")
 else:
     record("starts", f"{me} beside a running instance")
 fcntl.flock(os.open(folder / f"lock.{os.getpid()}", os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX)
 
-# All nodes share one machine, so each gets its own address. Otherwise a paused instance would block its successor's port.
+# All nodes share one machine, so each gets its own address.
 server = socket.create_server((f"127.0.1.{node[1:]}", int(os.environ["RELAIS_PORT"])))
 while True:
     try:
         with server.accept()[0] as client:
-            # Requests pile up while an instance is paused, so it gets here immediately if it is wrongly resumed.
             latest_fence = int((folder / "starts").read_text().splitlines()[-1].split()[0])
             if latest_fence > fence:
                 record("overlaps", me)

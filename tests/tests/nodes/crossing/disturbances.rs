@@ -244,7 +244,7 @@ impl Crossing {
 
     /// Cuts the link, and waits until each side has given up the attempts of the other.
     fn split(&mut self) {
-        self.cluster.nodes[0].set(&json!({"reassign_after": "0s"}));
+        self.cluster.nodes[0].set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
         self.set_link(Rule::cut());
         self.is_split = true;
 

@@ -3,7 +3,9 @@
 //! Nothing can interrupt it, so the attempt ends without it. The calls have threads of their own, since they would use up
 //! those of the runtime.
 
-use crate::executor::{AttemptStatus, Outcome, Pause, StopReason, StopSignal, run_with_limits, wait_for_stop};
+use crate::executor::{
+    AttemptStatus, Outcome, StopReason, StopSignal, run_with_limits, wait_for_stop, wait_for_timeout,
+};
 use crate::spawner::threads::Threads;
 use parking_lot::Mutex;
 use relais_protocol::job::ErrorKind;
@@ -68,21 +70,19 @@ fn turns_of(subject: String) -> Arc<Semaphore> {
     turns
 }
 
-/// Waits for a call before the command starts, and for the end of a pause. A stop comes first, so the command never starts
-/// after it.
+/// Waits for a call before the command starts. A stop comes first, so the command never starts after it.
 pub(super) async fn before_start<T>(
     call: impl Future<Output = Result<T, RecvError>>,
     timeout_ms: Option<u64>,
     node: &str,
-    pause: &Pause,
     mut stop: StopSignal,
 ) -> Result<T, AttemptStatus> {
     tokio::select! {
         biased;
         reason = wait_for_stop(&mut stop, None) => Err(AttemptStatus::stopped(reason)),
-        result = pause.run(call) => result.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown)),
-        ms = pause.timeout(timeout_ms) => Err(never_started(ms, node)),
-        ms = pause.timeout(Some(PREPARATION_MAX_MS)) => Err(given_back(ms, node)),
+        result = call => result.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown)),
+        ms = wait_for_timeout(timeout_ms) => Err(never_started(ms, node)),
+        ms = wait_for_timeout(Some(PREPARATION_MAX_MS)) => Err(given_back(ms, node)),
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) async fn after_end<T>(
     stop: StopSignal,
 ) -> Result<T, AttemptStatus> {
     let limit = async {
-        let status = run_with_limits(std::future::pending(), timeout_ms, &Pause::default(), stop).await;
+        let status = run_with_limits(std::future::pending(), timeout_ms, stop).await;
         tokio::time::sleep(PATIENCE).await;
         status
     };
@@ -169,7 +169,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_attempt_without_a_timeout_is_given_back_if_it_can_not_be_prepared() {
         let (_sender, stop) = tokio::sync::watch::channel(None);
-        let ended = before_start::<()>(std::future::pending(), None, "n1", &Pause::default(), stop).await;
+        let ended = before_start::<()>(std::future::pending(), None, "n1", stop).await;
         assert!(ended.is_err_and(|status| status.outcome == Outcome::NodeFault));
     }
 

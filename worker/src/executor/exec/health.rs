@@ -4,7 +4,8 @@ mod balancer;
 mod notify;
 mod port;
 
-use crate::executor::{Pause, Task};
+use crate::executor::Task;
+use crate::lease::AttemptLease;
 use crate::spawner::{ProcessSpec, RunAs, Spawner};
 use balancer::Probes;
 use notify::NotifySocket;
@@ -81,14 +82,14 @@ pub(super) struct Surroundings {
     env: Vec<(String, String)>,
     cwd: PathBuf,
     user: Option<RunAs>,
-    leased: bool,
+    lease: Option<AttemptLease>,
 }
 
 impl Surroundings {
     pub(super) fn of(start: &ProcessSpec, prefix: Vec<String>) -> Self {
         // With the fencing token, the spawner would take the end of a check for the end of the attempt.
         let env = start.env.iter().filter(|(name, _)| name != "RELAIS_FENCE").cloned().collect();
-        Self { prefix, env, cwd: start.cwd.clone(), user: start.user.clone(), leased: start.leased }
+        Self { prefix, env, cwd: start.cwd.clone(), user: start.user.clone(), lease: start.lease }
     }
 
     async fn run(&self, spawner: &Spawner, command: &[String]) -> Result<(), String> {
@@ -105,7 +106,7 @@ impl Surroundings {
             stdin: None,
             stdout: nowhere()?.into(),
             stderr: nowhere()?.into(),
-            leased: self.leased,
+            lease: self.lease,
             group: None,
             user: self.user.clone(),
             umask: None,
@@ -154,25 +155,11 @@ pub(super) struct HealthWatch<'a> {
     pub(super) surroundings: Surroundings,
     pub(super) spawner: &'a Spawner,
     pub(super) healthy: &'a HealthyInstances,
-    pub(super) pause: &'a Pause,
 }
 
 impl<'a> HealthWatch<'a> {
     /// Lists the instance from its first successful check on. Returns the reason once it is unhealthy.
-    ///
-    /// A paused instance can't answer, but isn't at fault. It leaves the list, and is checked like a new one when it resumes.
     pub(super) async fn until_unhealthy(self) -> String {
-        loop {
-            self.pause.until_resumed().await;
-            tokio::select! {
-                biased;
-                () = self.pause.until_paused() => {}
-                why = self.watch() => return why,
-            }
-        }
-    }
-
-    async fn watch(&self) -> String {
         let Some(check) = &self.instance.of.health else { return self.without_check().await };
 
         let client =

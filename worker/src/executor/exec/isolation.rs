@@ -113,7 +113,7 @@ async fn probe(user: RunAs, spawner: &Spawner, data_dir: &Path) -> Result<Option
         stdin: None,
         stdout: nowhere()?.into(),
         stderr: nowhere()?.into(),
-        leased: false,
+        lease: None,
         group: None,
         user: Some(user),
         umask: None,

@@ -112,6 +112,6 @@ async fn transfer(
             Err(why) => AttemptStatus::failed(ErrorKind::Worker, format!("{failure}: {why}")),
         }
     };
-    let status = run_with_limits(work, task.timeout_ms, &task.pause, stop).await;
+    let status = run_with_limits(work, task.timeout_ms, stop).await;
     if status.outcome == Outcome::Succeeded { Ok(()) } else { Err(status) }
 }

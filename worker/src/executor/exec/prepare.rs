@@ -8,6 +8,7 @@ use super::files::{AttemptFiles, MEMORY_FOLDER, SpareFolders};
 use super::program::{ProgramError, find_program};
 use super::users::{JobUser, JobUsers, UserError};
 use crate::control_groups::GroupSpec;
+use crate::lease::AttemptLease;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
 use nix::unistd::{AccessFlags, User, geteuid};
 use relais_protocol::confinement::UserRule;
@@ -107,7 +108,7 @@ pub(super) struct AttemptContext {
     name: String,
     node: String,
     work: PathBuf,
-    leased: bool,
+    lease: Option<AttemptLease>,
     own_env: Vec<(String, String)>,
     users: Arc<JobUsers>,
     /// The user that the job names.
@@ -139,7 +140,7 @@ impl AttemptContext {
             node: task.node_name.clone(),
             // The process runs in another folder, so these paths must be absolute.
             work: std::path::absolute(&task.work_dir).unwrap_or_else(|_| task.work_dir.clone()),
-            leased: task.leased,
+            lease: task.lease,
             own_env,
             users: Arc::clone(users),
             user: payload.user.clone(),
@@ -299,7 +300,7 @@ fn open(
         stdin,
         stdout: stdout_end.into(),
         stderr: stderr_end.into(),
-        leased: context.leased,
+        lease: context.lease,
         group: None,
         user,
         umask: payload.umask,

@@ -61,8 +61,8 @@ pub(super) fn status_of(
         },
     };
     let cause = if exit.fenced { Some(Cause::StopRequest(StopReason::Fenced)) } else { cause };
-    // If the process ended before the signal reached it, its own result counts, unless the lease expired.
-    let cause = cause.filter(|cause| exit.signalled || *cause == Cause::StopRequest(StopReason::Fenced));
+    // If the process ended before the signal reached it, its own result counts.
+    let cause = cause.filter(|_| exit.signalled || exit.fenced);
     let mut status = match (cause, &exit) {
         (Some(Cause::StopRequest(reason)), _) => AttemptStatus::stopped(reason),
         (Some(Cause::Timeout(ms)), _) => AttemptStatus::timed_out(ms),

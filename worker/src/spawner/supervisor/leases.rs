@@ -1,43 +1,41 @@
-//! Enforces the node's lease, even while the node itself is frozen.
-//!
-//! ```text
-//!   valid ──expires──► paused ──pause limit──► killed
-//!     ▲                  │                       │
-//!     └────new lease─────┴───────────────────────┘
-//! ```
+//! Kills the processes whose leases have ended, even while the node itself is frozen.
 
 use super::Supervisor;
+use super::running::Running;
+use crate::lease::{AttemptLease, NodeLease};
 use crate::spawner::clock::boot_ms;
-use crate::spawner::paused::PausedProcesses;
-use crate::spawner::processes::AttemptTag;
+use relais_protocol::time::Mono;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::io;
 use std::os::fd::OwnedFd;
 
-/// The longest lease: about thirty years.
-const LEASE_MS_MAX: u64 = 1 << 40;
-/// Processes that the spawner may not signal can fork forever, so the search for new ones is limited.
-const PAUSE_ROUNDS_MAX: usize = 10;
-
-pub(super) struct Lease {
-    /// Fires at the end of the lease, and again at the end of the pause. It includes the time that the machine sleeps.
+pub(super) struct Leases {
+    /// Fires when the next lease may end. It includes the time that the machine sleeps.
     pub(super) timer: OwnedFd,
-    pub(super) is_expired: bool,
-    pause_limit_ms: u64,
-    /// Paused processes that belong to one of the paused jobs, but don't say which.
-    unattributed: PausedProcesses,
+    node: Option<NodeLease>,
+    clock_offset_ms: u64,
 }
 
-impl Lease {
+impl Leases {
     pub(super) fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, flags)?;
-        Ok(Self { timer, is_expired: false, pause_limit_ms: 0, unattributed: PausedProcesses::default() })
+        Ok(Self { timer, node: None, clock_offset_ms: 0 })
     }
 
-    fn fire_in(&self, ms: u64) -> io::Result<()> {
-        // 0 would disable the timer instead of expiring it at once.
-        let ms = ms.clamp(1, LEASE_MS_MAX);
+    /// Returns the time on the node's clock.
+    fn now(&self) -> Mono {
+        Mono(boot_ms().wrapping_sub(self.clock_offset_ms))
+    }
+
+    pub(super) fn has_ended(&self, attempt: AttemptLease) -> bool {
+        self.node.is_some_and(|node| node.end_of(attempt) <= self.now())
+    }
+
+    /// Replaces the timer, and forgets that it has fired.
+    fn wake_at(&self, at: Option<Mono>) -> io::Result<()> {
+        // 0 disables the timer.
+        let ms = at.map_or(0, |at| at.since(self.now()).max(1));
         let value = Timespec { tv_sec: (ms / 1000) as i64, tv_nsec: (ms % 1000 * 1_000_000) as i64 };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
         rustix::time::timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)?;
@@ -46,76 +44,39 @@ impl Lease {
 }
 
 impl Supervisor {
-    pub(super) fn on_lease(&mut self, until_ms: u64, pause_limit_ms: u64) -> io::Result<()> {
-        // The request has waited in a frozen node. Its jobs may run elsewhere by now.
-        if until_ms <= boot_ms() && self.lease.is_expired {
-            return Ok(());
-        }
-
-        if std::mem::take(&mut self.lease.is_expired) {
-            self.resume_jobs();
-        }
-        self.lease.pause_limit_ms = pause_limit_ms;
-        self.lease.fire_in(until_ms.saturating_sub(boot_ms()))
+    pub(super) fn on_lease(&mut self, lease: Option<NodeLease>, clock_offset_ms: u64) -> io::Result<()> {
+        (self.leases.node, self.leases.clock_offset_ms) = (lease, clock_offset_ms);
+        self.leases.wake_at(lease.map(NodeLease::until))
     }
 
-    pub(super) fn on_lease_timer(&mut self) -> io::Result<()> {
-        let mut expirations = [0; 8];
-        // A new lease may have been set since the poll. Then there is nothing to read.
-        if rustix::io::read(&self.lease.timer, &mut expirations).is_err() {
-            return Ok(());
-        }
-
-        if self.lease.is_expired {
-            self.fence(None);
-            return Ok(());
-        }
-        self.lease.is_expired = true;
-        self.pause_jobs();
-        self.lease.fire_in(self.lease.pause_limit_ms)
-    }
-
-    /// Kills one attempt, or with `None` all that need the lease.
-    pub(super) fn fence(&mut self, attempt: Option<&AttemptTag>) {
-        for running in self.running.values_mut() {
-            if attempt.map_or(running.leased, |tag| running.tag.as_ref() == Some(tag)) {
+    /// Does nothing while the node's own lease is valid, because no attempt's lease ends before it.
+    pub(super) fn enforce_leases(&mut self) -> io::Result<()> {
+        let Some(node) = self.leases.node.filter(|node| node.until() <= self.leases.now()) else { return Ok(()) };
+        let mut killed = Vec::new();
+        for (token, running) in &mut self.running {
+            if running.lease.take_if(|attempt| self.leases.has_ended(*attempt)).is_some() {
                 running.fence();
-                self.lease.unattributed.kill();
+                killed.push(*token);
             }
         }
+        killed.into_iter().for_each(|token| self.kill_possible_co_owners(token));
+
+        let remaining = self.running.values().filter_map(|running| running.lease);
+        self.leases.wake_at(remaining.map(|attempt| node.end_of(attempt)).min())
     }
 
-    fn pause_jobs(&mut self) {
-        // Whole groups come first, because that is quick even with many jobs.
-        self.running.values_mut().filter(|running| running.leased).for_each(|running| running.set_paused(true));
-
-        for _ in 0..PAUSE_ROUNDS_MAX {
-            if !self.pause_strays() {
-                break;
-            }
-        }
-    }
-
-    /// Pauses the processes that have left the process groups of their jobs. Returns whether it found new ones.
-    fn pause_strays(&mut self) -> bool {
+    /// Without a control group, a daemon that has cleared its environment can't be traced to its job. It is only killed with the
+    /// last job that may own it, so those jobs must go too. That is pointless if one of them needs no lease, and a container
+    /// engine always leaves such daemons.
+    fn kill_possible_co_owners(&mut self, token: u64) {
         self.register_orphans();
-        let mut found_any = false;
-
-        // An orphan without a tag is left alone if it could be part of a container engine, or of a job that keeps running.
-        if self.running.values().all(|running| running.is_paused_by_signals()) {
-            found_any |= self.lease.unattributed.add(self.orphans.unattributed().collect());
+        let Some(last) = self.orphans.last_possible_owner(token).filter(|_| !self.groups.contains_key(&token)) else {
+            return;
+        };
+        let can_be_killed =
+            |running: &Running| running.fenced || (running.lease.is_some() && running.lifeline.is_none());
+        if self.running.range(..=last).all(|(_, running)| can_be_killed(running)) && !self.clean_ups.is_open(token) {
+            self.running.range_mut(..=last).for_each(|(_, running)| running.fence());
         }
-        for (token, running) in self.running.iter_mut().filter(|(_, running)| running.is_paused_by_signals()) {
-            let mut roots: Vec<i32> = self.orphans.of(*token).collect();
-            roots.extend(running.leader_status.is_none().then_some(running.pid));
-            roots.extend(self.groups.get(token).into_iter().flat_map(|group| group.processes()));
-            found_any |= running.paused.add(roots);
-        }
-        found_any
-    }
-
-    fn resume_jobs(&mut self) {
-        self.lease.unattributed.resume();
-        self.running.values_mut().filter(|running| running.leased).for_each(|running| running.set_paused(false));
     }
 }

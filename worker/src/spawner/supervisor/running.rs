@@ -1,12 +1,12 @@
 //! What the spawner knows of a job that runs.
 
 use super::Supervisor;
+use crate::lease::AttemptLease;
 use crate::spawner::clean_ups::Lifeline;
 use crate::spawner::clock::boot_ms;
 use crate::spawner::grace::GracePeriod;
 use crate::spawner::launcher::Launch;
 use crate::spawner::messages::LeftRunning;
-use crate::spawner::paused::PausedProcesses;
 use crate::spawner::processes::{self, AttemptTag};
 use crate::spawner::starts::Start;
 use crate::spawner::usage;
@@ -20,11 +20,9 @@ pub(super) struct Running {
     /// When it first got SIGKILL.
     pub(super) killed_at_ms: Option<u64>,
     pub(super) tag: Option<AttemptTag>,
-    pub(super) leased: bool,
+    pub(super) lease: Option<AttemptLease>,
     pub(super) signalled: bool,
     pub(super) fenced: bool,
-    /// Its processes, in any process group, while the lease is expired.
-    pub(super) paused: PausedProcesses,
     /// Whether the processes that it leaves running may go on.
     pub(super) keeps: bool,
     pub(super) left_running: LeftRunning,
@@ -53,7 +51,6 @@ impl Running {
             self.killed_at_ms.get_or_insert_with(boot_ms);
             self.grace = None;
             self.lifeline = None;
-            self.paused.kill();
         }
     }
 
@@ -61,24 +58,6 @@ impl Running {
     pub(super) fn fence(&mut self) {
         self.fenced = true;
         self.signal(Signal::KILL);
-    }
-
-    /// A container pauses itself, because its processes may not be the spawner's descendants.
-    pub(super) fn is_paused_by_signals(&self) -> bool {
-        self.leased && self.lifeline.is_none()
-    }
-
-    /// Pauses or resumes its process group or container.
-    pub(super) fn set_paused(&mut self, is_paused: bool) {
-        match &self.lifeline {
-            Some(lifeline) if lifeline.set_paused(is_paused).is_ok() => {}
-            Some(_) => self.fence(),
-            None if is_paused => self.signal(Signal::STOP),
-            None => {
-                self.paused.resume();
-                self.signal(Signal::CONT);
-            }
-        }
     }
 }
 

@@ -12,14 +12,8 @@ impl Supervisor {
         }
         let Some(running) = self.running.get_mut(&token) else { return };
 
-        // A job that is still loading has nothing to save, and must not begin its work during the grace period. A paused job
-        // has no right to run at all.
-        let is_paused = running.leased && self.lease.is_expired;
-        let signal = match signal {
-            Signal::TERM if is_paused || running.start.is_loading() => Signal::KILL,
-            Signal::CONT if is_paused => return,
-            _ => signal,
-        };
+        // A job that is still loading has nothing to save, and must not begin its work during the grace period.
+        let signal = if signal == Signal::TERM && running.start.is_loading() { Signal::KILL } else { signal };
 
         // An engine would pass it on, and complain in the job's output if the container has already ended.
         if signal == Signal::CONT && running.lifeline.is_some() {

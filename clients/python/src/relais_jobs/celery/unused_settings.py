@@ -51,7 +51,7 @@ REASONS: dict[str, str | None] = {
     "worker_lost_wait": NO_POOL,
     "worker_proc_alive_timeout": NO_POOL,
     "worker_detect_quorum_queues": NO_BROKER,
-    "worker_cancel_long_running_tasks_on_connection_loss": "tasks are paused while their leases can't be renewed",
+    "worker_cancel_long_running_tasks_on_connection_loss": "tasks keep running until their leases end",
     "worker_*soft_shutdown*": "SIGTERM lets running tasks finish; a second SIGTERM stops them",
     "beat_schedule": None,
     "beat_scheduler": "`relais-jobs apply --celery` only reads beat_schedule; use `celery beat` for other entries",

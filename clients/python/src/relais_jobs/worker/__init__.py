@@ -1,7 +1,7 @@
 """Runs an app's tasks.
 
     cluster ◄─► feed ◄─► pool ◄─► process ◄─► child: the code of the tasks, below a keeper that adopts their orphans
-                           └────► guard: pauses the children while they have no lease, and kills them if this process dies
+                           └────► guard: kills the children when their leases end, or if this process dies
 
 With `preload`, the keepers are forked from a template process that has already loaded the app.
 

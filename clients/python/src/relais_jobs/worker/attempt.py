@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import math
 from collections import deque
 from collections.abc import Iterable
@@ -10,20 +9,17 @@ from typing import NamedTuple
 
 from ..execution import RELEASE, End, failure
 from ..values import Json
-from .guard import Deadlines
 
 # The limits of one report, and of the output that waits. If a task writes faster than it is sent, the oldest is dropped.
 REPORT_BYTES_MAX, REPORT_PIECES_MAX, WAITING_BYTES_MAX = 256 << 10, 1000, 8 << 20
 PIECE_CHARS_MAX = 2000
 # The time between two heartbeats, and the same while there is news, in seconds.
 HEARTBEAT_EVERY, NEWS_EVERY = 1.0, 0.25
-# The worker pauses a task when this share of its lease has passed without a renewal.
-LEASE_SHARE = 0.8
-# A task that has been paused for this many seconds is killed, so that it can't hold locks forever.
-PAUSE_LIMIT = 120.0
-# The cluster ends an attempt one second after its time limit. Its process is dead so many seconds after that limit.
+# The worker kills a task this many seconds before its lease ends, or earlier by this share of a short lease.
+LEASE_MARGIN, LEASE_MARGIN_SHARE = 1.0, 0.2
+# The cluster can end an attempt one second after its time limit. Its process is dead this many seconds after that limit.
 TIMEOUT_MARGIN = 0.8
-# The end of an attempt that has timed out. The cluster notes that itself, so the worker only sends the rest of the output.
+# The end of an attempt that has timed out. Heartbeats after the limit tell the cluster so, and continue until it agrees.
 TIMED_OUT = End("heartbeat", {})
 
 
@@ -42,6 +38,7 @@ class Attempt:
         self.order = order
         self.leased_at = self.renewed_at = self.reported_at = self.started_at = leased_at
         self.lease_seconds = lease_seconds
+        self.outlives_lease = bool(lease.get("keep_running"))
         self.timeout_at = leased_at + (lease["timeout_ms"] / 1000 if lease.get("timeout_ms") else math.inf)
         if lease.get("timeout_ms"):
             self.order["timeout_at"] = self.timeout_at
@@ -52,7 +49,6 @@ class Attempt:
         self.has_begun = False
         self.has_used_programs = False
         self.is_cancelled = False
-        self.is_paused = False
 
         # Once it was told to stop: the end that it gets unless it succeeds, and why.
         self.stop: End | None = None
@@ -92,12 +88,12 @@ class Attempt:
 
     @property
     def lease_ends_at(self) -> float:
-        return self.renewed_at + self.lease_seconds * LEASE_SHARE
+        return self.renewed_at + self.lease_seconds - min(LEASE_MARGIN, self.lease_seconds * LEASE_MARGIN_SHARE)
 
     @property
-    def deadlines(self) -> Deadlines:
+    def deadline(self) -> float:
         """The task must stop before its lease or timeout expires, because another attempt could start after that."""
-        return Deadlines(self.lease_ends_at, min(self.lease_ends_at + PAUSE_LIMIT, self.timeout_at + TIMEOUT_MARGIN))
+        return min(math.inf if self.outlives_lease else self.lease_ends_at, self.timeout_at + TIMEOUT_MARGIN)
 
     def write(self, stream: str, text: str) -> None:
         for start in range(0, len(text), PIECE_CHARS_MAX):
@@ -110,6 +106,8 @@ class Attempt:
     def is_due(self, now: float) -> bool:
         is_full = bool(self.pieces) and self.written - self.pieces[0].start > REPORT_BYTES_MAX
         pause = min(NEWS_EVERY if self.news or self.pieces else HEARTBEAT_EVERY, self.lease_seconds / 6)
+        if self.end is TIMED_OUT:
+            return bool(self.pieces) or now >= self.reported_at + NEWS_EVERY
         return self.end is not None or is_full or now >= self.reported_at + pause
 
     def reports(self, bytes_max: int) -> list[Report]:
@@ -118,7 +116,7 @@ class Attempt:
         The final report waits until the remaining output fits into it, and never precedes a pending checkpoint.
         """
         output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
-        if self.end is None or sent < self.written:
+        if self.end is None or self.end is TIMED_OUT or sent < self.written:
             return [Report(self, "heartbeat", self.news | output, sent, False)]
         end = Report(self, self.end.action, self.end.body | output, sent, True)
         if "checkpoint" in self.news and self.end.action != "complete":
@@ -147,8 +145,8 @@ class Attempt:
             self.pieces.popleft()
 
 
-def earliest_deadlines(attempts: Iterable[Attempt]) -> Deadlines:
-    return functools.reduce(Deadlines.earliest, [attempt.deadlines for attempt in attempts], Deadlines())
+def earliest_deadline(attempts: Iterable[Attempt]) -> float:
+    return min((attempt.deadline for attempt in attempts), default=math.inf)
 
 
 class Report(NamedTuple):

@@ -20,7 +20,7 @@ from ..execution import failure
 from ..transport import ForeignAnswer, HttpTransport
 from ..values import Json, duration, encode
 from ..worker_config import Config
-from .attempt import Attempt, Report
+from .attempt import TIMED_OUT, Attempt, Report
 from .pool import Pool
 from .rates import Rates
 
@@ -290,7 +290,12 @@ class Feed:
         ):
             message = f"the cluster rejected the task's outcome: {RequestRefused(status, result['problem'])}"
             self._refuse(attempt, message)
-        elif self.attempts.pop(attempt.id, None) and status != 200:
+        elif report.action == "heartbeat" and attempt.end and attempt.end is not TIMED_OUT:
+            # The lease is over, but the cluster may still accept the outcome.
+            attempt.pieces.clear()
+            attempt.news.clear()
+            self.is_due = True
+        elif self.attempts.pop(attempt.id, None) and status != 200 and attempt.end is not TIMED_OUT:
             log.warning("abandoning %s: %s", attempt, RequestRefused(status, result["problem"]))
             self.pool.stop(attempt, "the job's lease was lost", 0)
 

@@ -1,7 +1,7 @@
-"""Pauses a task process before its lease expires, and kills the process if its worker dies.
+"""Kills a task process when its lease or timeout ends, or when its worker dies.
 
 The guard is a separate process, so it also works while the worker is frozen. Each line of its input lists all task processes
-as PID:PAUSE_AT:KILL_AT, with times from the monotonic clock. A paused process resumes when a later line moves its PAUSE_AT.
+as PID:KILL_AT, with times from the monotonic clock.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING or __package__:
     from . import tree
@@ -22,40 +22,30 @@ else:
     sys.path.append(os.path.dirname(__file__))
     import tree
 
-# The environment of task processes. When the worker runs on a node, the node leaves it to the worker to stop them, and to
-# the guard to resume them: their leases may have expired while the node had paused the whole worker.
-MANAGED_BY_WORKER = {"RELAIS_SIGTERM": "spare", "RELAIS_SIGCONT": "spare"}
+# The environment of task processes. When the worker runs on a node, the node leaves it to the worker to stop them.
+MANAGED_BY_WORKER = {"RELAIS_SIGTERM": "spare"}
 STDIN = 0
-
-
-class Deadlines(NamedTuple):
-    pause_at: float = math.inf
-    kill_at: float = math.inf
-
-    def earliest(self, other: Deadlines) -> Deadlines:
-        return Deadlines(min(self.pause_at, other.pause_at), min(self.kill_at, other.kill_at))
 
 
 class Guard:
     """The worker's handle on the guard process."""
 
     def __init__(self) -> None:
-        self.deadlines: dict[int, Deadlines] = {}
+        self.deadlines: dict[int, float] = {}
         self.process = self._start()
         self._send()
 
     @staticmethod
     def _start() -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-I", "-S", "-B", __file__, str(os.getpid())]
+        command = [sys.executable, "-I", "-S", "-B", __file__]
         return subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
 
-    def limit(self, pid: int, deadlines: Deadlines) -> None:
-        """Moves a process's deadlines earlier, never later. Use `update` to postpone them."""
-        earliest = deadlines.earliest(self.deadlines.get(pid, deadlines))
-        if earliest != self.deadlines.get(pid):
-            self.update(self.deadlines | {pid: earliest})
+    def limit(self, pid: int, kill_at: float) -> None:
+        """Moves a process's deadline earlier, never later. Use `update` to postpone it."""
+        if pid not in self.deadlines or kill_at < self.deadlines[pid]:
+            self.update(self.deadlines | {pid: kill_at})
 
-    def update(self, deadlines: dict[int, Deadlines]) -> None:
+    def update(self, deadlines: dict[int, float]) -> None:
         has_died = self.process.poll() is not None
         if has_died:
             self.process = self._start()
@@ -64,7 +54,7 @@ class Guard:
             self._send()
 
     def _send(self) -> None:
-        line = " ".join(f"{pid}:{pause_at}:{kill_at}" for pid, (pause_at, kill_at) in self.deadlines.items())
+        line = " ".join(f"{pid}:{kill_at}" for pid, kill_at in self.deadlines.items())
         if self.process.stdin:
             with contextlib.suppress(BrokenPipeError):
                 self.process.stdin.write(f"{line}\n".encode())
@@ -73,79 +63,34 @@ class Guard:
         self.process.communicate()
 
 
-class _Enforcer:
-    """Runs inside the guard process."""
-
-    def __init__(self, worker: int, first_line: bytes) -> None:
-        self.worker = worker
-        self.deadlines = _parse(first_line)
-        # None means unknown: an earlier guard or a node may have paused or resumed any of the processes.
-        self.paused: set[int] | None = None
-
-    def enforce(self, now: float) -> None:
-        if overdue := [pid for pid, deadlines in self.deadlines.items() if deadlines.kill_at <= now]:
-            tree.kill(overdue)
-            for pid in overdue:
-                del self.deadlines[pid]
-
-        unleased = {pid for pid, deadlines in self.deadlines.items() if deadlines.pause_at <= now}
-        if self.paused is None or unleased - self.paused:
-            tree.pause(unleased)
-        if self.paused is None or self.paused - unleased:
-            tree.resume_below(self.worker, skipped={os.getpid(), *unleased})
-            # Systems without /proc only have the process groups.
-            tree.resume(self.deadlines.keys() - unleased)
-        self.paused = unleased
-
-    def next_deadline(self) -> float:
-        paused = self.paused or set()
-        return min(
-            (one.kill_at if pid in paused else min(one) for pid, one in self.deadlines.items()), default=math.inf
-        )
-
-
-def _parse(line: bytes) -> dict[int, Deadlines]:
+def _parse(line: bytes) -> dict[int, float]:
     entries = (word.split(b":") for word in line.split())
-    return {int(pid): Deadlines(float(pause_at), float(kill_at)) for pid, pause_at, kill_at in entries}
+    return {int(pid): float(kill_at) for pid, kill_at in entries}
 
 
-def _watch_sigcont() -> int:
-    """Returns a descriptor that becomes readable when this process is resumed."""
-    reader, writer = os.pipe()
-    os.set_blocking(writer, False)
-    signal.set_wakeup_fd(writer)
-    signal.signal(signal.SIGCONT, lambda *_: None)
-    return reader
-
-
-def _watch(worker: int) -> None:
+def _watch() -> None:
     # A service manager sends SIGTERM to all processes at once, but running tasks may finish.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    resumed = _watch_sigcont()
 
-    with open(STDIN, "rb", buffering=0, closefd=False) as unbuffered:
-        enforcer = _Enforcer(worker, unbuffered.readline())
+    deadlines: dict[int, float] = {}
     unread = b""
     while True:
-        wait = 0.0 if enforcer.paused is None else enforcer.next_deadline() - time.monotonic()
-        readable, _, _ = select.select([STDIN, resumed], [], [], min(max(wait, 0), 3600))
-        if resumed in readable:
-            os.read(resumed, 1 << 10)
-            enforcer.paused = None
-        if STDIN not in readable:
+        wait = min(deadlines.values(), default=math.inf) - time.monotonic()
+        readable, _, _ = select.select([STDIN], [], [], min(max(wait, 0), 3600))
+        if not readable:
             # Only now, because unread lines may renew leases.
-            enforcer.enforce(time.monotonic())
+            overdue = [pid for pid, kill_at in deadlines.items() if kill_at <= time.monotonic()]
+            tree.kill(overdue)
+            deadlines = {pid: kill_at for pid, kill_at in deadlines.items() if pid not in overdue}
             continue
 
         if not (data := os.read(STDIN, 1 << 16)):
             break
         *lines, unread = (unread + data).split(b"\n")
         if lines:
-            enforcer.deadlines = _parse(lines[-1])
-        if enforcer.paused:
-            enforcer.enforce(time.monotonic())
-    tree.kill(enforcer.deadlines)
+            deadlines = _parse(lines[-1])
+    tree.kill(deadlines)
 
 
 if __name__ == "__main__":
-    _watch(int(sys.argv[1]))
+    _watch()

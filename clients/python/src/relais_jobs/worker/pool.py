@@ -15,8 +15,8 @@ from ..errors import RelaisError
 from ..execution import RELEASE, End, fails_for_good, failure
 from ..worker_config import Config
 from . import line, signals, tree
-from .attempt import TIMED_OUT, Attempt, earliest_deadlines
-from .guard import Deadlines, Guard
+from .attempt import TIMED_OUT, Attempt, earliest_deadline
+from .guard import Guard
 from .preload import Template
 from .process import Process
 
@@ -90,7 +90,7 @@ class Pool:
                 log.warning("can't start a task process: %s", error)
                 self._note_failed_start()
                 return
-            self.guard.limit(process.pid, Deadlines())
+            self.guard.limit(process.pid, math.inf)
             self.processes.append(process)
 
     def _note_failed_start(self) -> None:
@@ -138,7 +138,7 @@ class Pool:
 
     def _start(self, process: Process, attempt: Attempt) -> None:
         now = time.monotonic()
-        if now >= min(attempt.deadlines):
+        if now >= min(attempt.lease_ends_at, attempt.deadline):
             self._end(attempt, RELEASE)
             return
 
@@ -150,7 +150,7 @@ class Pool:
             process.line.offer(followers)
             order = order | {"line": [(one.id, one.order) for one in followers]}
 
-        self.guard.limit(process.pid, earliest_deadlines([attempt, *followers]))
+        self.guard.limit(process.pid, earliest_deadline([attempt, *followers]))
         process.begin(attempt, now)
         process.send(attempt.id, order)
 
@@ -241,7 +241,6 @@ class Pool:
 
         for attempt in process.attempts.values():
             self._check_times(process, attempt, now)
-            _log_pause(attempt, now)
         if self.is_stopping:
             process.takes_tasks = False
             self._check_programs(process)
@@ -292,8 +291,8 @@ class Pool:
         if (process.is_retired or self.is_stopping) and all(one.held_end for one in process.attempts.values()):
             process.close()
 
-    def deadlines(self) -> dict[int, Deadlines]:
-        return {process.pid: process.deadlines for process in self.processes}
+    def deadlines(self) -> dict[int, float]:
+        return {process.pid: process.deadline for process in self.processes}
 
     def _end(self, attempt: Attempt, end: End) -> None:
         end = attempt.finish(end)
@@ -387,7 +386,11 @@ class Pool:
         now = time.monotonic()
         attempts = process.attempts.values()
         # Other coroutines die with one that does not stop. That is no failure of theirs.
-        was_stopped = any(now >= min(one.kill_at, one.deadlines.kill_at) for one in attempts)
+        was_stopped = now >= process.deadline or any(now >= one.kill_at for one in attempts)
+        for attempt in attempts:
+            if attempt.deadline <= now < attempt.timeout_at:
+                attempt.stop_reason = "the task was killed because its lease could not be renewed"
+                log.warning("killed %s because its lease could not be renewed", attempt)
         self._take_back(process)
         code = process.kill()
         self.processes.remove(process)
@@ -412,15 +415,6 @@ class Pool:
         elif has_obeyed:
             # After a crash the next tick does this, which limits how fast processes can crash in a row.
             self._fill()
-
-
-def _log_pause(attempt: Attempt, now: float) -> None:
-    was_paused = attempt.is_paused
-    attempt.is_paused = now >= attempt.lease_ends_at
-    if attempt.is_paused and not was_paused:
-        log.warning("pausing %s because its lease could not be renewed", attempt)
-    elif was_paused and not attempt.is_paused:
-        log.info("resuming %s", attempt)
 
 
 def _write_own(stream: str, text: str) -> None:

@@ -21,8 +21,8 @@ from typing import IO, Any
 from ..values import encode
 from ..worker_config import Config
 from . import tree
-from .attempt import Attempt, earliest_deadlines
-from .guard import MANAGED_BY_WORKER, Deadlines
+from .attempt import Attempt, earliest_deadline
+from .guard import MANAGED_BY_WORKER
 from .line import Line
 from .preload import Fork, Template
 
@@ -99,8 +99,8 @@ class Process:
         return self.runner is not None and not self.takes_tasks
 
     @property
-    def deadlines(self) -> Deadlines:
-        return earliest_deadlines([*self.attempts.values(), *self.line.attempts])
+    def deadline(self) -> float:
+        return earliest_deadline([*self.attempts.values(), *self.line.attempts])
 
     def begin(self, attempt: Attempt, now: float) -> None:
         attempt.started_at = now

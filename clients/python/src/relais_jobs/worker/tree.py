@@ -1,4 +1,4 @@
-"""Finds, pauses and kills a process's descendants. The guard imports this module without the rest of the package."""
+"""Finds and kills a process's descendants. The guard imports this module without the rest of the package."""
 
 from __future__ import annotations
 
@@ -66,12 +66,11 @@ def _all_programs() -> list[Program]:
     return [program for program in seen.values() if program]
 
 
-def below(roots: Collection[int], skipped: Collection[int] = ()) -> list[Program]:
-    """Returns the descendants, with each parent before its children. Omits `skipped` and their descendants."""
+def below(roots: Collection[int]) -> list[Program]:
+    """Returns the descendants, with each parent before its children."""
     children = defaultdict(list)
     for program in _all_programs():
-        if program.pid not in skipped:
-            children[program.parent].append(program)
+        children[program.parent].append(program)
 
     found: list[Program] = []
     parents = list(roots)
@@ -85,33 +84,6 @@ def below(roots: Collection[int], skipped: Collection[int] = ()) -> list[Program
 def send(pid: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.kill(pid, number)
-
-
-def pause(leaders: Collection[int]) -> None:
-    """Pauses each leader's process group, along with any descendants that have moved to another group."""
-    for leader in leaders:
-        send(-leader, signal.SIGSTOP)
-
-    # A process can fork until the signal reaches it. The limit is for those that we may not signal.
-    paused: set[int] = set()
-    for _ in range(LISTINGS_MAX if leaders else 0):
-        found = [program.pid for program in below(leaders) if program.pid not in paused]
-        if not found:
-            return
-        for pid in found:
-            send(pid, signal.SIGSTOP)
-        paused.update(found)
-
-
-def resume(leaders: Collection[int]) -> None:
-    for leader in leaders:
-        send(-leader, signal.SIGCONT)
-
-
-def resume_below(root: int, skipped: Collection[int]) -> None:
-    # Children go first, so that a shell doesn't see them stopped.
-    for program in reversed(below([root], skipped)):
-        send(program.pid, signal.SIGCONT)
 
 
 def kill_below(roots: Collection[int]) -> None:

@@ -18,7 +18,7 @@ fn a_report_for_several_entries_is_confirmed_after_the_last_one() {
     let large = |job| Finish { result: Some("r".repeat(60_000)), ..finish(job, fixture.fence()) };
     fixture.report(2, vec![], (1..=40).map(large).collect());
     let settled = fixture.effects.iter().find_map(|effects| match effects {
-        Effect::Answer(Ticket(2), ReportAnswer::Taken { settled, .. }) => Some(settled.len()),
+        Effect::Answer(Ticket(2), ReportAnswer::Renewed { settled, .. }) => Some(settled.len()),
         _ => None,
     });
     assert_eq!(settled, Some(40));

@@ -104,7 +104,7 @@ fn records_wait_until_a_merge_has_ended() {
     }
     assert_eq!(fixture.ledger.dispatcher_term().epoch, Epoch(41));
     assert!(OWN.into_iter().all(|job| fixture.state_of(job) == StateName::Succeeded));
-    assert!(matches!(fixture.answers()[..], [ReportAnswer::Taken { settled, .. }] if settled.len() == 3));
+    assert!(matches!(fixture.answers()[..], [ReportAnswer::Renewed { settled, .. }] if settled.len() == 3));
     assert_eq!(fixture.state_of(EXTERNAL_WORKER), StateName::Queued, "its lease has expired");
 }
 
@@ -133,7 +133,7 @@ fn records_rejected_for_their_term_are_proposed_again() {
     fixture.input(ends);
     fixture.input(Input::Tick);
     assert!(OWN.into_iter().all(|job| fixture.state_of(job) == StateName::Succeeded));
-    assert!(matches!(fixture.answers()[..], [ReportAnswer::Taken { settled, .. }] if settled.len() == 3));
+    assert!(matches!(fixture.answers()[..], [ReportAnswer::Renewed { settled, .. }] if settled.len() == 3));
     assert_eq!(fixture.state_of(EXTERNAL_WORKER), StateName::Queued, "its lease has expired");
 }
 
@@ -177,7 +177,7 @@ fn a_node_that_a_merge_brings_back_has_one_lease_to_report() {
 
     let mut reporting = with_returned_node();
     reporting.report(8, vec![], vec![]);
-    assert!(matches!(reporting.answers()[..], [ReportAnswer::Taken { .. }]), "{:?}", reporting.effects);
+    assert!(matches!(reporting.answers()[..], [ReportAnswer::Renewed { .. }]), "{:?}", reporting.effects);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::tests::deploys::web;
 use relais_protocol::record::Join;
-use relais_protocol::spec::OnDisconnect;
+use relais_protocol::spec::{Concurrency, OnDisconnect, OnLost, Requires, RetryPolicy};
 use relais_protocol::token::{Token, TokenRole};
 
 /// The dispatcher's own node. It has no slots.
@@ -18,13 +18,16 @@ fn cluster() -> Fixture {
     let mut fixture = Fixture::new();
     fixture.slots = 0;
     heartbeat(&mut fixture, OWN);
+    join_two_nodes(&mut fixture);
+    heartbeat(&mut fixture, SILENT);
+    fixture
+}
 
+fn join_two_nodes(fixture: &mut Fixture) {
     let (hash, created_at, fields) = ([1; 32], UnixMs(0), Default::default());
     let token = Token { id: 1, name: "join".into(), role: TokenRole::Join, hash, created_at, expires_at: None, fields };
     let join = |id: u8| Record::Join(Box::new(Join { name: format!("n{id}"), secret_hash: hash, key_hash: [id; 32] }));
     fixture.input(Input::Propose(Ticket(9), vec![Record::TokenCreated(Box::new(token)), join(2), join(3)]));
-    heartbeat(&mut fixture, SILENT);
-    fixture
 }
 
 fn with_job_aged(age_ms: u64) -> Fixture {
@@ -77,19 +80,54 @@ fn state_of_silent(fixture: &Fixture) -> NodeState {
 }
 
 #[test]
-fn the_wait_is_the_setting_or_a_twentieth_of_the_age_up_to_max_lease() {
-    for (reassign_after, age_ms, expected_ms) in [
-        ("30s", 0, 31_000),
-        ("30s", 1_200_000, 61_000),
-        ("30s", 10 * HOUR_MS, 121_000),
-        ("3m", 10 * HOUR_MS, 181_000),
-        ("0", 0, 4_000),
-        ("0", 200_000, 11_000),
+fn the_wait_is_the_age_of_the_job_between_the_two_settings() {
+    // The dispatcher adds the node's lease to the age, and a second to the result.
+    for (reassign_after, max_lease, age_ms, expected_ms) in [
+        ("30s", "2m", 0, 31_000),
+        ("30s", "2m", 60_000, 64_000),
+        ("30s", "2m", 10 * HOUR_MS, 121_000),
+        ("3m", "2m", 10 * HOUR_MS, 181_000),
+        ("0", "0", 10 * HOUR_MS, 4_000),
+        ("0", "2m", 200_000, 121_000),
     ] {
-        let mut fixture = with_job_aged(age_ms);
+        let mut fixture = cluster();
         fixture.change_setting("reassign_after", reassign_after);
+        fixture.change_setting("max_lease", max_lease);
+        fixture.ms += 10_000;
+        heartbeat(&mut fixture, SILENT);
+        fixture.submit(JOB.0);
+        fixture.ms += age_ms;
+        heartbeat(&mut fixture, SILENT);
         assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms, "{reassign_after}, aged {age_ms} ms");
     }
+}
+
+#[test]
+fn a_lowered_setting_does_not_cut_a_granted_lease_short() {
+    let mut fixture = with_job_aged(0);
+    fixture.change_setting("reassign_after", "0");
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+}
+
+#[test]
+fn a_clock_that_is_set_back_does_not_shorten_a_lease() {
+    let mut fixture = with_job_aged(90_000);
+    fixture.clock_behind_ms = 80_000;
+    assert_eq!(silence_until_loss_ms(&mut fixture), 94_000);
+}
+
+#[test]
+fn attempts_get_no_leases_of_their_own_while_the_last_release_could_dispatch() {
+    let mut fixture = Fixture::upgrading();
+    join_two_nodes(&mut fixture);
+    let mut answer_with_spare_on = |version: &str| {
+        let facts = Box::new(NodeFacts { version: version.into(), ..NodeFacts::default() });
+        fixture
+            .input(Input::Propose(Ticket(9), vec![Record::NodeUp { node: SPARE, incarnation: Incarnation(1), facts }]));
+        heartbeat(&mut fixture, SILENT)
+    };
+    assert!(matches!(answer_with_spare_on("0.9.0"), ReportAnswer::Taken { .. }));
+    assert!(matches!(answer_with_spare_on("0.10.0"), ReportAnswer::Renewed { .. }));
 }
 
 #[test]
@@ -100,7 +138,7 @@ fn a_new_job_is_reassigned_before_an_old_one_on_the_same_node() {
     assert_eq!(state_of_silent(&fixture), NodeState::Offline);
 
     let why = fixture.ledger.explain_silent_node(&fixture.ledger.job(JOB).unwrap()).unwrap();
-    assert!(why.contains("after about 2m without contact"), "{why}");
+    assert!(why.contains("After about 2m without contact"), "{why}");
     assert_eq!(silence_until_loss_ms(&mut fixture), 90_000);
 }
 
@@ -117,7 +155,7 @@ fn a_node_that_returns_in_time_keeps_its_job() {
     be_silent_for(&mut fixture, 25_000);
     assert_eq!(state_of_silent(&fixture), NodeState::Suspect);
 
-    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Taken { stop, .. } if stop.is_empty()));
+    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Renewed { stop, .. } if stop.is_empty()));
     assert_eq!((state_of_silent(&fixture), fixture.ledger.job(JOB).unwrap().attempts.len()), (NodeState::Online, 1));
 }
 
@@ -125,49 +163,122 @@ fn a_node_that_returns_in_time_keeps_its_job() {
 fn a_node_that_returns_too_late_is_told_to_stop_even_while_the_disks_are_full() {
     for space in [Space::Enough, Space::Out] {
         let mut fixture = with_job_aged(0);
-        let paused = vec![(JOB, fixture.fence())];
+        let running = vec![(JOB, fixture.fence())];
         be_silent_for(&mut fixture, 31_000);
         fixture.input(Input::Space(space));
 
-        let answer = heartbeat_with(&mut fixture, SILENT, paused.clone());
-        assert!(matches!(&answer, ReportAnswer::Taken { stop, .. } if *stop == paused), "{answer:?}");
+        let answer = heartbeat_with(&mut fixture, SILENT, running.clone());
+        assert!(matches!(&answer, ReportAnswer::Renewed { stop, .. } if *stop == running), "{answer:?}");
     }
 }
 
 #[test]
-fn a_closed_port_skips_the_wait_but_not_the_lease() {
-    let mut fixture = with_job_aged(HOUR_MS);
-    be_silent_for(&mut fixture, 1_500);
-    assert!(fixture.effects.contains(&Effect::Probe(SILENT)), "{:?}", fixture.effects);
-
+fn a_closed_port_is_no_proof() {
+    let mut fixture = with_job_aged(0);
     fixture.input(Input::Gone(SILENT));
-    assert_eq!(silence_until_loss_ms(&mut fixture), 2_500);
+    assert_eq!(state_of_silent(&fixture), NodeState::Suspect);
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+}
+
+#[test]
+fn a_death_notice_ends_the_wait_only_for_that_run_of_the_process() {
+    for (incarnation, expected_ms) in [(1, 4_000), (2, 121_000)] {
+        let mut fixture = with_job_aged(HOUR_MS);
+        fixture.input(Input::Dead(SILENT, Incarnation(incarnation)));
+        assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms);
+        assert_eq!(state_of_silent(&fixture), NodeState::Offline);
+    }
+}
+
+#[test]
+fn removing_a_node_does_not_shorten_the_leases_of_its_jobs() {
+    let mut fixture = with_job_aged(0);
+    fixture.input(Input::Unwanted(SILENT));
+    be_silent_for(&mut fixture, 4_000);
     assert_eq!(state_of_silent(&fixture), NodeState::Offline);
+    assert_eq!(silence_until_loss_ms(&mut fixture), 27_000);
+}
+
+fn bound() -> JobOptions {
+    let requires = Requires { labels: [("node".into(), "n2".into())].into(), ..Requires::default() };
+    JobOptions { requires, ..JobOptions::default() }
+}
+
+fn at_most_once() -> JobOptions {
+    JobOptions { retry: RetryPolicy { on_lost: OnLost::Fail, ..RetryPolicy::default() }, ..JobOptions::default() }
+}
+
+fn is_killed_at_end_of_lease(fixture: &Fixture) -> bool {
+    fixture.ledger.start_order(JOB, fixture.fence()).unwrap().on_disconnect == OnDisconnect::Stop
+}
+
+#[test]
+fn a_bound_job_waits_for_its_node_until_it_is_cancelled() {
+    let mut fixture = cluster();
+    fixture.submit_with(JOB.0, bound());
+    assert!(!is_killed_at_end_of_lease(&fixture));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
+
+    fixture.input(Input::Propose(Ticket(9), vec![Record::Cancel { job: JOB, reason: Default::default() }]));
+    be_silent_for(&mut fixture, 100);
+    let job = fixture.ledger.job(JOB).unwrap();
+    assert_eq!(job.state.name(), StateName::Cancelled);
+    assert!(job.error.unwrap().message.text().contains("may still be running"));
+}
+
+#[test]
+fn an_at_most_once_job_is_given_up_but_not_stopped_until_it_is_retried() {
+    let mut fixture = cluster();
+    fixture.submit_with(JOB.0, at_most_once());
+    assert!(!is_killed_at_end_of_lease(&fixture));
+    let running = vec![(JOB, fixture.fence())];
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+    assert!(fixture.ledger.job(JOB).unwrap().has_unknown_outcome());
+
+    let stopped = |fixture: &mut Fixture| match heartbeat_with(fixture, SILENT, running.clone()) {
+        ReportAnswer::Renewed { stop, .. } => stop,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(stopped(&mut fixture), []);
+    fixture.input(Input::Propose(Ticket(9), vec![Record::Retry { job: JOB, fields: Default::default() }]));
+    assert_eq!(stopped(&mut fixture), running);
+}
+
+#[test]
+fn a_job_that_holds_a_concurrency_key_is_killed_even_if_nothing_else_could_run_it() {
+    for options in [bound(), at_most_once()] {
+        let mut fixture = cluster();
+        let concurrency = Some(Concurrency { key: "ledger".into(), limit: 1 });
+        fixture.submit_with(JOB.0, JobOptions { concurrency, ..options });
+        assert!(is_killed_at_end_of_lease(&fixture));
+        assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
+    }
 }
 
 #[test]
 fn a_report_overrules_the_evidence_of_death() {
     let mut fixture = with_job_aged(0);
-    fixture.input(Input::Gone(SILENT));
+    fixture.input(Input::Dead(SILENT, Incarnation(1)));
     heartbeat(&mut fixture, SILENT);
     assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
 }
 
 #[test]
-fn a_job_that_needs_no_lease_is_never_reassigned() {
+fn a_job_that_needs_no_lease_is_reassigned_only_when_it_is_dead() {
     let mut fixture = cluster();
     fixture.submit_with(JOB.0, JobOptions { on_disconnect: OnDisconnect::Continue, ..JobOptions::default() });
     fixture.input(Input::Gone(SILENT));
     assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
+
+    fixture.input(Input::Dead(SILENT, Incarnation(1)));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 100);
 }
 
 #[test]
-fn an_instance_moves_quickly_only_if_that_restores_its_service() {
-    for (count, has_spare_node, expected_ms) in [(1, true, 4_000), (1, false, 31_000), (2, true, 31_000)] {
+fn only_the_sole_instance_of_a_service_moves_quickly() {
+    for (count, expected_ms) in [(1, 4_000), (2, 31_000)] {
         let mut fixture = cluster();
-        if has_spare_node {
-            heartbeat(&mut fixture, SPARE);
-        }
+        heartbeat(&mut fixture, SPARE);
         fixture.input(Input::Propose(Ticket(9), vec![web(1, count, |_| {})]));
         assert_eq!(fixture.ledger.running_on(SILENT).count(), 1);
 
@@ -175,6 +286,14 @@ fn an_instance_moves_quickly_only_if_that_restores_its_service() {
         heartbeat(&mut fixture, SILENT);
         assert_eq!(silence_until_loss_ms(&mut fixture), expected_ms, "{count} instances");
     }
+}
+
+#[test]
+fn a_sole_instance_that_cannot_move_gets_the_usual_lease() {
+    let mut fixture = cluster();
+    heartbeat(&mut fixture, SPARE);
+    fixture.input(Input::Propose(Ticket(9), vec![web(1, 1, |options| *options = bound())]));
+    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
 }
 
 #[test]
@@ -187,7 +306,7 @@ fn a_node_gets_no_lease_until_the_loss_of_its_attempt_is_committed() {
 
     fixture.input(Input::Failed(Rejection::Unknown));
     assert_eq!(silence_until_loss_ms(&mut fixture), 1_000, "the record is repeated");
-    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Taken { .. }));
+    assert!(matches!(heartbeat(&mut fixture, SILENT), ReportAnswer::Renewed { .. }));
 }
 
 #[test]

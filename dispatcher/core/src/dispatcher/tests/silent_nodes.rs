@@ -25,7 +25,8 @@ fn far_nodes_get_a_longer_lease_and_are_given_up_later() {
     fixture.input(Input::Propose(Ticket(9), vec![Record::put_state(LEASE_EXTENSION, "8000".to_owned())]));
     fixture.effects.clear();
     fixture.report(2, vec![], vec![]);
-    let is_lease = |effect: &Effect| matches!(effect, Effect::Answer(_, ReportAnswer::Taken { lease_ms: 11_000, .. }));
+    let is_lease =
+        |effect: &Effect| matches!(effect, Effect::Answer(_, ReportAnswer::Renewed { lease_ms: 11_000, .. }));
     assert!(fixture.effects.iter().any(is_lease), "{:?}", fixture.effects);
 
     // After the lease come the usual second, and a quarter of the extension.
@@ -66,7 +67,7 @@ fn a_dispatcher_gives_up_no_node_after_a_pause() {
     fixture.input(Input::Tick);
     assert_eq!(fixture.core.leases(Mono(fixture.ms + 2_900)).1, 1, "a full lease after the commit");
     fixture.report(6, vec![(JobId(1), fence)], vec![]);
-    let leased = |effect: &Effect| matches!(effect, Effect::Answer(Ticket(6), ReportAnswer::Taken { .. }));
+    let leased = |effect: &Effect| matches!(effect, Effect::Answer(Ticket(6), ReportAnswer::Renewed { .. }));
     assert!(fixture.effects.iter().any(leased), "{:?}", fixture.effects);
     fixture.input(Input::Tick);
     let job = fixture.ledger.job(JobId(1)).unwrap();
@@ -117,7 +118,7 @@ fn a_node_that_is_being_given_up_gets_no_lease_until_the_commit() {
     assert_eq!(fixture.ledger.job(JobId(1)).unwrap().state.name(), StateName::Queued);
     fixture.effects.clear();
     fixture.report(6, vec![], vec![]);
-    let leased = |effect: &Effect| matches!(effect, Effect::Answer(Ticket(6), ReportAnswer::Taken { .. }));
+    let leased = |effect: &Effect| matches!(effect, Effect::Answer(Ticket(6), ReportAnswer::Renewed { .. }));
     assert!(fixture.effects.iter().any(leased), "{:?}", fixture.effects);
     let second = Fence::new(fixture.ledger.dispatcher_term().epoch, 2);
     assert!(matches!(&fixture.orders()[..], [Order::Start(start)] if start.fence == second));

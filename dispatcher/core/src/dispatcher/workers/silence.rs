@@ -1,30 +1,27 @@
 //! Decides what happens to a node that has stopped reporting, and to its attempts.
 //!
 //! ```text
-//!   last report ──half a lease──► suspect ──lease ends──► safe to reassign ──patience──► reassigned
-//!                                 no new jobs             the node has paused its jobs
+//!   last report ──half a node lease──► suspect ──an attempt's lease ends──► reassigned
+//!                                      no new jobs    the node has killed the attempt
 //! ```
 //!
-//! Only the lease is needed for safety. [Patience](relais_protocol::patience) lets paused jobs resume after an outage, so it is
-//! skipped when there is evidence that the node's process is dead. Wrong evidence costs a restart, but never an overlap.
+//! Only proof that the attempts are dead cuts their [leases](relais_protocol::patience) short. A closed port isn't proof, because
+//! a firewall can fake it.
 
 use super::Worker;
-use crate::dispatcher::{DispatcherConfig, DispatcherCore, Effect, Now};
+use crate::dispatcher::{DispatcherConfig, DispatcherCore, Now};
 use crate::ledger::{LeasedAttempt, Ledger, NodeRow};
 use crate::planted::is_planted;
-use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
 
-/// How often the port of a silent node is probed, in ms.
-const PROBE_INTERVAL_MS: u64 = 1_000;
-
-/// Returns whether the silence of this node would change anything.
+/// Returns whether the silence of this node could change anything.
 fn is_watched(ledger: &Ledger, row: &NodeRow) -> bool {
     match row.node_state {
         NodeState::Online | NodeState::Suspect | NodeState::Leaving => true,
-        NodeState::Offline => ledger.leased_attempts_on(row.id).next().is_some(),
+        NodeState::Offline => ledger.running_on(row.id).next().is_some(),
         NodeState::Joining | NodeState::Left => false,
     }
 }
@@ -34,17 +31,35 @@ fn state_change(row: &NodeRow, node_state: NodeState) -> Vec<Record> {
 }
 
 impl DispatcherCore {
-    /// Handles evidence that a node's process is dead. The node's next report overrules it.
-    pub(in crate::dispatcher) fn presume_dead(&mut self, ledger: &Ledger, node: NodeId) {
-        let Some(worker) = self.workers.workers.get_mut(&node).filter(|_| node != self.me) else { return };
-        worker.is_presumed_dead = true;
-        if let Some(row) = ledger.node(node).filter(|row| row.node_state == NodeState::Online) {
+    pub(in crate::dispatcher) fn suspect(&mut self, ledger: &Ledger, node: NodeId) {
+        if is_planted("closed-port-is-proof") {
+            self.dead.extend(ledger.node(node).map(|row| (node, row.incarnation)));
+        }
+        let is_watched = node != self.me && self.workers.workers.contains_key(&node);
+        if let Some(row) = ledger.node(node).filter(|row| is_watched && row.node_state == NodeState::Online) {
             self.batches.add_own(state_change(row, NodeState::Suspect));
         }
     }
 
-    /// Suspects, probes and gives up silent nodes. Does nothing if there is no disk space for the records.
-    pub(in crate::dispatcher) fn watch_silent_nodes(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
+    pub(in crate::dispatcher) fn note_death(&mut self, ledger: &Ledger, node: NodeId, incarnation: Incarnation) {
+        self.dead.insert((node, incarnation));
+        self.dead.retain(|(node, dead)| ledger.node(*node).is_some_and(|row| row.incarnation <= *dead));
+        if ledger.node(node).is_some_and(|row| self.is_dead(row)) {
+            self.suspect(ledger, node);
+        }
+    }
+
+    pub(in crate::dispatcher) fn stop_waiting_for(&mut self, ledger: &Ledger, node: NodeId) {
+        self.workers.workers.entry(node).and_modify(|worker| worker.is_unwanted = true);
+        self.suspect(ledger, node);
+    }
+
+    fn is_dead(&self, row: &NodeRow) -> bool {
+        self.dead.contains(&(row.id, row.incarnation))
+    }
+
+    /// Suspects and gives up silent nodes. Does nothing if there is no disk space for the records.
+    pub(in crate::dispatcher) fn watch_silent_nodes(&mut self, now: Now, ledger: &Ledger) {
         // The ledger can show a node that a merge has brought back before the events of that merge have renewed its lease.
         if self.batches.is_stopped() || self.batches.is_blocked() {
             return;
@@ -53,14 +68,9 @@ impl DispatcherCore {
         for row in ledger.nodes().filter(|row| is_watched(ledger, row)) {
             let DispatcherConfig { lease_ms, suspect_after_ms, .. } = self.config;
             let worker = self.workers.workers.entry(row.id).or_insert_with(|| Worker::leased(now, lease_ms));
-            if now.mono >= worker.suspect_at(suspect_after_ms) {
-                if row.node_state == NodeState::Online && !std::mem::replace(&mut worker.is_suspected, true) {
-                    self.batches.add_own(state_change(row, NodeState::Suspect));
-                }
-                if !worker.is_presumed_dead && now.mono >= worker.next_probe_at {
-                    worker.next_probe_at = now.mono.plus(PROBE_INTERVAL_MS);
-                    effects.push(Effect::Probe(row.id));
-                }
+            let is_suspect = row.node_state == NodeState::Online && now.mono >= worker.suspect_at(suspect_after_ms);
+            if is_suspect && !std::mem::replace(&mut worker.is_suspected, true) {
+                self.batches.add_own(state_change(row, NodeState::Suspect));
             }
             self.give_up_overdue(now.mono, ledger, row);
         }
@@ -74,8 +84,8 @@ impl DispatcherCore {
         }
 
         let goes_offline = self.offline_at(ledger, row, worker).is_some_and(|at| now >= at);
-        let overdue = ledger.leased_attempts_on(row.id).filter(|one| now >= self.reassign_at(ledger, worker, one));
-        let overdue: Vec<(JobId, Fence)> = overdue.map(|one| (one.job, one.fence)).collect();
+        let overdue = self.losses(ledger, row, worker).into_iter().filter(|(_, at)| now >= *at);
+        let overdue: Vec<(JobId, Fence)> = overdue.map(|(attempt, _)| attempt).collect();
 
         let retry_at = now.plus(self.lost_after_ms());
         let Some(worker) = self.workers.workers.get_mut(&row.id) else { return };
@@ -91,40 +101,47 @@ impl DispatcherCore {
         }
     }
 
-    /// Returns when the dispatcher stops waiting for a node, if it is willing to wait for `patience_ms` of silence.
-    fn give_up_at(&self, worker: &Worker, patience_ms: u64) -> Mono {
+    /// Returns when the dispatcher stops waiting for a node, if it must wait for `silence_ms` as well as for the node's lease.
+    fn give_up_at(&self, worker: &Worker, silence_ms: u64) -> Mono {
         if is_planted("lost-on-suspicion") {
             return worker.suspect_at(self.config.suspect_after_ms).max(worker.retry_at);
         }
 
-        let is_patient = !worker.is_presumed_dead && !is_planted("reassigned-without-patience");
-        let end_of_patience = worker.heard.mono.plus(if is_patient { patience_ms } else { 0 });
-        worker.lease_until.max(end_of_patience).plus(self.lost_after_ms()).max(worker.retry_at)
+        let silence_ms = if is_planted("reassigned-without-patience") { 0 } else { silence_ms };
+        worker.lease_until.max(worker.heard.plus(silence_ms)).plus(self.lost_after_ms()).max(worker.retry_at)
     }
 
-    fn reassign_at(&self, ledger: &Ledger, worker: &Worker, attempt: &LeasedAttempt) -> Mono {
-        // A wall clock that jumps gives a wrong age. That only changes how long we are patient.
-        self.give_up_at(worker, ledger.patience_for(attempt.job, worker.heard.unix))
+    /// Returns when each attempt on a silent node is given up.
+    fn losses(&self, ledger: &Ledger, row: &NodeRow, worker: &Worker) -> Vec<((JobId, Fence), Mono)> {
+        if self.is_dead(row) {
+            return ledger.running_on(row.id).map(|attempt| (attempt, self.give_up_at(worker, 0))).collect();
+        }
+
+        // The previous dispatcher may have renewed the lease a moment after this one began, when the attempt was older.
+        let slack_ms = self.config.lease_ms;
+        let lease_ms =
+            |attempt: &LeasedAttempt| self.attempt_leases.end_of(attempt, worker.heard, slack_ms).since(worker.heard);
+        let leased = ledger.leased_attempts_on(row.id);
+        leased.map(|attempt| ((attempt.job, attempt.fence), self.give_up_at(worker, lease_ms(&attempt)))).collect()
     }
 
     /// Returns when a node is declared offline, unless it is already.
     fn offline_at(&self, ledger: &Ledger, row: &NodeRow, worker: &Worker) -> Option<Mono> {
-        let patience_ms = ledger.settings().patience.reassign_after_ms;
-        (row.node_state != NodeState::Offline).then(|| self.give_up_at(worker, patience_ms))
+        let may_return = !self.is_dead(row) && !worker.is_unwanted;
+        let silence_ms = if may_return { ledger.settings().patience.reassign_after_ms } else { 0 };
+        (row.node_state != NodeState::Offline).then(|| self.give_up_at(worker, silence_ms))
     }
 
     /// Returns when [`Self::watch_silent_nodes`] next has something to do, unless the nodes report before that.
     pub(in crate::dispatcher) fn next_silent_node_at(&self, ledger: &Ledger) -> Option<Mono> {
         let next_step_at = |row: &NodeRow| {
             let Some(worker) = self.workers.workers.get(&row.id) else { return Some(Mono(0)) };
-            let suspect_at = worker.suspect_at(self.config.suspect_after_ms);
             if row.node_state == NodeState::Online {
-                return Some(suspect_at);
+                return Some(worker.suspect_at(self.config.suspect_after_ms));
             }
 
-            let probe_at = (!worker.is_presumed_dead).then(|| worker.next_probe_at.max(suspect_at));
-            let reassignments = ledger.leased_attempts_on(row.id).map(|one| self.reassign_at(ledger, worker, &one));
-            reassignments.chain(probe_at).chain(self.offline_at(ledger, row, worker)).min()
+            let losses = self.losses(ledger, row, worker).into_iter().map(|(_, at)| at);
+            losses.chain(self.offline_at(ledger, row, worker)).min()
         };
         ledger.nodes().filter(|row| is_watched(ledger, row)).filter_map(next_step_at).min()
     }

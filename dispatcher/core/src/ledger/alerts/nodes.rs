@@ -12,6 +12,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Record;
+use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::UnixMs;
 
 /// How long an idle node may stay offline. This covers a restart by a service manager.
@@ -89,7 +90,8 @@ impl Ledger {
     /// Handles a node that went offline, or came back.
     pub(in crate::ledger) fn alert_on_node(&mut self, node: NodeId, is_lost: bool) {
         let Some(row) = self.nodes.row(node).filter(|row| !row.is_ephemeral()) else { return };
-        if is_lost && self.entry_has(Feature::MissingWork) && self.leased_attempts_on(node).next().is_none() {
+        let interrupts_work = self.nodes.jobs_on(node).any(|(_, on_disconnect)| on_disconnect == OnDisconnect::Stop);
+        if is_lost && self.entry_has(Feature::MissingWork) && !interrupts_work {
             return;
         }
         let why = is_lost.then(|| self.describe_absence(row));

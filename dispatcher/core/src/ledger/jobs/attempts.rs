@@ -3,7 +3,7 @@
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::reason::{Reason, why};
@@ -225,6 +225,14 @@ impl Ledger {
             Starter::Queue | Starter::Itself => job.attempts.last().map_or(1, |last| last.number.saturating_add(1)),
         };
         let units = self.nodes.choose_units(node, &job.spec.options().requires);
+        let is_timed_by_worker = external_worker.is_some()
+            && job.spec.options().timeout_ms.is_some()
+            && self.entry_has(Feature::UndisturbedAttempts);
+        let fields = Fields::default()
+            .with_optional(units.filter(|units| !units.is_empty()).map(field::Units))
+            .with_optional(self.is_irreplaceable(&job).then_some(field::KeepsRunning(())))
+            .with_optional(self.is_immovable_instance(&job, node).then_some(field::CannotMove(())))
+            .with_optional(is_timed_by_worker.then_some(field::TimedByWorker(())));
         let epoch = self.dispatcher_term().epoch;
         let fence = Fence::new(epoch, number);
         self.metrics.attempt_started(self.now(), job.queued_at.unwrap_or(job.created_at));
@@ -238,7 +246,7 @@ impl Ledger {
             started_at: self.now(),
             end: None,
             external_worker,
-            fields: units.filter(|units| !units.is_empty()).map(field::Units).into_iter().collect(),
+            fields,
         });
         self.change_state(job, JobState::Running { node, incarnation, fence });
         self.events.push(Event::Started { job: id, node, incarnation, fence });

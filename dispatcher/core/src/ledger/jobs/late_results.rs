@@ -6,7 +6,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
-use relais_protocol::ids::JobId;
+use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::record::Finish;
 use relais_protocol::state::JobState;
@@ -82,11 +82,12 @@ impl Ledger {
             AttemptOutcome::Failed | AttemptOutcome::TimedOut => job.state == JobState::Failed,
             AttemptOutcome::Lost | AttemptOutcome::Cancelled => false,
         };
-        self.entry_has(Feature::AtMostOnce)
-            && job.has_unknown_outcome()
-            && job.lost_attempt() == Some(finish.fence)
-            && changes_outcome
-            && !self.is_superseded_step(job)
+        self.entry_has(Feature::AtMostOnce) && changes_outcome && self.lacks_result_of(job, finish.fence)
+    }
+
+    /// Returns whether the job ended only because this attempt was lost, and nobody has retried it since.
+    pub(super) fn lacks_result_of(&self, job: &Job, fence: Fence) -> bool {
+        job.has_unknown_outcome() && job.lost_attempt() == Some(fence) && !self.is_superseded_step(job)
     }
 
     pub(super) fn accept_late_result(&mut self, mut job: Job, finish: Finish) {

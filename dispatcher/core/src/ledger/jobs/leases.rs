@@ -25,7 +25,7 @@ const TIMEOUT_GRACE_MS: u64 = 1_000;
 /// A worker's timer can run ahead of the ledger's time: by a hundredth of the time-out, up to so many ms.
 const TIMER_EARLY_MS_MAX: u64 = 250;
 
-/// The time-outs of external attempts. Nodes enforce the time-outs of their attempts themselves.
+/// The timeouts that the ledger enforces itself, such as those of approvals.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Deadlines(BTreeSet<(UnixMs, JobId)>);
 
@@ -42,9 +42,13 @@ fn deadline(job: &Job) -> Option<(UnixMs, JobId)> {
     Some((job.attempts.last()?.started_at.plus(timeout_ms).plus(TIMEOUT_GRACE_MS), job.id))
 }
 
+fn is_timed_by_worker(job: &Job) -> bool {
+    job.attempts.last().is_some_and(|last| last.fields.timed_by_worker().is_some())
+}
+
 impl Deadlines {
     pub(super) fn add(&mut self, job: &Job) {
-        self.0.extend(deadline(job));
+        self.0.extend(deadline(job).filter(|_| !is_timed_by_worker(job)));
     }
 
     pub(super) fn remove(&mut self, job: &Job) {
@@ -157,16 +161,29 @@ impl Ledger {
                 continue;
             }
 
-            let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
-                continue;
-            };
-            let reason = match job.role() {
-                JobRole::Approval(_) => why::unanswered(duration_text(ms)),
-                _ => why::timed_out(duration_text(ms), None::<Reason>),
-            };
-            let error = self.job_error(ErrorKind::Timeout, reason);
-            self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
+            if let Some(finish) = self.timeout_result(&job) {
+                self.finish_attempt(finish);
+            }
         }
+    }
+
+    /// Returns the result with which the running attempt of a job times out.
+    pub(crate) fn timeout_result(&self, job: &Job) -> Option<Finish> {
+        let JobState::Running { fence, .. } = job.state else { return None };
+        let timeout = duration_text(job.spec.options().timeout_ms?);
+        let reason = match job.role() {
+            JobRole::Approval(_) => why::unanswered(timeout),
+            _ => why::timed_out(timeout, None::<Reason>),
+        };
+        let error = Some(self.job_error(ErrorKind::Timeout, reason));
+        Some(Finish { error, ..new_finish(job.id, fence, AttemptOutcome::TimedOut) })
+    }
+
+    /// If an external attempt has reached its timeout at `now`, returns how much of its grace period is left, in ms.
+    pub(crate) fn timeout_grace_left_ms(&self, id: JobId, fence: Fence, now: UnixMs) -> Option<u64> {
+        let (job, _) = self.running_job(id, fence)?;
+        let (end, _) = deadline(job).filter(|_| is_timed_by_worker(job) && has_reached_timeout(job, now))?;
+        Some(end.since(now))
     }
 
     /// Returns how long an external worker may go on with the attempt that has just ended, in ms.

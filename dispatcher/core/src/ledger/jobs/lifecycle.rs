@@ -160,7 +160,12 @@ impl Ledger {
 
     pub(in crate::ledger) fn end_cancelled(&mut self, mut job: Job) {
         let reason = job.cancel.as_ref().and_then(|request| request.reason.non_empty());
-        job.error = Some(self.job_error(ErrorKind::Cancelled, why::cancelled(reason)));
+        let lost_attempt = job.attempts.last().filter(|_| job.keeps_running() && job.lost_attempt().is_some());
+        let reason = match lost_attempt.and_then(|attempt| self.node(attempt.node)).filter(|row| row.is_unreachable()) {
+            Some(row) => why::cancel_undelivered(&row.name, reason),
+            None => why::cancelled(reason),
+        };
+        job.error = Some(self.job_error(ErrorKind::Cancelled, reason));
         self.change_state(job, JobState::Cancelled);
     }
 

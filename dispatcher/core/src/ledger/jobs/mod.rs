@@ -11,6 +11,7 @@ mod decided_dependents;
 mod filter;
 mod idempotency;
 mod index;
+mod irreplaceable;
 mod late_results;
 mod leases;
 mod lifecycle;

@@ -7,6 +7,7 @@ use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
+use relais_protocol::spec::OnDisconnect;
 use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -166,7 +167,7 @@ impl Ledger {
             job: id,
             fence,
             timeout_ms: options.timeout_ms,
-            on_disconnect: options.on_disconnect,
+            on_disconnect: if job.keeps_running() { OnDisconnect::Continue } else { options.on_disconnect },
             slots: options.requires.slots,
             kind: kind.executor().map_or_else(|| job.spec.kind.clone(), |executor| executor.name().to_owned()),
             payload: job.spec.payload.clone(),

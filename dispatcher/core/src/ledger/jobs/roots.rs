@@ -18,10 +18,15 @@ fn creator_of(job: &Job) -> Option<JobId> {
 impl Ledger {
     /// Returns the first stored job in the chain of creators, which may be `job` itself. A member stands for its group.
     pub(in crate::ledger) fn root_of(&self, job: &Job) -> Job {
-        let creator = |job: &Job| {
+        self.creators_of(job).last().unwrap_or_else(|| job.clone())
+    }
+
+    /// Returns the job's creator, that one's creator, and so on.
+    pub(super) fn creators_of(&self, job: &Job) -> impl Iterator<Item = Job> {
+        let creator = move |job: &Job| {
             let id = creator_of(job)?;
             self.job(self.group_with_id(id).map_or(id, |group| group.member(0)))
         };
-        std::iter::successors(creator(job), creator).last().unwrap_or_else(|| job.clone())
+        std::iter::successors(creator(job), creator)
     }
 }

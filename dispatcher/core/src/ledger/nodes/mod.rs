@@ -227,7 +227,11 @@ impl Nodes {
 
     /// Returns the nodes that accept work and match the requirements, no matter how busy they are.
     fn matching(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
-        self.accepting_work().filter(|row| is_match(row, requires))
+        let has_staying_node =
+            || self.accepting_work().any(|row| is_match(row, requires) && self.is_large_enough(row, requires));
+        let accepts_job =
+            move |row: &NodeRow| row.accepts_work() || (row.accepts_exclusive_work() && !has_staying_node());
+        self.rows.values().filter(move |row| accepts_job(row) && is_match(row, requires))
     }
 
     /// Returns the nodes that accept work.
@@ -240,12 +244,14 @@ impl Nodes {
         if is_planted("every-node-unlabelled") {
             return self.accepting_work().map(|row| row.id).collect();
         }
-        self.matching(requires).filter(|row| self.is_large_enough(row, requires)).map(|row| row.id).collect()
+        let suitable = self.matching(requires).filter(|row| row.accepts_work() && self.is_large_enough(row, requires));
+        suitable.map(|row| row.id).collect()
     }
 
     /// Returns whether a node that accepts work has a free slot.
     pub(in crate::ledger) fn has_free_slot(&self) -> bool {
-        self.accepting_work().any(|row| row.slots() > self.used(row.id).slots)
+        let mut accepting = self.rows.values().filter(|row| row.accepts_work() || row.accepts_exclusive_work());
+        accepting.any(|row| row.slots() > self.used(row.id).slots)
     }
 
     /// Occupies what a job needs on its node, if it runs.
@@ -282,6 +288,10 @@ impl Nodes {
     /// Sets the resources that all nodes share.
     pub(in crate::ledger) fn set_pools(&mut self, pools: &Units) {
         self.units.pools.clone_from(pools);
+    }
+
+    pub(in crate::ledger) fn is_pool(&self, resource: &str) -> bool {
+        self.units.pools.contains_key(resource)
     }
 
     /// Returns the units that a new attempt on a node gets.

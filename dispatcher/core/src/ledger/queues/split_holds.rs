@@ -1,6 +1,7 @@
-//! Holds back at-most-once jobs while the other side of a split pair may start them too.
+//! Holds back jobs while the other side of a split pair may start them too.
 //!
-//! The hold lasts until the merge, or until the dispatcher gives the peer up after `reassign_after`. Placement sets each such job
+//! The hold lasts until the merge, or until the dispatcher gives the peer up: after `reassign_after`, or sooner with proof that it
+//! is dead. Placement sets each such job
 //! aside when it reaches the front of its queue, so that the jobs behind it can pass.
 
 use crate::ledger::nodes::is_match;
@@ -33,7 +34,8 @@ impl Ledger {
 
     /// Returns the peer that a queued job must wait for.
     pub(super) fn peer_that_may_start(&self, job: &Job) -> Option<&NodeRow> {
-        if !job.runs_at_most_once() || is_planted("split-holds-nothing") {
+        let must_run_once = job.runs_at_most_once() || self.entry_has(Feature::UndisturbedAttempts);
+        if !must_run_once || is_planted("split-holds-nothing") {
             return None;
         }
         self.awaited_peer().filter(|_| self.may_run_elsewhere(job) && self.may_be_known_to_peer(job))
@@ -90,7 +92,7 @@ impl Ledger {
         let peer = &self.peer_that_may_start(job)?.name;
         let wait = duration_text(self.settings().patience.reassign_after_ms);
         Some(format!(
-            "it must run at most once, but node {peer} is unreachable and might also start it; the job is held until {peer} \
+            "node {peer} is unreachable and might also start it; the job is held until {peer} \
              returns or has been unreachable for {wait} (see `reassign_after`)"
         ))
     }

@@ -7,8 +7,7 @@ use crate::planted::is_planted;
 use relais_protocol::document::{DocumentChange, DocumentKind, SERVICE_FENCE};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::node::NodeRow;
 use relais_protocol::old_form::service_fence_mark;
 use relais_protocol::service::{Instance, Past};
 use relais_protocol::spec::Requires;
@@ -117,28 +116,6 @@ impl Ledger {
         let followers = self.needs_of_followers(&instance.service);
         let best = candidates.min_by_key(|row| self.rank(row, instance, &followers))?;
         self.node(best.id)
-    }
-
-    /// Returns whether the service of a running instance has no reachable instance left, and another node could take this one.
-    pub(in crate::ledger) fn would_restore_service(&self, job: &Job) -> bool {
-        let Some(open) = Open::of(job).filter(|open| open.instance.of.count.is_some()) else { return false };
-        let Some((_, service)) = self.service(&open.instance.service) else { return false };
-
-        let is_reachable = |node: NodeId| self.node(node).is_some_and(|row| row.node_state == NodeState::Online);
-        if self.siblings(&open).filter_map(|sibling| sibling.node).any(is_reachable) {
-            return false;
-        }
-
-        // Unlike `node_for`, this ignores pools and `service_slots`, where the instance would be in its own way.
-        let requires = self.confined(&open.queue, &open.requires);
-        let leader_nodes = service.with.as_ref().map(|leader| self.nodes_of_service(leader));
-        let port_taken_on = self.nodes_with_port(open.instance.of.port);
-        self.nodes.accepting_work().filter(|row| Some(row.id) != open.node).any(|row| {
-            let used = self.nodes.used(row.id);
-            let has_room = used.has_room(Resources::capacity_of(row), Resources::required_by(&requires));
-            let is_with_leader = leader_nodes.as_ref().is_none_or(|nodes| nodes.contains(&row.id));
-            self.suits(row, &requires) && has_room && is_with_leader && !port_taken_on.contains(&row.id)
-        })
     }
 
     /// Returns the requirements of the services that run with this one.

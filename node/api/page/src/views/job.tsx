@@ -288,6 +288,7 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
       <p class="job-state" id="job-state" data-state={job.state}>
         <Badge word={job.marked_done ? MARKED : job.state} />
         {job.cancel_requested && !ENDED.has(job.state) && <Badge word="cancel requested" tone="warn" />}
+        {job.cancel_requested?.unreachable_node && <Badge word="node unreachable: may still be running" tone="warn" />}
         {job.error && (
           <span class="job-error">
             <Prose text={gist(job.error.message)} />

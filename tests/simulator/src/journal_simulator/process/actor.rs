@@ -351,7 +351,6 @@ impl Actor {
                 // There are no workers in this simulation.
                 DispatcherEffect::Answer(..)
                 | DispatcherEffect::Order(..)
-                | DispatcherEffect::Probe(_)
                 | DispatcherEffect::LeaseGrant(..)
                 | DispatcherEffect::HeartbeatReply(..) => {}
             }

@@ -187,7 +187,6 @@ impl Simulation {
                 );
                 self.send(id, to, Message::Orders(call, Orders { dispatcher_term, incarnation, orders }));
             }
-            Effect::Probe(node) => self.probe(id, node),
             Effect::Drained => self.finish_handover(id),
             Effect::LeaseGrant(ticket, told) => self.answer_worker(id, ticket, told),
             Effect::HeartbeatReply(ticket, answer) => {
@@ -216,7 +215,7 @@ impl Simulation {
         let Some(caller) = self.caller(id, ticket, true) else { return };
         let report = self.reports.remove(&(id, ticket)).unwrap_or_default();
         match &answer {
-            ReportAnswer::Taken { dispatcher_term, .. } | ReportAnswer::TakenWithLeases { dispatcher_term, .. } => {
+            ReportAnswer::Taken { dispatcher_term, .. } | ReportAnswer::Renewed { dispatcher_term, .. } => {
                 self.record_action(id, TermActionKind::TookReport { by: *dispatcher_term, report })
             }
             ReportAnswer::StaleTerm(_) => self.refused.reports += 1,

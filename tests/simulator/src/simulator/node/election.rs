@@ -6,6 +6,7 @@ use crate::simulator::events::{Event, Message, ProcessEvent, Timer};
 use relais_checkers::history::{At, Candidacy};
 use relais_core::dispatcher::Input as DispatcherInput;
 use relais_core::election::{Effect, Fitness, Input};
+use relais_protocol::ids::Incarnation;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::Heartbeat;
 use relais_worker::core::Input as WorkerInput;
@@ -80,7 +81,11 @@ impl Simulation {
 
     pub(super) fn probe(&mut self, id: NodeId, of: NodeId) {
         let is_cut = self.network.link(id, of).cuts > 0 || self.network.link(of, id).cuts > 0;
-        if self.node(of).process.is_none() && !is_cut && self.can_dial(id, of) {
+        let looks_closed = if is_cut { self.plan.has_rejecting_firewall() } else { self.node(of).process.is_none() };
+        if looks_closed && self.can_dial(id, of) {
+            if is_cut {
+                self.uses("lease: a firewall fakes a closed port");
+            }
             let delay = self.network_rng.range(1, 5) + self.network.link(id, of).delay.0 * 2;
             self.schedule_in_process(id, delay, ProcessEvent::PortClosed(of));
         }
@@ -89,6 +94,20 @@ impl Simulation {
     pub(crate) fn on_port_closed(&mut self, id: NodeId, of: NodeId) {
         self.step_election(id, Input::Gone(of));
         self.step_dispatcher(id, DispatcherInput::Gone(of));
+    }
+
+    /// Sends the notice of a dead node's process supervisor to the nodes that it can reach. A machine that loses power sends none.
+    pub(super) fn announce_death(&mut self, dead: NodeId, incarnation: Incarnation) {
+        if self.network_rng.chance(30) {
+            return;
+        }
+        for id in self.ids.clone() {
+            let is_cut = self.network.link(id, dead).cuts > 0 || self.network.link(dead, id).cuts > 0;
+            if !is_cut && self.node(id).process.is_some() {
+                let delay = self.network_rng.range(10, 500) + self.network.link(dead, id).delay.0 * 3;
+                self.schedule_in_process(id, delay, ProcessEvent::PeerDied(dead, incarnation));
+            }
+        }
     }
 
     fn stand(&mut self, id: NodeId, handed_over: bool) {

@@ -58,7 +58,7 @@ impl Simulation {
         let Some(step) = removal.steps.as_mut().map(|steps| steps.next(&facts, &process.ledger)) else { return };
         match step {
             Ok(Step::Wait) => return,
-            Ok(Step::PresumeDead) => return self.step_dispatcher(id, relais_core::dispatcher::Input::Gone(node)),
+            Ok(Step::StopWaiting) => return self.step_dispatcher(id, relais_core::dispatcher::Input::Unwanted(node)),
             Ok(Step::Release) => process.reconciler.release(node),
             Ok(Step::Retire) => self.send(id, node, Message::Retire),
             Ok(Step::Commit) => {

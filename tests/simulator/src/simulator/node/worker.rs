@@ -1,7 +1,7 @@
 //! Connects the worker's core, and simulates the processes of its jobs.
 //!
 //! Job processes belong to the machine, not to the node's process. They keep running while that one is frozen, until
-//! the process supervisor sees that their lease has expired and pauses them. They die with the node's process.
+//! the process supervisor sees that their lease has ended and kills them. They die with the node's process.
 
 use crate::rng::{Rng, mix};
 use crate::simulator::Simulation;
@@ -13,8 +13,10 @@ use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
-use relais_protocol::spec::{JobSpec, OnDisconnect};
+use relais_protocol::spec::JobSpec;
+use relais_protocol::time::Mono;
 use relais_worker::core::{Effect, Input};
+use relais_worker::lease::{AttemptLease, NodeLease};
 use std::collections::BTreeMap;
 
 /// The time limit for the answer to a report, in ms.
@@ -30,9 +32,10 @@ const SAVE_REPORT_TICKS: u32 = 4;
 #[derive(Default)]
 pub(crate) struct WorkerState {
     children: BTreeMap<(JobId, Fence), ChildProcess>,
-    /// When the lease expires, as the process supervisor knows it.
-    lease_until: u64,
-    pause_limit_ms: u64,
+    /// The lease as the process supervisor knows it.
+    lease: Option<NodeLease>,
+    /// Added to the simulation's time, this gives the time on the node's clock.
+    clock_offset: u64,
     unsettled_ticks: u32,
     /// Attempts that ended and that the worker's core does not know of yet.
     ends: BTreeMap<(JobId, Fence), Finish>,
@@ -70,22 +73,11 @@ struct ChildProcess {
     /// The version of the planned exit. Events of older versions are ignored.
     version: u32,
     outcome: AttemptOutcome,
-    leased: bool,
-    /// When it exits, unless it is paused.
-    exits_at: u64,
-    paused_at: Option<u64>,
+    lease: Option<AttemptLease>,
     script: Script,
     killed: bool,
     claims: Vec<Claim>,
     epilogue: Option<Epilogue>,
-    /// The process has exited, and the attempt ends when its epilogue is committed.
-    is_in_epilogue: bool,
-}
-
-impl ChildProcess {
-    fn is_working(&self) -> bool {
-        !self.killed && self.paused_at.is_none()
-    }
 }
 
 impl WorkerState {
@@ -108,9 +100,9 @@ impl WorkerState {
         alive.filter_map(|child| Some((child.claims.iter().find_map(number)?, child.script.ms))).collect()
     }
 
-    /// Returns what the processes have to themselves. A process that is killed or paused uses nothing.
+    /// Returns what the processes have to themselves. A process that is killed uses nothing.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (JobId, &Claim)> {
-        let alive = self.children.iter().filter(|(_, child)| child.is_working());
+        let alive = self.children.iter().filter(|(_, child)| !child.killed);
         alive.flat_map(|((job, _), child)| child.claims.iter().map(|claim| (*job, claim)))
     }
 }
@@ -170,59 +162,29 @@ impl Simulation {
     /// Tells the process supervisor the worker's current lease.
     fn renew_spawner(&mut self, id: NodeId) {
         let now = self.now;
-        let Some(process) = self.node(id).process.as_deref() else { return };
-        if !process.worker.is_leased(process.mono(now)) {
-            return;
-        }
-        let left = process.worker.lease_left_ms(process.mono(now));
-        let pause_limit_ms = process.worker.pause_limit_ms();
-
-        let until = now + left;
-        self.node(id).worker_state.pause_limit_ms = pause_limit_ms;
-        if std::mem::replace(&mut self.node(id).worker_state.lease_until, until) != until {
-            self.schedule(left, Event::SpawnerLeaseExpires(id, until));
-        }
-        self.resume_jobs(id);
-    }
-
-    fn resume_jobs(&mut self, id: NodeId) {
-        let now = self.now;
-        let mut exits = Vec::new();
-        for (&(job, fence), child) in &mut self.nodes[id.0 as usize - 1].worker_state.children {
-            let Some(paused_at) = child.paused_at.filter(|_| !child.killed) else { continue };
-            child.paused_at = None;
-            child.exits_at = now + child.exits_at.saturating_sub(paused_at);
-            self.history.executions[child.execution].lease_over = None;
-            if !child.is_in_epilogue || child.outcome == AttemptOutcome::Cancelled {
-                exits.push((child.exits_at - now, Event::ChildExits(id, job, fence, child.version)));
-            }
-        }
-
-        for (delay, exit) in exits {
-            self.uses("lease: a paused job resumes");
-            self.schedule(delay, exit);
+        let node = self.node(id);
+        let Some(process) = node.process.as_deref() else { return };
+        let (lease, mono) = (process.worker.lease(), process.mono(now));
+        node.worker_state.clock_offset = mono.0.wrapping_sub(now);
+        if std::mem::replace(&mut node.worker_state.lease, lease) != lease
+            && let Some(lease) = lease
+        {
+            self.schedule(lease.until().since(mono), Event::SpawnerLeaseExpires(id, lease.until().0));
         }
     }
 
-    /// Pauses the processes when the lease that lasted until `until` expires, and kills them after the pause limit.
+    /// Kills the processes whose leases have ended, unless the node's lease that lasted until `until` was renewed.
     pub(crate) fn on_spawner_lease(&mut self, id: NodeId, until: u64) {
-        let now = self.now;
-        let worker_state = &mut self.nodes[id.0 as usize - 1].worker_state;
-        if worker_state.lease_until != until {
-            return;
-        }
+        let worker_state = &self.nodes[id.0 as usize - 1].worker_state;
+        let Some(lease) = worker_state.lease.filter(|lease| lease.until().0 == until) else { return };
+        let now = Mono(self.now.wrapping_add(worker_state.clock_offset));
+        let end_of = |child: &ChildProcess| child.lease.map(|attempt| lease.end_of(attempt));
 
-        for child in worker_state.children.values_mut().filter(|child| child.is_working() && child.leased) {
-            child.paused_at = Some(now);
-            child.version += 1;
-            self.history.executions[child.execution].lease_over = Some(At(now));
-        }
-
-        let kill_at = until + worker_state.pause_limit_ms;
-        if now < kill_at {
-            self.schedule(kill_at - now, Event::SpawnerLeaseExpires(id, until));
-        } else {
-            self.kill_jobs(id, |child| child.leased);
+        let next_end = worker_state.children.values().filter_map(end_of).filter(|end| *end > now).min();
+        self.kill_jobs(id, |child| end_of(child).is_some_and(|end| end <= now));
+        if let Some(end) = next_end {
+            self.uses("lease: a job outlasts its node's lease");
+            self.schedule(end.since(now), Event::SpawnerLeaseExpires(id, until));
         }
     }
 
@@ -262,19 +224,16 @@ impl Simulation {
         });
         let claims = claims_of(id, order);
         self.check_claims(id, job, &claims);
-        let leased = order.on_disconnect == OnDisconnect::Stop;
+        let lease = self.node(id).process.as_deref().and_then(|process| process.worker.lease_of(job));
         let child = ChildProcess {
             execution,
             version: 0,
             outcome,
-            leased,
-            exits_at: self.now + late.unwrap_or(script.ms),
-            paused_at: None,
+            lease,
             script,
             killed: false,
             claims,
             epilogue: self.epilogue_of(id, order),
-            is_in_epilogue: false,
         };
         self.node(id).worker_state.children.insert((job, fence), child);
         self.trace.line(self.now, id.0.into(), || format!("starts {job} fence {fence}"));
@@ -286,14 +245,12 @@ impl Simulation {
         if child.killed {
             return;
         }
-        // A paused process has no right to use its grace period.
-        child.killed = kill || child.paused_at.is_some();
+        child.killed = kill;
         let sigterm_delay_ms = if child.killed { 0 } else { child.script.sigterm_delay_ms };
         child.version += 1;
         child.outcome = AttemptOutcome::Cancelled;
         let version = child.version;
         let delay = sigterm_delay_ms + self.rng.range(0, 3);
-        child.exits_at = self.now + delay;
         self.schedule(delay, Event::ChildExits(id, key.0, key.1, version));
     }
 
@@ -317,10 +274,10 @@ impl Simulation {
     /// run here. Returns the other jobs that still run here.
     pub(crate) fn give_up_jobs(&mut self, id: NodeId) -> Vec<JobId> {
         let children = &self.nodes[id.0 as usize - 1].worker_state.children;
-        for child in children.values().filter(|child| !child.leased) {
+        for child in children.values().filter(|child| child.lease.is_none()) {
             self.history.executions[child.execution].lease_over = Some(At(self.now));
         }
-        children.iter().filter(|(_, child)| child.leased && child.is_working()).map(|((job, _), _)| *job).collect()
+        children.iter().filter(|(_, child)| child.lease.is_some() && !child.killed).map(|((job, _), _)| *job).collect()
     }
 
     pub(crate) fn on_child_exit(&mut self, id: NodeId, job: JobId, fence: Fence, version: u32) {
@@ -332,7 +289,6 @@ impl Simulation {
 
         match child.epilogue.take() {
             Some(rest) if child.outcome == AttemptOutcome::Succeeded => {
-                child.is_in_epilogue = true;
                 self.continue_epilogue(OpenEpilogue { node: id, attempt, rest });
             }
             _ => self.end_attempt(id, attempt),

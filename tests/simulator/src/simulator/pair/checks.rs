@@ -39,7 +39,7 @@ impl Simulation {
         report("one-dispatcher-per-epoch", dispatcher::term_actions(&self.history.term_actions, &terms));
         report("progress", dispatcher::progress(&self.history));
         report("outages-restart-nothing", executions::outages_restart_no_running_job(&self.history));
-        report("at-most-once", executions::outages_repeat_no_at_most_once_job(&self.history));
+        report("outages-repeat-nothing", executions::outages_repeat_no_job(&self.history));
         report("ends-are-true", executions::recorded_outcomes_are_true(&self.history));
         let processes = self.nodes.iter().filter_map(|node| node.process.as_deref());
         let Some(process) = processes.max_by_key(|process| (process.core.dispatcher_term(), process.applied)) else {

@@ -50,8 +50,8 @@ pub(crate) fn plan(rng: &mut Rng) -> Plan {
         faults,
         crash_in_change: false,
         long_jobs: true,
-        // Some pauses then end with a kill, some with a reassignment, and others with neither.
-        patience: if rng.chance(35) { Patience { reassign_after_ms: 0, max_lease_ms: 2_000 } } else { IMPATIENT },
+        // Leases then grow with the age of their attempts, and some of them outlast the fault.
+        patience: if rng.chance(35) { Patience { reassign_after_ms: 3_500, max_lease_ms: 5_000 } } else { IMPATIENT },
         ..any
     }
 }

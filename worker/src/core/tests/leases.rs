@@ -28,8 +28,15 @@ fn report_number(effects: &[Effect]) -> Option<u64> {
 }
 
 fn answer(number: u64, lease_ms: u64, stop: Vec<(JobId, Fence)>) -> Input {
-    let answer = ReportAnswer::Taken { dispatcher_term: dispatcher_term(5), lease_ms, settled: vec![], stop };
+    let (dispatcher_term, patience) = (dispatcher_term(5), Patience::default());
+    let answer = ReportAnswer::Renewed { dispatcher_term, lease_ms, settled: vec![], stop, patience, backdated_ms: 0 };
     Input::Answered(number, answer)
+}
+
+/// Sends a heartbeat at `ms`, which is answered at once.
+fn renew(worker: &mut Worker, ms: u64) {
+    let number = report_number(&worker.handle(Mono(ms), Input::Tick)).unwrap();
+    worker.handle(Mono(ms), answer(number, 3_000, vec![]));
 }
 
 /// Lets time pass without any answer. Returns when each attempt was killed.
@@ -42,7 +49,7 @@ fn kill_times(worker: &mut Worker, times: std::ops::Range<u64>) -> Vec<(JobId, u
 }
 
 #[test]
-fn a_lease_that_becomes_shorter_pauses_nothing() {
+fn a_lease_that_becomes_shorter_never_lapses() {
     let mut worker = busy();
     for ms in (100..60_000).step_by(100) {
         let lease_ms = if ms < 15_000 { 60_000 } else { 2_000 };
@@ -54,68 +61,66 @@ fn a_lease_that_becomes_shorter_pauses_nothing() {
 }
 
 #[test]
-fn an_expired_lease_stops_new_attempts_and_kills_none_until_its_pause_is_over() {
+fn an_outage_stops_new_attempts_at_once_and_running_ones_when_their_leases_end() {
     let mut worker = busy();
-    assert!(worker.is_leased(Mono(2_699)) && !worker.is_leased(Mono(2_700)));
-    let refused = worker.handle(Mono(2_700), orders(5, vec![start(4, 5, OnDisconnect::Stop)]));
+    renew(&mut worker, 1_000);
+    assert!(worker.is_leased(Mono(3_699)) && !worker.is_leased(Mono(3_700)));
+    let refused = worker.handle(Mono(3_700), orders(5, vec![start(4, 5, OnDisconnect::Stop)]));
     assert_eq!(answer_of(&refused), OrdersAnswer::NoLease);
 
-    assert_eq!(kill_times(&mut worker, 2_700..200_000), [(TASK.0, 30_000), (PROCESS.0, 122_700)]);
-    assert!(worker.unsettled().map(|end| end.outcome).eq([AttemptOutcome::Lost; 2]));
-    assert_eq!((worker.running(), worker.counts().fenced), (1, 2));
+    assert_eq!(kill_times(&mut worker, 3_700..200_000), [(PROCESS.0, 30_700), (TASK.0, 30_700)]);
+    assert_eq!(worker.counts().fenced, 2);
+    assert_eq!(worker.unsettled().len(), 0, "an attempt is only reported once it is gone");
 }
 
 #[test]
-fn a_long_task_stays_paused_for_a_twentieth_of_its_age() {
-    let mut worker = busy();
-    worker.handle(Mono(100), Input::Alone(true));
-    let number = report_number(&worker.handle(Mono(1_200_020), Input::Tick)).unwrap();
-    worker.handle(Mono(1_200_020), answer(number, 3_000, vec![]));
-    worker.handle(Mono(1_200_020), Input::Alone(false));
+fn a_lease_is_as_long_as_the_attempt_has_run_up_to_max_lease() {
+    for (age_ms, lease_ms) in [(70_000, 70_000), (600_000, 120_000)] {
+        let mut worker = busy();
+        let last_contact = 20 + age_ms;
+        (1_020..=last_contact).step_by(1_000).for_each(|ms| renew(&mut worker, ms));
 
-    assert_eq!(kill_times(&mut worker, 1_200_020..1_300_000), [(TASK.0, 1_260_020)]);
+        let kills = kill_times(&mut worker, last_contact..last_contact + 200_000);
+        assert_eq!(kills, [PROCESS.0, TASK.0].map(|job| (job, last_contact + lease_ms - 300)));
+    }
 }
 
 #[test]
-fn without_patience_attempts_are_killed_when_the_lease_expires() {
-    let mut worker = busy();
-    worker.handle(Mono(30), Input::Patience(Patience { reassign_after_ms: 0, max_lease_ms: 0 }));
-    assert_eq!(kill_times(&mut worker, 100..10_000), [(PROCESS.0, 2_700), (TASK.0, 2_700)]);
+fn a_dispatcher_of_the_last_release_grants_only_the_lease_of_the_node() {
+    assert_eq!(kill_times(&mut busy(), 100..10_000), [(PROCESS.0, 2_700), (TASK.0, 2_700)]);
 }
 
 #[test]
-fn a_heartbeat_resumes_the_attempts_that_were_not_reassigned() {
+fn a_late_answer_does_not_renew_a_lease_that_has_ended() {
     let mut worker = busy();
-    let number = report_number(&worker.handle(Mono(20_000), Input::Tick)).unwrap();
-    let effects = worker.handle(Mono(20_010), answer(number, 3_000, vec![TASK]));
-    assert_eq!(killed(&effects), [TASK]);
-    assert!(worker.is_leased(Mono(20_010)) && worker.runs(PROCESS.0, 1));
+    renew(&mut worker, 1_000);
+    let number = report_number(&worker.handle(Mono(30_000), Input::Tick)).unwrap();
+    assert_eq!(killed(&worker.handle(Mono(31_000), answer(number, 3_000, vec![]))), [PROCESS, TASK]);
 }
 
 #[test]
-fn an_answer_that_says_nothing_about_an_attempt_does_not_resume_it() {
-    // A report with only a result.
+fn a_job_that_succeeded_while_the_node_was_frozen_keeps_its_result() {
     let mut worker = busy();
-    let number = report_number(&worker.handle(Mono(400), finish(3, 5))).unwrap();
-    worker.handle(Mono(2_800), answer(number, 6_000, vec![]));
-    assert!(!worker.is_leased(Mono(2_800)));
-
-    // A heartbeat from before the attempt started.
-    let mut worker = busy();
-    let number = report_number(&worker.handle(Mono(2_600), Input::Tick)).unwrap();
-    worker.handle(Mono(2_650), orders(5, vec![start(4, 5, OnDisconnect::Stop)]));
-    let effects = worker.handle(Mono(4_200), answer(number, 3_000, vec![]));
-    assert!(!worker.is_leased(Mono(4_200)));
-
-    worker.handle(Mono(4_210), answer(report_number(&effects).unwrap(), 3_000, vec![]));
-    assert!(worker.is_leased(Mono(4_210)));
+    worker.handle(Mono(60_000), Input::Tick);
+    worker.handle(Mono(60_001), finish(1, 5));
+    assert!(worker.unsettled().map(|end| end.outcome).eq([AttemptOutcome::Succeeded]));
 }
 
 #[test]
-fn a_machine_that_slept_for_hours_asks_before_it_kills_a_process() {
-    const MORNING: u64 = 8 * 3_600_000;
-    let mut worker = busy();
-    assert_eq!(kill_times(&mut worker, MORNING..MORNING + 10_000), [(TASK.0, MORNING)]);
+fn a_stopping_node_offers_exclusive_work_until_its_last_earlier_job_ends() {
+    let offers = |effects: Vec<Effect>| {
+        let Some(Effect::Report(_, number, report)) = effects.last() else { panic!("{effects:?}") };
+        (*number, report.leaving && report.facts.as_ref().unwrap().fields.starts_exclusive_work().is_some())
+    };
+    let mut worker = leased();
+    worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
+    let (number, is_offered) = offers(worker.handle(Mono(30), Input::AwaitJobs));
+    assert!(is_offered);
+
+    worker.handle(Mono(40), answer(number, 3_000, vec![]));
+    worker.handle(Mono(50), orders(5, vec![start(2, 5, OnDisconnect::Stop)]));
+    assert!(!offers(worker.handle(Mono(60), finish(1, 5))).1);
+    assert!(worker.runs(JobId(2), 1));
 }
 
 #[test]

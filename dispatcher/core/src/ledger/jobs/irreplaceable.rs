@@ -1,0 +1,85 @@
+//! Attempts that outlive their lease, because nothing could start in their place.
+//!
+//! A job that is bound to one node stays `running` until that node returns. If losing the attempt ends the job, as it does for
+//! at-most-once work, the dispatcher still gives it up, so that a dead machine can't hold up a workflow forever. The attempt
+//! continues anyway, and its [late result](super::late_results) replaces the failure.
+
+use crate::ledger::Ledger;
+use crate::ledger::nodes::is_match;
+use relais_protocol::feature::Feature;
+use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::job::Job;
+use relais_protocol::node::NODE_LABEL;
+use relais_protocol::schedule::{Overlap, ScheduleName};
+use relais_protocol::spec::OnDisconnect;
+
+impl Ledger {
+    /// Decides whether the attempt that is about to start [keeps running](Job::keeps_running) without a lease.
+    pub(super) fn is_irreplaceable(&self, job: &Job) -> bool {
+        let options = job.spec.options();
+        let is_candidate = job.runs_at_most_once() || options.requires.node.is_some() || self.is_bound_by_label(job);
+        if !is_candidate
+            || !self.entry_has(Feature::UndisturbedAttempts)
+            || !job.role().takes_slot()
+            || options.on_disconnect == OnDisconnect::Continue
+            || self.shares_a_limit(job)
+        {
+            return false;
+        }
+
+        let may_end_while_running = job.runs_at_most_once() || options.requires.node.is_some();
+        let excludes_others = |job: &Job| self.excludes_other_work(job, may_end_while_running);
+        !excludes_others(job) && !self.creators_of(job).any(|creator| excludes_others(&creator))
+    }
+
+    /// Returns whether `node` is the only one with the labels that an instance requires. Another node may get them at any time, so
+    /// this alone doesn't let the instance outlive its lease.
+    pub(super) fn is_immovable_instance(&self, job: &Job, node: NodeId) -> bool {
+        let requires = &job.spec.options().requires;
+        job.role().instance().is_some()
+            && self.entry_has(Feature::UndisturbedAttempts)
+            && !requires.labels.is_empty()
+            && !self.nodes().any(|row| row.id != node && is_match(row, requires))
+    }
+
+    fn is_bound_by_label(&self, job: &Job) -> bool {
+        let requires = &job.spec.options().requires;
+        let Some(name) = requires.labels.get(NODE_LABEL).filter(|_| !requires.is_external()) else { return false };
+        // An operator can give several nodes the same value.
+        self.nodes().filter(|row| row.label(NODE_LABEL) == Some(name)).count() == 1
+    }
+
+    /// A limit on running jobs is often used as a lock, so the jobs that wait for it must get a dead predecessor.
+    fn shares_a_limit(&self, job: &Job) -> bool {
+        let limits = self.queue_config(&job.spec.queue).limits();
+        let uses_pool = job.spec.options().requires.resources().any(|(name, _)| self.nodes.is_pool(name));
+        limits.concurrency.is_some() || limits.per_share.concurrency.is_some() || uses_pool
+    }
+
+    /// Returns whether other work is kept from running at the same time as this job or run, and could begin once it is given up.
+    fn excludes_other_work(&self, job: &Job, may_end_while_running: bool) -> bool {
+        let options = job.spec.options();
+        let schedule = job.role().scheduled().and_then(|run| self.schedule(&ScheduleName::parse(&run.schedule).ok()?));
+        let by_overlap = match schedule.map_or(Overlap::Allow, |(row, _)| row.schedule.overlap) {
+            Overlap::Allow => false,
+            Overlap::Forbid | Overlap::Queue => may_end_while_running,
+            Overlap::Replace => true,
+        };
+        by_overlap || options.concurrency.is_some() || (options.unique.is_some() && may_end_while_running)
+    }
+
+    /// Returns whether a running job stays on its silent node, because giving it up would only queue it for that node again.
+    pub(super) fn waits_for_its_node(&self, job: &Job) -> bool {
+        job.keeps_running()
+            && !job.runs_at_most_once()
+            && job.cancel.is_none()
+            && job.role().instance().is_none()
+            && self.end_without_node(job).is_none()
+    }
+
+    /// Returns whether an attempt that was given up may continue, because its result would still count.
+    #[must_use]
+    pub fn awaits_late_result(&self, id: JobId, fence: Fence) -> bool {
+        self.job(id).is_some_and(|job| job.keeps_running() && job.cancel.is_none() && self.lacks_result_of(&job, fence))
+    }
+}
