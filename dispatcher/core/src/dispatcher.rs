@@ -9,13 +9,12 @@
 //! the first has ended. An idle dispatcher proposes at once, and a busy one adapts its batches to the speed of the disk.
 //! The caller must report the ends of batches in the order in which they were proposed.
 
-mod attempt_leases;
 mod batches;
 mod clock;
 mod external_workers;
 mod failover_recorder;
 mod joint_reports;
-mod longer_lease;
+mod lease_terms;
 mod majority;
 mod pacing;
 mod pause;
@@ -30,13 +29,12 @@ pub use space::Space;
 
 use crate::ledger::{Event, Ledger};
 use crate::network::RoundTrip;
-use attempt_leases::AttemptLeases;
 use batches::{Batches, GATHER_MS, Overlap};
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
 use failover_recorder::FailoverRecorder;
 use joint_reports::JointReports;
-use longer_lease::LongerLease;
+use lease_terms::LeaseTerms;
 use majority::MajorityProof;
 use pacing::Pacing;
 use pause::Pause;
@@ -207,8 +205,7 @@ pub struct DispatcherCore {
     majority: bool,
     proof: MajorityProof,
     voters: usize,
-    longer_lease: LongerLease,
-    attempt_leases: AttemptLeases,
+    lease_terms: LeaseTerms,
     /// The runs of node processes that are proven dead. Every voter keeps them, because it may be the next dispatcher.
     dead: BTreeSet<(NodeId, Incarnation)>,
     /// The extension of leases, as last read from the ledger, in ms.
@@ -252,8 +249,7 @@ impl DispatcherCore {
             majority: false,
             proof: MajorityProof::default(),
             voters: 0,
-            longer_lease: LongerLease::default(),
-            attempt_leases: AttemptLeases::default(),
+            lease_terms: LeaseTerms::default(),
             dead: BTreeSet::new(),
             lease_extension_ms: 0,
             batches: Batches::default(),
@@ -422,7 +418,7 @@ impl DispatcherCore {
     fn applied(&mut self, now: Now, ledger: &Ledger, events: &[Event], effects: &mut Vec<Effect>) {
         if self.dispatcher_term.is_some() && events.iter().any(|event| matches!(event, Event::Merged { .. })) {
             self.recorder.explain("healed", now.unix, None);
-            self.workers.renew_after_merge(now, self.longer_lease.longest_ms(now.mono), ledger);
+            self.workers.renew_after_merge(now, self.longest_node_lease_ms(now.mono), ledger);
         }
         for event in events {
             if let Event::Promoted { dispatcher_term, node, incarnation, before } = event {
@@ -436,7 +432,7 @@ impl DispatcherCore {
                     self.dispatches_since = now.mono;
                     self.reset_timestamps();
                     self.hash_at = now.mono.plus(self.config.hash_every_ms);
-                    self.workers.begin(now, self.longer_lease.longest_ms(now.mono), ledger);
+                    self.workers.begin(now, self.longest_node_lease_ms(now.mono), ledger);
                     self.external_workers.begin(now.mono, ledger);
                     self.begin_retention(now.mono);
                     self.schedules.begin(ledger);

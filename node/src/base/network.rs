@@ -3,10 +3,7 @@
 
 use parking_lot::{Mutex, RwLock};
 use relais_core::network::{Links, Problem, RoundTrip};
-use relais_protocol::ids::NodeId;
 use relais_protocol::time::Mono;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -20,9 +17,6 @@ pub(crate) struct Network {
     pub problems: Mutex<Vec<Problem>>,
     /// Notified when a peer was connected or disconnected, or an address has changed.
     pub changed: watch::Sender<()>,
-    /// The addresses of the peers that were last connected without a NAT or a proxy in between. Only there does a closed port
-    /// mean that the peer is dead.
-    pub direct_addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The longest round trip to a voter, in ms.
     round_trip_ms: AtomicU64,
     /// Until when large entries may be on their way to the voters.

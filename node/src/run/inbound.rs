@@ -206,16 +206,6 @@ impl Services {
     }
 
     fn note_address(&self, node: NodeId, detail: &PeerInfo) {
-        // A socket for both IP versions shows an IPv4 peer in its IPv6 form.
-        let remote = SocketAddr::new(detail.remote.ip().to_canonical(), detail.remote.port());
-        let mut direct_addresses = self.node.network.direct_addresses.lock();
-        if detail.advertise.contains(&remote) {
-            direct_addresses.insert(node, remote);
-        } else {
-            direct_addresses.remove(&node);
-        }
-        drop(direct_addresses);
-
         if let Some(addr) = detail.advertise.first() {
             let address = NodeAddress::without_host(node, detail.name.clone(), *addr, detail.incarnation);
             self.node.addresses.write().learn(address);

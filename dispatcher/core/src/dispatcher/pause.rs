@@ -62,7 +62,7 @@ impl DispatcherCore {
             return;
         }
         self.pause.begin(false);
-        self.workers.begin(now, self.longer_lease.longest_ms(now.mono), ledger);
+        self.workers.begin(now, self.longest_node_lease_ms(now.mono), ledger);
         self.external_workers.renew_all(now.mono, ledger);
     }
 }

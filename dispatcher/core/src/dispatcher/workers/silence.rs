@@ -117,10 +117,7 @@ impl DispatcherCore {
             return ledger.running_on(row.id).map(|attempt| (attempt, self.give_up_at(worker, 0))).collect();
         }
 
-        // The previous dispatcher may have renewed the lease a moment after this one began, when the attempt was older.
-        let slack_ms = self.config.lease_ms;
-        let lease_ms =
-            |attempt: &LeasedAttempt| self.attempt_leases.end_of(attempt, worker.heard, slack_ms).since(worker.heard);
+        let lease_ms = |attempt: &LeasedAttempt| self.end_of_lease(ledger, attempt, worker.heard).since(worker.heard);
         let leased = ledger.leased_attempts_on(row.id);
         leased.map(|attempt| ((attempt.job, attempt.fence), self.give_up_at(worker, lease_ms(&attempt)))).collect()
     }
