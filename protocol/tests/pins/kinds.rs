@@ -10,7 +10,10 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at failed_on grown_lease usage allowance output_parts"),
+    (
+        "Attempt",
+        "units output_at failed_on grown_lease usage allowance output_parts keeps_running cannot_move timed_by_worker",
+    ),
     ("AttemptInput", "limits waits_for confined"),
     ("AuditEntry", "scope"),
     ("DocumentChange", "owner project"),
@@ -30,7 +33,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
          held_for_peer followed",
     ),
-    ("NodeFacts", "units images unhealthy unfit"),
+    ("NodeFacts", "units images unhealthy unfit starts_exclusive_work"),
     (
         "NodeRow",
         "deadline worker_only failure_streaks ephemeral unheard probations draining_since worker_limits joined_labels",
@@ -49,7 +52,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "StartOrder",
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined \
-         last_success_time accepts_inline_output",
+         last_success_time accepts_inline_output cannot_move",
     ),
     ("Token", "queues worker_only grants person ephemeral creator worker_limits"),
     ("Webhook", "url_secret sealed secret_name"),

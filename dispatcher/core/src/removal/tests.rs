@@ -128,7 +128,7 @@ fn each_wait_has_a_limit_of_its_own() {
     fixture.leave_journal();
     let mut removal = fixture.begin(FORCE);
     let steps = [0, 0, 4_000, SILENCE_LIMIT_MS - 1, 1].map(|ms| fixture.after(ms, &mut removal));
-    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 3 });
+    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 120 });
     assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::Wait), Ok(Step::Wait), silent]);
 }
 

@@ -11,6 +11,10 @@ const LEASE_MS: u64 = 10_000;
 
 impl Fixture {
     pub(super) fn external(&mut self, id: u128) {
+        self.external_with(id, JobOptions::default());
+    }
+
+    fn external_with(&mut self, id: u128, options: JobOptions) {
         let spec = JobSpec {
             kind: EXTERNAL.into(),
             queue: QueueName::default(),
@@ -20,7 +24,7 @@ impl Fixture {
             options: None,
             fields: Default::default(),
         };
-        let spec = spec.with_options(JobOptions::default());
+        let spec = spec.with_options(options);
         let submit = Submit { id: JobId(id), spec, body_hash: 0, submitted_by: String::new() };
         self.input(Input::Propose(Ticket(100 + id as u64), vec![Record::Submit(Box::new(submit))]));
     }
@@ -261,6 +265,49 @@ fn clients_get_their_leases_after_the_commit() {
     let effects = fixture.core.handle(now, &fixture.ledger, Input::Failed(Rejection::Unknown));
     assert_eq!(effects, [Effect::LeaseGrant(Ticket(2), Err(Rejection::Unknown))]);
     assert_eq!(fixture.state(1), StateName::Queued);
+}
+
+/// Returns a leased attempt with a timeout of two seconds, after its worker has been silent for `ms`.
+fn silent_with_timeout(ms: u64) -> (Fixture, Lease) {
+    let mut fixture = Fixture::new();
+    fixture.external_with(1, JobOptions { timeout_ms: Some(2_000), ..JobOptions::default() });
+    fixture.ask(1, 1, 0, false);
+    let lease = fixture.lease(1);
+    fixture.ms += ms;
+    fixture.input(Input::Tick);
+    (fixture, lease)
+}
+
+#[test]
+fn silence_is_no_timeout() {
+    let (mut fixture, _) = silent_with_timeout(LEASE_MS);
+    assert_eq!(fixture.state(1), StateName::Running);
+
+    fixture.ms += 1_000;
+    fixture.input(Input::Tick);
+    assert!(fixture.ledger.job(JobId(1)).unwrap().lost_attempt().is_some());
+}
+
+#[test]
+fn a_heartbeat_after_the_deadline_times_the_attempt_out_unless_a_result_follows() {
+    for (silence_ms, grace_ms) in [(2_000, 1_000), (5_000, 3_000)] {
+        for has_result in [false, true] {
+            let (mut fixture, lease) = silent_with_timeout(silence_ms);
+            assert_eq!(fixture.heartbeat(lease) == HeartbeatAnswer::Over, silence_ms > 3_000);
+            fixture.ms += grace_ms - 1;
+            fixture.input(Input::Tick);
+            if has_result {
+                let end =
+                    LeaseEnd { job: lease.job, fence: lease.fence, how: LeaseOutcome::Completed { result: None } };
+                fixture.input(Input::Propose(Ticket(9), vec![Record::LeaseEnd(Box::new(end))]));
+            }
+
+            fixture.ms += 1;
+            fixture.input(Input::Tick);
+            let outcome = fixture.ledger.job(JobId(1)).unwrap().attempts[0].end.as_ref().map(|end| end.outcome);
+            assert_eq!(outcome, Some(if has_result { AttemptOutcome::Succeeded } else { AttemptOutcome::TimedOut }));
+        }
+    }
 }
 
 #[test]

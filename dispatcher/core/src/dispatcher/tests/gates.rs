@@ -30,7 +30,9 @@ impl Fixture {
         self.effects.clear();
         self.input(Input::Report(Ticket(9), Box::new(report)));
         match self.effects[..] {
-            [Effect::Answer(_, ReportAnswer::Renewed { lease_ms, .. })] => Some(lease_ms),
+            [Effect::Answer(_, ReportAnswer::Taken { lease_ms, .. } | ReportAnswer::Renewed { lease_ms, .. })] => {
+                Some(lease_ms)
+            }
             [Effect::Answer(_, ReportAnswer::Busy)] => None,
             _ => panic!("{:?}", self.effects),
         }

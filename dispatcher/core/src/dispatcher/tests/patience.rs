@@ -42,6 +42,7 @@ fn heartbeat_with(fixture: &mut Fixture, node: NodeId, running: Vec<(JobId, Fenc
     let Input::Report(ticket, mut report) = fixture.reported(2, running, vec![]) else { panic!("no report") };
     report.node = node;
     report.facts.as_mut().unwrap().slots = if node == OWN { 0 } else { 2 };
+    report.facts.as_mut().unwrap().labels.insert("node".into(), format!("n{node}"));
     fixture.effects.clear();
     fixture.input(Input::Report(ticket, report));
 

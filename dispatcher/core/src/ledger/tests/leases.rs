@@ -208,6 +208,24 @@ fn final_failures_are_not_retried() {
     }
 }
 
+/// Ends job 1 as the dispatcher does after a heartbeat past its deadline.
+fn time_out(fixture: &mut Fixture) {
+    let result = fixture.ledger.timeout_result(&fixture.ledger.job(JobId(1)).unwrap()).unwrap();
+    fixture.apply(Record::Finish(Box::new(result)));
+}
+
+#[test]
+fn entries_of_the_last_release_time_an_attempt_out_by_the_clock() {
+    let mut fixture = Fixture::new(1);
+    fixture.apply(external("default", 50, 1, JobOptions { timeout_ms: Some(500), ..JobOptions::default() }));
+    fixture.index += 1;
+    let grant = Batch { rules: 9, ..fixture.batch(vec![Record::Lease(Box::new(asks(1, &[])))]) };
+    fixture.ledger.apply_batch(Index(fixture.index), grant);
+    fixture.now += 1_500;
+    fixture.apply(Record::Tick);
+    assert_eq!(fixture.ledger.job(JobId(1)).unwrap().error.unwrap().kind, ErrorKind::Timeout);
+}
+
 #[test]
 fn external_jobs_time_out_expire_and_can_be_cancelled() {
     let mut fixture = Fixture::new(1);
@@ -215,9 +233,11 @@ fn external_jobs_time_out_expire_and_can_be_cancelled() {
     let timed = JobOptions { timeout_ms: Some(500), ..JobOptions::default() };
     fixture.apply(external("default", 50, 1, timed));
     fixture.grant(asks(1, &[]));
-    assert_eq!(fixture.ledger.next_due(), Some(UnixMs(now + 1_500)), "a second to spare");
+    assert_eq!(fixture.ledger.next_due(), None, "time alone ends nothing");
+    let grace_left_ms = |ms| fixture.ledger.timeout_grace_left_ms(JobId(1), fixture.fence(1), UnixMs(now + ms));
+    assert_eq!([400, 500, 1_500].map(grace_left_ms), [None, Some(1_000), Some(0)]);
     fixture.now += 1_500;
-    fixture.apply(Record::Tick);
+    time_out(&mut fixture);
     let error = fixture.ledger.job(JobId(1)).unwrap().error.unwrap();
     assert_eq!((fixture.state(1), error.kind), (StateName::Failed, ErrorKind::Timeout));
     let expires = JobOptions { expires_at: Some(UnixMs(fixture.now + 100)), ..JobOptions::default() };
@@ -277,7 +297,7 @@ fn if_the_clock_jumps_past_a_timeout_the_next_attempt_waits_for_the_end_of_the_l
         fixture.apply(external("default", 50, 1, JobOptions { timeout_ms: Some(500), retry, ..JobOptions::default() }));
         fixture.grant(asks(1, &[]));
         fixture.now += step_ms;
-        fixture.apply(Record::Tick);
+        time_out(&mut fixture);
         if wait_ms > 1 {
             fixture.now += wait_ms - 1;
             fixture.apply(Record::Tick);

@@ -356,6 +356,7 @@ fn running_attempts_continue_after_a_merge() {
             for _ in 0..20 {
                 fixture.apply(Record::Promote { node: NodeId(1), incarnation: Incarnation(1) });
             }
+            fixture.give_up(2);
             fixture.apply(submit(1, JobOptions::default()));
         },
         |fixture| {

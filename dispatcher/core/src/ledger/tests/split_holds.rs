@@ -1,4 +1,4 @@
-//! At-most-once jobs wait while the other side of a split pair may start them too.
+//! Jobs wait while the other side of a split pair may start them too.
 
 use super::leases::{asks, external};
 use super::merge::split_pair;
@@ -24,12 +24,14 @@ fn survivor(past: impl Fn(&mut Fixture)) -> Fixture {
 }
 
 #[test]
-fn a_job_waits_until_the_peer_is_given_up_and_other_jobs_pass_it() {
+fn a_job_waits_until_the_peer_is_given_up_and_new_jobs_pass_it() {
     let mut fixture = survivor(|past| {
         (1..=5).for_each(|id| _ = past.apply(submit(id, delayed(at_most_once()))));
         past.apply(submit(6, delayed(JobOptions::default())));
     });
-    assert_eq!([1, 5, 6].map(|id| fixture.state(id)), [StateName::Queued, StateName::Queued, StateName::Running]);
+    let new = JobId::v7(fixture.now, 0).0;
+    fixture.apply(submit(new, JobOptions::default()));
+    assert_eq!([1, 6, new].map(|id| fixture.state(id)), [StateName::Queued, StateName::Queued, StateName::Running]);
     let why = fixture.ledger.explain_waiting(&fixture.ledger.job(JobId(1)).unwrap());
     assert!(why.contains("node n2 is unreachable and might also start it"), "{why}");
 
