@@ -5,7 +5,6 @@
 //! continues anyway, and its [late result](super::late_results) replaces the failure.
 
 use crate::ledger::Ledger;
-use crate::ledger::nodes::is_match;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
@@ -39,7 +38,7 @@ impl Ledger {
         job.role().instance().is_some()
             && self.entry_has(Feature::UndisturbedAttempts)
             && !requires.labels.is_empty()
-            && !self.nodes().any(|row| row.id != node && is_match(row, requires))
+            && !self.nodes.has_other_match(node, requires)
     }
 
     fn is_bound_by_label(&self, job: &Job) -> bool {

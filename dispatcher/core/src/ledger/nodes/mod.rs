@@ -290,6 +290,11 @@ impl Nodes {
         self.units.pools.clone_from(pools);
     }
 
+    /// Returns whether any node besides this one matches the requirements, whatever its state.
+    pub(in crate::ledger) fn has_other_match(&self, node: NodeId, requires: &Requires) -> bool {
+        self.rows().any(|row| row.id != node && is_match(row, requires))
+    }
+
     pub(in crate::ledger) fn is_pool(&self, resource: &str) -> bool {
         self.units.pools.contains_key(resource)
     }

@@ -110,7 +110,8 @@ impl Ledger {
             // A service without a count has an instance for each node, whose number is the node's id.
             let is_its_node = instance.of.count.is_some() || row.id.0 == instance.number;
             let is_with_leader = leader_nodes.as_ref().is_none_or(|nodes| nodes.contains(&row.id));
-            row.slots() > 0 && is_its_node && is_with_leader && !port_taken_on.contains(&row.id)
+            // A stopping node has room for some jobs, but an instance would keep it from ever stopping.
+            row.accepts_work() && row.slots() > 0 && is_its_node && is_with_leader && !port_taken_on.contains(&row.id)
         });
 
         let followers = self.needs_of_followers(&instance.service);
