@@ -3,8 +3,8 @@
 import json
 import signal
 import subprocess
-import time
 import sys
+import time
 
 import pytest
 from conftest import HERE, is_alive, until

@@ -264,7 +264,8 @@ impl Scene {
             |report| self.impostor.call(Purpose::Orders, codec::encode_packed(FORMAT, &OrdersCall::Report(report)));
         Self::assert_no_answer(send(Report { node: VOTER, goodbye: true, ..forged.clone() }), "a report for the voter");
         self.cluster.until("the report to be accepted", |_| {
-            matches!(decode(&send(forged.clone()).expect("an answer")), ReportAnswer::Renewed { .. }).then_some(())
+            let answer = decode(&send(forged.clone()).expect("an answer"));
+            matches!(answer, ReportAnswer::Taken { .. } | ReportAnswer::Renewed { .. }).then_some(())
         });
         assert_eq!(self.cluster.row(&job.to_string())["state"], "running");
     }

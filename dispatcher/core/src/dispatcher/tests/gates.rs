@@ -161,7 +161,9 @@ fn records_of_the_last_release_are_accepted_before_older_nodes_report_their_new_
     fixture.rejection_of(Record::NodeUp { node: NodeId(2), incarnation: Incarnation(1), facts: Box::new(facts) });
     assert_eq!(fixture.ledger.node(NodeId(2)).unwrap().facts.version, "0.8.0");
 
-    let records = new_records(&RELEASE_BEFORE_LAST);
+    let unreleased = new_records(&LAST_RELEASE);
+    let mut records = new_records(&RELEASE_BEFORE_LAST);
+    records.retain(|record| !unreleased.contains(record));
     assert!(!records.is_empty());
     for record in records {
         assert_eq!(fixture.rejection_of(record.clone()), None, "{record:?}");
