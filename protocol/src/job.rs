@@ -136,8 +136,10 @@ impl Job {
             (JobState::Failed, ErrorKind::Lost | ErrorKind::LostTooOften) => {
                 error.message.code() == Some(Code::OutcomeUnknown) || self.lost_attempt().is_some()
             }
-            // The cancellation may never have reached the node. Other jobs are safe to repeat anyway.
-            (JobState::Cancelled, _) => self.runs_at_most_once() && self.lost_attempt().is_some(),
+            // The cancellation may never have reached the node. Other jobs were killed, and are safe to repeat.
+            (JobState::Cancelled, _) => {
+                (self.runs_at_most_once() || self.keeps_running()) && self.lost_attempt().is_some()
+            }
             _ => false,
         };
         may_have_run && !self.role().merge_rule().is_replaced_when_it_ends

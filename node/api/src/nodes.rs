@@ -254,7 +254,7 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
     let reason = |text: &str| Some(text.to_owned());
     match row.node_state {
         NodeState::Left => ("left", reason("it has left the cluster")),
-        NodeState::Leaving => ("draining", reason("it is finishing its running jobs before leaving the cluster")),
+        NodeState::Leaving => ("draining", reason("it is shutting down, and waiting for its running jobs to finish")),
         NodeState::Offline if row.is_ephemeral() => {
             ("offline", reason("it is ephemeral, and will be removed unless it reconnects soon"))
         }

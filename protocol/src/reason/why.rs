@@ -48,7 +48,7 @@ codes! {
     // Cancellations
     Cancelled as cancelled(reason): "cancelled[: {reason}]";
     CancelUndelivered as cancel_undelivered(node, reason):
-        "cancelled, but node {node} was unreachable, so the job may still be running there[; reason: {reason}]";
+        "cancelled while node {node} was unreachable; until it returns, the job may still be running[; reason: {reason}]";
     Requested as requested(note): "{note}";
     HandedOver as handed_over(job): "its retry is the job {job}";
     Debounced as debounced(job): "replaced by job {job}, which has the same debounce key";

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::tests::deploys::web;
 use relais_protocol::record::Join;
-use relais_protocol::spec::{Concurrency, OnDisconnect, OnLost, Requires, RetryPolicy};
+use relais_protocol::spec::{Concurrency, Condition, Dependency, OnDisconnect, OnLost, Requires, RetryPolicy};
 use relais_protocol::token::{Token, TokenRole};
 
 /// The dispatcher's own node. It has no slots.
@@ -218,6 +218,7 @@ fn a_bound_job_waits_for_its_node_until_it_is_cancelled() {
     let mut fixture = cluster();
     fixture.submit_with(JOB.0, bound());
     assert!(!is_killed_at_end_of_lease(&fixture));
+    let fence = fixture.fence();
     assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
 
     fixture.input(Input::Propose(Ticket(9), vec![Record::Cancel { job: JOB, reason: Default::default() }]));
@@ -225,6 +226,54 @@ fn a_bound_job_waits_for_its_node_until_it_is_cancelled() {
     let job = fixture.ledger.job(JOB).unwrap();
     assert_eq!(job.state.name(), StateName::Cancelled);
     assert!(job.error.unwrap().message.text().contains("may still be running"));
+
+    let (outcome, fields) = (AttemptOutcome::Succeeded, Default::default());
+    let (exit_code, signal, error, result, progress, output_tail) = Default::default();
+    let late = Finish {
+        job: JOB,
+        fence,
+        node: SILENT,
+        outcome,
+        exit_code,
+        signal,
+        error,
+        result,
+        progress,
+        output_tail,
+        fields,
+    };
+    fixture.input(Input::Propose(Ticket(9), vec![Record::Finish(Box::new(late))]));
+    assert_eq!(
+        fixture.ledger.job(JOB).unwrap().state.name(),
+        StateName::Succeeded,
+        "it finished before the cancellation"
+    );
+}
+
+#[test]
+fn no_rollback_starts_while_an_at_most_once_job_may_be_running() {
+    let mut fixture = cluster();
+    fixture.submit_with(JOB.0, at_most_once());
+    let depends_on = vec![Dependency { job: JOB, on: Condition::Failed }];
+    fixture.submit_with(2, JobOptions { depends_on, ..JobOptions::default() });
+    assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
+}
+
+#[test]
+fn a_stopping_node_starts_an_at_most_once_job_only_if_it_would_expire() {
+    let mut fixture = cluster();
+    let Input::Report(ticket, mut report) = fixture.reported(2, vec![], vec![]) else { panic!("no report") };
+    (report.node, report.leaving) = (SILENT, true);
+    let facts = report.facts.as_mut().unwrap();
+    facts.slots = 3;
+    facts.fields.set(relais_protocol::fields::field::StartsExclusiveWork(()));
+    fixture.input(Input::Report(ticket, report));
+
+    fixture.submit(1);
+    fixture.submit_with(2, JobOptions { expires_at: Some(UnixMs(HOUR_MS)), ..at_most_once() });
+    fixture.submit_with(3, at_most_once());
+    let states = [1, 2, 3].map(|id| fixture.ledger.job(JobId(id)).unwrap().state.name());
+    assert_eq!(states, [StateName::Running, StateName::Running, StateName::Queued]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Attempts that outlive their lease, because nothing could start in their place.
 //!
-//! A job that is bound to one node stays `running` until that node returns. If losing the attempt ends the job, as it does for
-//! at-most-once work, the dispatcher still gives it up, so that a dead machine can't hold up a workflow forever. The attempt
-//! continues anyway, and its [late result](super::late_results) replaces the failure.
+//! Such a job stays `running` until its node returns, so that no rollback or clean-up starts while it may still be working. The
+//! exception is an at-most-once job that nothing follows. The dispatcher gives it up, so that its owner learns of a dead machine. The
+//! attempt continues anyway, and its [late result](super::late_results) replaces the failure.
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
@@ -16,18 +16,22 @@ impl Ledger {
     /// Decides whether the attempt that is about to start [keeps running](Job::keeps_running) without a lease.
     pub(super) fn is_irreplaceable(&self, job: &Job) -> bool {
         let options = job.spec.options();
-        let is_candidate = job.runs_at_most_once() || options.requires.node.is_some() || self.is_bound_by_label(job);
+        let is_candidate = match options.requires.node {
+            // A run continues without the member of an offline node.
+            Some(_) => job.role().step().is_none() && job.role().scheduled().is_none(),
+            None => job.runs_at_most_once() || self.is_bound_by_label(job),
+        };
         if !is_candidate
             || !self.entry_has(Feature::UndisturbedAttempts)
             || !job.role().takes_slot()
             || options.on_disconnect == OnDisconnect::Continue
-            || self.shares_a_limit(job)
+            || self.holds_a_lock(job)
         {
             return false;
         }
 
-        let may_end_while_running = job.runs_at_most_once() || options.requires.node.is_some();
-        let excludes_others = |job: &Job| self.excludes_other_work(job, may_end_while_running);
+        let loss_ends_job = job.runs_at_most_once();
+        let excludes_others = |job: &Job| self.excludes_other_work(job, loss_ends_job);
         !excludes_others(job) && !self.creators_of(job).any(|creator| excludes_others(&creator))
     }
 
@@ -48,29 +52,34 @@ impl Ledger {
         self.nodes().filter(|row| row.label(NODE_LABEL) == Some(name)).count() == 1
     }
 
-    /// A limit on running jobs is often used as a lock, so the jobs that wait for it must get a dead predecessor.
-    fn shares_a_limit(&self, job: &Job) -> bool {
+    /// Returns whether the job holds a pool's units, or the only place in its queue. Both serve as locks.
+    fn holds_a_lock(&self, job: &Job) -> bool {
         let limits = self.queue_config(&job.spec.queue).limits();
         let uses_pool = job.spec.options().requires.resources().any(|(name, _)| self.nodes.is_pool(name));
-        limits.concurrency.is_some() || limits.per_share.concurrency.is_some() || uses_pool
+        limits.concurrency == Some(1) || limits.per_share.concurrency == Some(1) || uses_pool
     }
 
     /// Returns whether other work is kept from running at the same time as this job or run, and could begin once it is given up.
-    fn excludes_other_work(&self, job: &Job, may_end_while_running: bool) -> bool {
+    fn excludes_other_work(&self, job: &Job, loss_ends_job: bool) -> bool {
         let options = job.spec.options();
         let schedule = job.role().scheduled().and_then(|run| self.schedule(&ScheduleName::parse(&run.schedule).ok()?));
         let by_overlap = match schedule.map_or(Overlap::Allow, |(row, _)| row.schedule.overlap) {
             Overlap::Allow => false,
-            Overlap::Forbid | Overlap::Queue => may_end_while_running,
+            Overlap::Forbid | Overlap::Queue => loss_ends_job,
             Overlap::Replace => true,
         };
-        by_overlap || options.concurrency.is_some() || (options.unique.is_some() && may_end_while_running)
+        by_overlap || options.concurrency.is_some() || (options.unique.is_some() && loss_ends_job)
     }
 
-    /// Returns whether a running job stays on its silent node, because giving it up would only queue it for that node again.
+    /// Returns whether a running job stays `running` however long its node is silent.
     pub(super) fn waits_for_its_node(&self, job: &Job) -> bool {
+        let has_followers = || {
+            job.role().step().is_some()
+                || job.spec.options().on_complete.is_some()
+                || self.waiting_for(job.id).next().is_some()
+        };
         job.keeps_running()
-            && !job.runs_at_most_once()
+            && (!job.runs_at_most_once() || has_followers())
             && job.cancel.is_none()
             && job.role().instance().is_none()
             && self.end_without_node(job).is_none()

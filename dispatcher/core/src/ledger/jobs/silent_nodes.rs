@@ -52,9 +52,14 @@ impl Ledger {
         let name = &row.name;
 
         let Some(attempt) = self.leased_attempts_on(node).find(|attempt| attempt.job == job.id) else {
-            let why = if job.keeps_running() { "no other node can run it" } else { "it has `on_disconnect: continue`" };
+            let why = if job.keeps_running() {
+                "it is bound to that node or runs at most once"
+            } else {
+                "it has `on_disconnect: continue`"
+            };
             return Some(format!(
-                "its node {name} is unreachable; the job may still be running there, and isn't reassigned because {why}"
+                "its node {name} is unreachable; the job may still be running there, and isn't reassigned because {why}. If the \
+                 node is gone for good, cancel the job or remove the node"
             ));
         };
 

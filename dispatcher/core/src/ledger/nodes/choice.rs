@@ -127,7 +127,10 @@ impl Ledger {
     pub(in crate::ledger) fn best_node(&self, job: &Job, requires: &Requires) -> Option<(NodeId, Incarnation)> {
         let spared_voters = if job.spec.kind().spares_voters() { self.noted_voters() } else { Vec::new() };
 
-        let best = self.nodes.with_room(requires).min_by_key(|row| self.rank_for_job(row, job, &spared_voters))?;
+        // A stopping node may have to kill the job. That is only worth risking if the job can be repeated, or would expire.
+        let may_be_cut_short = !job.runs_at_most_once() || job.spec.options().expires_at.is_some();
+        let candidates = self.nodes.with_room(requires).filter(|row| may_be_cut_short || row.accepts_work());
+        let best = candidates.min_by_key(|row| self.rank_for_job(row, job, &spared_voters))?;
         Some((best.id, best.incarnation))
     }
 
