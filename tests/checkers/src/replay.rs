@@ -92,8 +92,9 @@ impl<'a> Replay<'a> {
 
         let mut lost_on = BTreeSet::new();
         let failures = last_ends.into_values().filter(|end| match end.outcome {
+            _ if end.node == NodeId::EXTERNAL_WORKER => false,
             AttemptOutcome::Failed | AttemptOutcome::TimedOut => true,
-            AttemptOutcome::Lost => end.node != NodeId::EXTERNAL_WORKER && !lost_on.insert(end.node),
+            AttemptOutcome::Lost => !lost_on.insert(end.node),
             AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => false,
         });
         failures.map(|end| end.node).collect()

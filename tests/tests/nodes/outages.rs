@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 use relais_tests::cluster::{Cluster, Gate, Options};
 use relais_tests::network_proxy::Rule;
 use relais_tests::tier;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +20,10 @@ struct Payment {
 
 impl Payment {
     fn begin(cluster: &Cluster, name: &str, node: Option<usize>, on_lost: &str) -> Self {
+        Self::begin_with(cluster, name, node, on_lost, Value::Null)
+    }
+
+    fn begin_with(cluster: &Cluster, name: &str, node: Option<usize>, on_lost: &str, concurrency: Value) -> Self {
         let gate = cluster.gate(name);
         let log = cluster.folder().join(name);
         let script = format!("echo debit >> '{0}'; {1}; echo credit >> '{0}'", log.display(), gate.wait());
@@ -29,6 +33,7 @@ impl Payment {
             "retry": {"on_lost": on_lost},
             "requires": node.map_or_else(|| json!({}), |node| cluster.requires_node(node)),
             "idempotency_key": name,
+            "concurrency": concurrency,
         });
 
         let id = cluster.retry_until_accepted("POST", "/v1/jobs", &spec)["id"].as_str().expect("an id").to_owned();
@@ -91,8 +96,9 @@ fn jobs_that_nothing_could_replace_outlive_their_leases() {
     let [once, bound] = ["fail", "retry"].map(|on_lost| Payment::begin(&cluster, on_lost, Some(worker), on_lost));
 
     set_network(&cluster, &[worker], Rule::cut());
-    cluster.until("the dispatcher to give up", |cluster| {
-        cluster.nodes[dispatcher].read(&format!("/v1/jobs/{}", once.id)).filter(|job| job["state"] == "failed")
+    let path = format!("/v1/nodes/{}", cluster.nodes[worker].name);
+    cluster.until("the dispatcher to give the node up", |cluster| {
+        cluster.nodes[dispatcher].read(&path).filter(|node| node["status"] == "offline")
     });
     set_network(&cluster, &[worker], Rule::pass());
     cluster.await_whole();
@@ -123,7 +129,10 @@ fn a_result_counts_after_its_job_was_given_up_and_its_node_restarted() {
     let (dispatcher, _) = cluster.dispatcher();
     let worker = cluster.others(dispatcher)[0];
     cluster.nodes[dispatcher].set(&json!({"reassign_after": "0s", "max_lease": "0s"}));
-    let payments = ["left-alone", "retried"].map(|name| Payment::begin(&cluster, name, Some(worker), "fail"));
+    // Only a job that holds a lock is given up. The gates open before the lease ends, even on a busy machine.
+    cluster.nodes[dispatcher].set(&json!({"lease": "8s"}));
+    let payments = ["left-alone", "retried"]
+        .map(|name| Payment::begin_with(&cluster, name, Some(worker), "fail", json!({"key": name, "limit": 1})));
 
     set_network(&cluster, &[worker], Rule::cut());
     payments.iter().for_each(|payment| payment.gate.open());

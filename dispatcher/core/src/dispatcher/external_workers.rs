@@ -40,6 +40,8 @@ struct ExternalLease {
     until: Mono,
     /// Set once a heartbeat has shown that the attempt has reached its timeout.
     times_out_at: Option<Mono>,
+    /// The end of the timeout on the monotonic clock, if this dispatcher granted the lease. It guards against a wall clock that jumps.
+    earliest_timeout: Mono,
     /// Whether its end was proposed.
     ending: bool,
     /// The last progress that the worker reported to this dispatcher.
@@ -51,11 +53,19 @@ impl ExternalLease {
     fn full(now: Mono, ledger: &Ledger, job: JobId, fence: Fence) -> Self {
         let worker = ledger.external_worker(job, fence).map(|(worker, _)| worker);
         let until = now.plus(worker.map_or(0, |worker| worker.lease_ms));
-        Self { request: worker.map(|worker| worker.ask), until, times_out_at: None, ending: false, progress: None }
+        Self {
+            request: worker.map(|worker| worker.ask),
+            until,
+            times_out_at: None,
+            earliest_timeout: Mono(0),
+            ending: false,
+            progress: None,
+        }
     }
 
     fn ends_at(&self, lost_after_ms: u64) -> Mono {
-        self.times_out_at.unwrap_or_else(|| self.until.plus(lost_after_ms))
+        let timeout = self.times_out_at.map(|at| at.max(self.earliest_timeout.plus(lost_after_ms)));
+        timeout.unwrap_or_else(|| self.until.plus(lost_after_ms))
     }
 }
 
@@ -103,7 +113,10 @@ impl ExternalWorkers {
                     of_job.collect::<Vec<_>>().iter().for_each(|key| drop(self.held.remove(key)));
                 }
                 Event::Started { job, node: NodeId::EXTERNAL_WORKER, fence, .. } => {
-                    self.held.insert((job, fence), ExternalLease::full(now, ledger, job, fence));
+                    let timeout_ms = ledger.running_job(job, fence).and_then(|(job, _)| job.spec.options().timeout_ms);
+                    let earliest_timeout = now.plus(timeout_ms.unwrap_or(0));
+                    let lease = ExternalLease { earliest_timeout, ..ExternalLease::full(now, ledger, job, fence) };
+                    self.held.insert((job, fence), lease);
                 }
                 Event::Merged { .. } => self.begin(now, ledger),
                 _ => {}

@@ -340,8 +340,7 @@ impl DispatcherCore {
 fn reassigned_attempts(ledger: &Ledger, report: &Report) -> Vec<(JobId, Fence)> {
     let belongs =
         |(job, fence): &(JobId, Fence)| ledger.running_job(*job, *fence).is_some_and(|(_, on)| on == report.node);
-    let is_awaited = |(job, fence): &(JobId, Fence)| ledger.awaits_late_result(*job, *fence);
-    report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt) && !is_awaited(attempt)).collect()
+    report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt)).collect()
 }
 
 /// Returns whether a worker may get [leases for its attempts](relais_protocol::patience). A dispatcher of 0.9.0 expects all

@@ -167,7 +167,7 @@ fn an_offline_node_is_removed_only_after_its_attempts_are_lost() {
 
     let mut removal = fixture.begin(FORCE);
     let steps = [0, 0, 0, SILENCE_LIMIT_MS].map(|ms| fixture.after(ms, &mut removal));
-    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: fixture.ledger.settings().lease_ms / 1_000 });
+    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 120 });
     assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::StopWaiting), silent]);
 
     fixture.apply(Record::LeasesExpired(vec![(job, fence)]));

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::tests::deploys::web;
 use relais_protocol::record::Join;
-use relais_protocol::spec::{Concurrency, Condition, Dependency, OnDisconnect, OnLost, Requires, RetryPolicy};
+use relais_protocol::spec::{Concurrency, OnDisconnect, OnLost, Requires, RetryPolicy};
 use relais_protocol::token::{Token, TokenRole};
 
 /// The dispatcher's own node. It has no slots.
@@ -251,15 +251,6 @@ fn a_bound_job_waits_for_its_node_until_it_is_cancelled() {
 }
 
 #[test]
-fn no_rollback_starts_while_an_at_most_once_job_may_be_running() {
-    let mut fixture = cluster();
-    fixture.submit_with(JOB.0, at_most_once());
-    let depends_on = vec![Dependency { job: JOB, on: Condition::Failed }];
-    fixture.submit_with(2, JobOptions { depends_on, ..JobOptions::default() });
-    assert_eq!(silence_until_loss_ms(&mut fixture), 200_000);
-}
-
-#[test]
 fn a_stopping_node_starts_an_at_most_once_job_only_if_it_would_expire() {
     let mut fixture = cluster();
     let Input::Report(ticket, mut report) = fixture.reported(2, vec![], vec![]) else { panic!("no report") };
@@ -277,21 +268,17 @@ fn a_stopping_node_starts_an_at_most_once_job_only_if_it_would_expire() {
 }
 
 #[test]
-fn an_at_most_once_job_is_given_up_but_not_stopped_until_it_is_retried() {
-    let mut fixture = cluster();
-    fixture.submit_with(JOB.0, at_most_once());
-    assert!(!is_killed_at_end_of_lease(&fixture));
-    let running = vec![(JOB, fixture.fence())];
-    assert_eq!(silence_until_loss_ms(&mut fixture), 31_000);
-    assert!(fixture.ledger.job(JOB).unwrap().has_unknown_outcome());
+fn an_at_most_once_job_stays_running_until_its_timeout_has_surely_ended_it() {
+    for timeout_ms in [None, Some(10_000)] {
+        let mut fixture = cluster();
+        fixture.submit_with(JOB.0, JobOptions { timeout_ms, ..at_most_once() });
+        assert!(!is_killed_at_end_of_lease(&fixture));
+        be_silent_for(&mut fixture, 150_000);
+        assert_eq!(fixture.ledger.job(JOB).unwrap().state.name(), StateName::Running);
 
-    let stopped = |fixture: &mut Fixture| match heartbeat_with(fixture, SILENT, running.clone()) {
-        ReportAnswer::Renewed { stop, .. } => stop,
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(stopped(&mut fixture), []);
-    fixture.input(Input::Propose(Ticket(9), vec![Record::Retry { job: JOB, fields: Default::default() }]));
-    assert_eq!(stopped(&mut fixture), running);
+        be_silent_for(&mut fixture, 120_000);
+        assert_eq!(fixture.ledger.job(JOB).unwrap().has_unknown_outcome(), timeout_ms.is_some());
+    }
 }
 
 #[test]

@@ -89,7 +89,7 @@ impl Ledger {
     }
 
     /// Returns the state and the error with which a member ends instead of waiting for its node.
-    pub(in crate::ledger) fn end_without_node(&self, member: &Job) -> Option<(JobState, JobError)> {
+    fn end_without_node(&self, member: &Job) -> Option<(JobState, JobError)> {
         let node = member.spec.options().requires.node?;
         let reason = if let Some(removed) = self.removed_node_of(member) {
             why::node_was_removed(&removed.name)

@@ -1,8 +1,7 @@
 //! Attempts that outlive their lease, because nothing could start in their place.
 //!
-//! Such a job stays `running` until its node returns, so that no rollback or clean-up starts while it may still be working. The
-//! exception is an at-most-once job that nothing follows. The dispatcher gives it up, so that its owner learns of a dead machine. The
-//! attempt continues anyway, and its [late result](super::late_results) replaces the failure.
+//! Such a job stays `running` until its node returns, so that no retry or rollback starts while it may still be working. An external
+//! worker's death is never proven, so its attempt is given up anyway, and its [late result](super::late_results) replaces the failure.
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
@@ -12,13 +11,20 @@ use relais_protocol::node::NODE_LABEL;
 use relais_protocol::schedule::{Overlap, ScheduleName};
 use relais_protocol::spec::OnDisconnect;
 
+/// A node enforces a timeout by itself. This covers the time to prepare the command and to kill it, in ms.
+const TIMEOUT_MARGIN_MS: u64 = 120_000;
+
 impl Ledger {
     /// Decides whether the attempt that is about to start [keeps running](Job::keeps_running) without a lease.
     pub(super) fn is_irreplaceable(&self, job: &Job) -> bool {
         let options = job.spec.options();
         let is_candidate = match options.requires.node {
-            // A run continues without the member of an offline node.
-            Some(_) => job.role().step().is_none() && job.role().scheduled().is_none(),
+            // These groups finish without the member of an offline node.
+            Some(_) => {
+                job.role().step().is_none()
+                    && job.role().scheduled().is_none()
+                    && job.spec.fields.needs_every_node().is_none()
+            }
             None => job.runs_at_most_once() || self.is_bound_by_label(job),
         };
         if !is_candidate
@@ -71,21 +77,19 @@ impl Ledger {
         by_overlap || options.concurrency.is_some() || (options.unique.is_some() && loss_ends_job)
     }
 
-    /// Returns whether a running job stays `running` however long its node is silent.
-    pub(super) fn waits_for_its_node(&self, job: &Job) -> bool {
-        let has_followers = || {
-            job.role().step().is_some()
-                || job.spec.options().on_complete.is_some()
-                || self.waiting_for(job.id).next().is_some()
+    /// Returns whether a running job must stay on its silent node.
+    pub(super) fn waits_for_its_node(&self, job: &Job, node: NodeId) -> bool {
+        let has_surely_ended = |timeout_ms: u64| {
+            let limit_ms = timeout_ms + job.spec.fields.grace().copied().unwrap_or(0) + TIMEOUT_MARGIN_MS;
+            self.node(node).is_some_and(|row| row.is_unreachable() && self.now().since(row.since) > limit_ms)
         };
         job.keeps_running()
-            && (!job.runs_at_most_once() || has_followers())
             && job.cancel.is_none()
             && job.role().instance().is_none()
-            && self.end_without_node(job).is_none()
+            && !job.spec.options().timeout_ms.is_some_and(has_surely_ended)
     }
 
-    /// Returns whether an attempt that was given up may continue, because its result would still count.
+    /// Returns whether an external attempt that was given up may continue, because its result would still count.
     #[must_use]
     pub fn awaits_late_result(&self, id: JobId, fence: Fence) -> bool {
         self.job(id).is_some_and(|job| job.keeps_running() && job.cancel.is_none() && self.lacks_result_of(&job, fence))

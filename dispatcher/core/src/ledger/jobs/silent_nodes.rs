@@ -26,8 +26,8 @@ impl Ledger {
     /// Returns the attempts on a node, except those that wait for it however long it is away.
     pub fn leased_attempts_on(&self, node: NodeId) -> impl Iterator<Item = LeasedAttempt> {
         let leased = self.nodes.jobs_on(node).filter(|(_, on_disconnect)| *on_disconnect == OnDisconnect::Stop);
-        leased.filter_map(|(id, _)| {
-            let job = self.jobs.in_memory(id).filter(|job| !self.waits_for_its_node(job))?;
+        leased.filter_map(move |(id, _)| {
+            let job = self.jobs.in_memory(id).filter(|job| !self.waits_for_its_node(job, node))?;
             let JobState::Running { fence, .. } = job.state else { return None };
             let attempt = job.attempts.last()?;
             let kind = LeaseKind::of(job.role(), attempt.fields.cannot_move().is_none());
@@ -66,8 +66,7 @@ impl Ledger {
         let settings = self.settings();
         let lease_ms = settings.patience.lease_ms(attempt.kind, row.since.since(attempt.started_at));
         let lease = duration_text(lease_ms.max(settings.lease_ms) / 1_000 * 1_000);
-        let fate =
-            if job.keeps_running() { "counts as lost, but isn't killed" } else { "is killed, and counts as lost" };
+        let fate = if job.keeps_running() { "counts as lost" } else { "is killed, and counts as lost" };
         Some(format!(
             "its node {name} is unreachable, and the job may still be running there. After about {lease} without contact, the \
              attempt {fate} (see `reassign_after` and `max_lease`)"
