@@ -20,11 +20,8 @@ impl Fixture {
         let mut fixture = Self::new(1);
         fixture.set_default_channel();
         fixture.apply(submit(1, options));
-        let fence = fixture.fence(1);
         others.into_iter().for_each(|record| _ = fixture.apply(record));
         fixture.give_up(1);
-        // An at-most-once job is only lost with proof, such as a death notice.
-        fixture.apply(Record::LeasesExpired(vec![(JobId(1), fence)]));
         fixture.now += DAY_MS;
         fixture.restart();
         fixture

@@ -159,7 +159,10 @@ impl Fixture {
     fn give_up(&mut self, node: u32) {
         let node = NodeId(node);
         let offline = Record::NodeStateChanged { node, incarnation: Incarnation(1), node_state: NodeState::Offline };
-        let attempts = self.ledger.leased_attempts_on(node).map(|attempt| (attempt.job, attempt.fence)).collect();
+        // Attempts that outlive their leases are lost too, as after a death notice.
+        let leased: Vec<JobId> = self.ledger.leased_attempts_on(node).map(|attempt| attempt.job).collect();
+        let is_lost = |id: &JobId| leased.contains(id) || self.ledger.job(*id).is_some_and(|job| job.keeps_running());
+        let attempts = self.ledger.running_on(node).filter(|(id, _)| is_lost(id)).collect();
 
         self.index += 1;
         self.ledger.apply_batch(Index(self.index), self.batch(vec![offline, Record::LeasesExpired(attempts)]));

@@ -207,6 +207,12 @@ impl Simulation {
         for event in &applied.events {
             if let LedgerEvent::AttemptLost { job, node, fence } = *event {
                 self.history.ended.push(ended(job, fence, node, AttemptOutcome::Lost));
+                // A cancellation can't reach a silent node, so a manual retry may overlap a job that keeps running.
+                if process.ledger.job(job).is_some_and(|job| job.keeps_running() && job.cancel.is_some()) {
+                    let executions =
+                        self.history.executions.iter_mut().filter(|one| (one.job, one.fence) == (job, fence));
+                    executions.for_each(|one| one.lease_over = Some(relais_checkers::history::At(self.now)));
+                }
             }
         }
     }
