@@ -328,7 +328,11 @@ fn f27_a_cancel_of_a_job_on_a_lost_node_waits_for_its_lease() {
     let lost = cluster.others(dispatcher)[0];
     let (file, ended_file) = (cluster.folder().join("lost"), cluster.folder().join("ended"));
     let gate = cluster.gate("away");
-    let exec = |payload: Value| json!({"kind": "exec", "payload": payload, "requires": cluster.requires_node(lost), "retry": {"max_lost": 9}});
+    // Without a concurrency key, jobs that are bound to their node would outlive their leases.
+    let exec = |payload: Value| {
+        json!({"kind": "exec", "payload": payload, "requires": cluster.requires_node(lost), "retry": {"max_lost": 9},
+            "concurrency": {"key": "shared", "limit": 3}})
+    };
     let ends_unseen = gate.payload(&format!("echo $$ > '{}'; exit 0", ended_file.display()));
     let ids = cluster.submit_all(&[exec(family(&file)), exec(ends_unseen)]);
     let family = pids(&file, 3);

@@ -127,6 +127,8 @@ fn the_end_of_running_output_can_be_read_without_its_node() {
     goes_on["on_disconnect"] = json!("continue");
     let mut is_lost = script(&cluster, cut_off, &format!("echo begun; {wait}"));
     is_lost["retry"] = json!({"on_lost": "fail"});
+    // Without a key, it would wait for its node.
+    is_lost["concurrency"] = json!({"key": "lock", "limit": 1});
     let jobs = cluster.submit_all(&[goes_on, is_lost]);
     for job in &jobs {
         await_copy(&cluster, cut_off, job, ".end");
