@@ -1,7 +1,7 @@
 //! The length of leases, and the waits that follow from it.
 //!
 //! Leases become shorter when a pair gets its third voter, when a setting is lowered, or when the nodes come closer. A worker that
-//! is cut off in that moment keeps its longer leases. So every voter remembers the earlier terms until those leases have ended.
+//! is cut off in that moment keeps its longer leases. So every voter remembers the earlier terms until those leases expire.
 //!
 //! A node measures an attempt's age on its monotonic clock, but a dispatcher only finds a wall-clock time in the ledger. A clock
 //! that is behind would make the attempt look younger and its lease shorter. So ages go by the fastest clock seen recently.
@@ -35,7 +35,8 @@ impl DispatcherCore {
         // Workers report six times per lease, so this is three missed reports.
         self.config.suspect_after_ms = self.config.lease_ms / 2;
 
-        let (terms, lost_after_ms) = (Terms { node_lease_ms: self.config.lease_ms, patience }, self.lost_after_ms());
+        let terms = Terms { node_lease_ms: self.config.lease_ms, patience };
+        let lost_after_ms = self.lost_after_ms();
         let LeaseTerms { current, earlier, clock_leads_ms, period_ends_at } = &mut self.lease_terms;
         earlier
             .retain(|(old, at)| now.mono.since(*at) < old.patience.longest_ms().max(old.node_lease_ms) + lost_after_ms);

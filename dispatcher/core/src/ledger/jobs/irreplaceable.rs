@@ -11,7 +11,7 @@ use relais_protocol::node::NODE_LABEL;
 use relais_protocol::schedule::{Overlap, ScheduleName};
 use relais_protocol::spec::OnDisconnect;
 
-/// A node enforces a timeout by itself. This covers the time to prepare the command and to kill it, in ms.
+/// A node enforces timeouts even while it is cut off. This covers the time to prepare the command and to kill it, in ms.
 const TIMEOUT_MARGIN_MS: u64 = 120_000;
 
 impl Ledger {

@@ -66,7 +66,7 @@ impl Ledger {
         let settings = self.settings();
         let lease_ms = settings.patience.lease_ms(attempt.kind, row.since.since(attempt.started_at));
         let lease = duration_text(lease_ms.max(settings.lease_ms) / 1_000 * 1_000);
-        let fate = if job.keeps_running() { "counts as lost" } else { "is killed, and counts as lost" };
+        let fate = if job.keeps_running() { "is marked as lost" } else { "is killed and marked as lost" };
         Some(format!(
             "its node {name} is unreachable, and the job may still be running there. After about {lease} without contact, the \
              attempt {fate} (see `reassign_after` and `max_lease`)"
