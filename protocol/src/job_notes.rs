@@ -71,6 +71,22 @@ impl Job {
         }
     }
 
+    /// Returns whether a queued job was found unfit for a stopping node.
+    #[must_use]
+    #[inline]
+    pub fn needs_staying_node(&self) -> bool {
+        self.spec.fields.hidden::<field::NeedsStayingNode>().is_some()
+    }
+
+    /// Keeps the job away from stopping nodes, or ends that.
+    pub fn set_needs_staying_node(&mut self, is_needed: bool) {
+        if is_needed {
+            self.spec_mut().fields.set_hidden(field::NeedsStayingNode(()));
+        } else if self.needs_staying_node() {
+            self.spec_mut().fields.remove_hidden::<field::NeedsStayingNode>();
+        }
+    }
+
     /// Returns the steps of a run's current round whose results arrived after they had been given up.
     #[must_use]
     pub fn late_steps(&self) -> &[String] {

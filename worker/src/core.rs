@@ -83,7 +83,8 @@ pub enum Input {
     /// Whether the voters are far away. Then a report does not wait for the answer to the last one.
     Far(bool),
     /// This node will leave. Until the jobs that are running now have ended, it still starts work that can run nowhere else.
-    AwaitJobs,
+    /// The value is the stop timeout in ms, if there is one.
+    AwaitJobs(Option<u64>),
     /// This node will leave: finish the running attempts and start no new ones.
     Finish,
     /// This node leaves now: kill the running attempts and say goodbye to the dispatcher.
@@ -162,6 +163,7 @@ pub struct Worker {
     finishing: bool,
     /// The jobs that were running at [`Input::AwaitJobs`], and still are.
     awaited: BTreeSet<JobId>,
+    stop_timeout_ms: Option<u64>,
     leaving: Option<Mono>,
     counts: WorkerCounts,
 }
@@ -202,6 +204,7 @@ impl Worker {
             no_report_before: Mono(0),
             finishing: false,
             awaited: BTreeSet::new(),
+            stop_timeout_ms: None,
             leaving: None,
             counts: WorkerCounts::default(),
         }
@@ -234,7 +237,8 @@ impl Worker {
             }
             Input::Far(is_far) => self.in_flight.set_far(is_far),
             Input::Alone(alone) => self.alone = alone,
-            Input::AwaitJobs => {
+            Input::AwaitJobs(stop_timeout_ms) => {
+                self.stop_timeout_ms = stop_timeout_ms;
                 let jobs = self.running.keys().copied().filter(|job| !self.is_instance(*job));
                 self.begin_finishing(now, jobs.collect());
             }

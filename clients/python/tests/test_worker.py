@@ -63,6 +63,17 @@ def test_a_task_keeps_working_during_an_outage_that_outlasts_its_timeout(cluster
     assert job.result(60) == "done"
 
 
+def test_a_task_that_finished_is_not_repeated_if_its_result_arrives_after_the_lease(cluster, worker, name):
+    process, job = worker("shop:app", "--concurrency", "1", "--lease", "10"), hang.submit(name)
+    started(job)
+    process.send_signal(signal.SIGSTOP)
+    (cluster.folder / name).touch()
+    until("the end of the lease", lambda: job.state() == "queued")
+
+    process.send_signal(signal.SIGCONT)
+    assert job.result(60) == "done"
+
+
 def test_the_guard_kills_only_the_tasks_whose_deadlines_have_passed():
     leased, unleased = tasks = [subprocess.Popen(["sleep", "600"], start_new_session=True) for _ in range(2)]
     guard = Guard()

@@ -85,13 +85,14 @@ impl Departure {
     }
 
     /// Announces the stop, but accepts work that can run nowhere else while this node has to wait for its running jobs anyway.
-    /// Returns when those have ended, or after `limit`.
-    pub(crate) async fn start_exclusive_work(&self, limit: Duration) {
+    /// Returns when those have ended, or after half of the stop timeout, which leaves the other half to the jobs that started late.
+    pub(crate) async fn start_exclusive_work(&self, stop_timeout: Option<Duration>) {
         if self.node.is_ephemeral || !Feature::UndisturbedAttempts.is_in(self.node.ledger.read().rules()) {
             return;
         }
         self.node.election.set_ready(false);
-        self.node.worker.await_jobs().await;
+        self.node.worker.await_jobs(stop_timeout.map(|limit| limit.as_millis() as u64)).await;
+        let limit = stop_timeout.map_or(Duration::MAX, |limit| limit / 2);
         let began = Instant::now();
         while self.node.worker.state().starts_exclusive_work && began.elapsed() < limit {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -104,8 +104,9 @@ impl FileStore for JobFiles {
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));
-        let (client, deadline) = (self.client.clone(), Instant::now() + SEARCH_LIMIT);
+        let (node, client) = (self.node.clone(), self.client.clone());
         async move {
+            let mut deadline = Instant::now() + SEARCH_LIMIT;
             loop {
                 let why = match client.clone().propose(records.clone()).await.map(|mut done| done.outcomes.each.pop()) {
                     Ok(Some(Outcome::Done)) => return Ok(()),
@@ -115,7 +116,10 @@ impl FileStore for JobFiles {
                     Ok(_) => "the dispatcher rejected them".to_owned(),
                     Err(failed) => failed.to_string(),
                 };
-                if Instant::now() >= deadline {
+                // The command has finished, so giving up during an outage would only repeat it.
+                if node.election.view().dispatcher.is_none() {
+                    deadline = Instant::now() + SEARCH_LIMIT;
+                } else if Instant::now() >= deadline {
                     return Err(why);
                 }
                 sleep(PAUSE).await;

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::kept::StoreUse;
 use relais_protocol::kind::JobKind;
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
@@ -107,12 +108,18 @@ impl JobInputs {
         }
     }
 
-    /// Like [`JobInputs::ask`] for a call that returns an input, but outlasts a failover.
+    /// Like [`JobInputs::ask`] for a call that returns an input, but outlasts a failover. A step that has finished and
+    /// needs its artifact store outlasts any outage.
     pub(crate) async fn ask_for_input(&self, call: Call) -> Result<AttemptInput, InputError> {
-        let deadline = Instant::now() + INPUT_LIMIT;
+        let mut deadline = Instant::now() + INPUT_LIMIT;
+        let has_finished = matches!(call, Call::KeptStore(StoreUse::Write(..)));
         loop {
             match self.ask(call.clone()).await {
                 Ok(Reply::AttemptInput(input)) => return input.map(|input| *input).map_err(InputError::Refused),
+                _ if has_finished && self.node.election.view().dispatcher.is_none() => {
+                    deadline = Instant::now() + INPUT_LIMIT;
+                    sleep(PAUSE).await;
+                }
                 _ if Instant::now() < deadline => sleep(PAUSE).await,
                 failed => {
                     let why = failed.err().unwrap_or_default();

@@ -64,8 +64,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
         );
     }
     let all_jobs_ended = async {
-        // A job that starts late must have a fair chance to finish before the stop timeout.
-        departure.start_exclusive_work(limit.map_or(Duration::MAX, |limit| limit / 2)).await;
+        departure.start_exclusive_work(limit).await;
         departure.clone().wait_for_jobs().await;
         departure.wait_for_other_nodes(began).await;
     };

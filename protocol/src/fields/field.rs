@@ -348,4 +348,8 @@ fields! {
     pub TimedByWorker(()) as timed_by_worker, since UndisturbedAttempts, of [Attempt];
     /// Of a stopping node: it is still waiting for jobs, and meanwhile starts work that can run nowhere else.
     pub StartsExclusiveWork(()) as starts_exclusive_work, since UndisturbedAttempts, of [NodeFacts];
+    /// Of such a node: its stop timeout in ms, unless it waits for jobs without a limit.
+    pub StopTimeout(u64) as stop_timeout, since UndisturbedAttempts, of [NodeFacts];
+    /// Of a queued job and its class: a stopping node might have to kill it, so it waits for a node that stays.
+    pub NeedsStayingNode(()) as needs_staying_node, since UndisturbedAttempts, of [Requires], hidden in [JobSpec];
 }

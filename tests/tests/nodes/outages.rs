@@ -158,6 +158,38 @@ fn a_result_counts_after_its_job_was_given_up_and_its_node_restarted() {
     }
 }
 
+#[test]
+fn a_step_with_artifacts_that_finished_during_an_outage_is_not_repeated() {
+    let cluster = Cluster::start(3, Options { proxy: true, ..Options::labelled(3, 2) });
+    let (dispatcher, _) = cluster.dispatcher();
+    let worker = cluster.others(dispatcher)[0];
+    // The gate opens before the lease ends, even on a busy machine.
+    cluster.nodes[dispatcher].set(&json!({"reassign_after": "0s", "max_lease": "0s", "lease": "8s"}));
+    let (gate, log) = (cluster.gate("end"), cluster.folder().join("log"));
+    let pay = json!({
+        "run": format!("{}; echo paid | tee receipt >> '{}'", gate.wait(), log.display()),
+        "keep": ["receipt"],
+        "requires": cluster.requires_node(worker),
+        // Only a job that holds a lock is given up.
+        "concurrency": {"key": "account", "limit": 1},
+    });
+    let steps = json!({"pay": pay, "file": {"needs": ["pay"], "run": "grep paid receipt"}});
+    cluster.retry_until_accepted("PUT", "/v1/workflows/w", &json!({"steps": steps}));
+    let run = cluster.retry_until_accepted("POST", "/v1/workflows/w:run", &json!({}));
+    cluster.until("the step to start", |_| gate.is_reached().then_some(()));
+
+    set_network(&cluster, &[worker], Rule::cut());
+    gate.open();
+    let path = format!("/v1/nodes/{}", cluster.nodes[worker].name);
+    cluster.until("the dispatcher to give the node up", |cluster| {
+        cluster.nodes[dispatcher].read(&path).filter(|node| node["status"] == "offline")
+    });
+    set_network(&cluster, &[worker], Rule::pass());
+
+    cluster.await_state(run["id"].as_str().expect("an id"), "succeeded");
+    assert_eq!(std::fs::read_to_string(log).unwrap(), "paid\n");
+}
+
 /// Cuts off random subsets of the nodes for random times, while each node runs jobs that are pinned to it or could move.
 fn ride_out_outages(count: usize) {
     let options = Options { proxy: true, shipped_timers: true, ..Options::labelled(count, 4) };

@@ -131,10 +131,29 @@ fn a_stopping_node_starts_only_the_work_that_can_run_nowhere_else() {
     for id in cluster.submit_all(&vec![quick(&json!({})); 20]) {
         assert_ne!(cluster.await_state(&id, "succeeded")["node"], name.as_str());
     }
-    cluster.await_state(&cluster.nodes[dispatcher].submit(&quick(&bound)), "succeeded");
+
+    // These might be cut short and can wait, but they must not block the jobs behind them.
+    let with = |option: &str, value: &str| {
+        let mut spec = quick(&bound);
+        spec[option] = json!(value);
+        spec
+    };
+    let in_minutes = |minutes: u64| cluster.now().plus(minutes * 60_000).to_string();
+    let waiting =
+        cluster.submit_all(&[quick(&bound), with("timeout", "31m"), with("expires_at", &in_minutes(24 * 60))]);
+    for id in cluster.submit_all(&[with("timeout", "30m"), with("expires_at", &in_minutes(5))]) {
+        cluster.await_state(&id, "succeeded");
+    }
 
     gate.open();
     assert!(cluster.nodes[stopping].reap(LIMIT).success());
+    for id in &waiting {
+        assert!(outcomes(&cluster.await_state(id, "queued")).is_empty());
+    }
+    cluster.nodes[stopping].start();
+    for id in &waiting {
+        assert_eq!(outcomes(&cluster.await_state(id, "succeeded")), ["succeeded"]);
+    }
     assert_eq!(outcomes(&cluster.await_state(&long, "succeeded")), ["succeeded"]);
 }
 

@@ -52,8 +52,8 @@ impl WorkerHandle {
     }
 
     /// Like [`Self::finish`], but accepts work that can run nowhere else until the jobs that are running now have ended.
-    pub async fn await_jobs(&self) {
-        self.mailbox.request(StopAccepting(Input::AwaitJobs)).await;
+    pub async fn await_jobs(&self, stop_timeout_ms: Option<u64>) {
+        self.mailbox.request(StopAccepting(Input::AwaitJobs(stop_timeout_ms))).await;
     }
 
     /// Tells all running attempts that the node is stopping. Processes get SIGTERM, and SIGKILL after their grace period.

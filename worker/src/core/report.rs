@@ -85,6 +85,7 @@ impl Worker {
     fn current_facts(&self) -> NodeFacts {
         let mut facts = self.facts.clone();
         facts.fields.extend(self.starts_exclusive_work().then_some(field::StartsExclusiveWork(())));
+        facts.fields.extend(self.stop_timeout_ms.map(field::StopTimeout));
         facts
     }
 

@@ -17,6 +17,9 @@ use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcom
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How long a node that comes back may store the artifacts of its lost attempts before it gets work again, in ms.
+const STORING_MS: u64 = 10_000;
+
 /// One worker.
 struct Worker {
     /// When it last reported.
@@ -34,6 +37,8 @@ struct Worker {
     expiring: BTreeSet<(JobId, Fence)>,
     /// When those proposals are repeated if they have had no effect.
     retry_at: Mono,
+    /// When it came back with lost attempts that were still storing their artifacts.
+    storing_since: Option<Mono>,
     /// The attempts that were ordered, and when.
     ordered: BTreeMap<JobId, (Fence, Mono)>,
 }
@@ -50,6 +55,7 @@ impl Worker {
             giving_up: None,
             expiring: BTreeSet::new(),
             retry_at: Mono(0),
+            storing_since: None,
             ordered: BTreeMap::new(),
         }
     }
@@ -211,11 +217,12 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, accept(Vec::new(), reassigned_attempts(ledger, &report))));
             return;
         }
-        let node_state = self.state_records(ledger, &report);
         self.renew(now, &report);
+        let mut stop = reassigned_attempts(ledger, &report);
+        let is_storing = self.waits_for_artifacts(now.mono, ledger, &report, &mut stop);
+        let node_state = if is_storing { Vec::new() } else { self.state_records(ledger, &report) };
         let settled: Vec<_> = report.finished.iter().map(|finish| (finish.job, finish.fence)).collect();
         self.reconcile(now, ledger, &report, effects);
-        let stop = reassigned_attempts(ledger, &report);
         for (job, fence) in &stop {
             self.recorder.unexpected(now, *job, *fence);
         }
@@ -250,6 +257,30 @@ impl DispatcherCore {
         let goes_offline = worker.giving_up == Some(incarnation) && row.node_state != NodeState::Offline;
         let loses_attempts = worker.expiring.iter().any(|(job, fence)| ledger.running_job(*job, *fence).is_some());
         row.incarnation == incarnation && (goes_offline || loses_attempts)
+    }
+
+    /// A step that finished during an outage has no result until its artifacts are stored. If its node got work again first, the step
+    /// would be repeated. Returns whether to wait for that, and then takes such attempts out of `stop`.
+    fn waits_for_artifacts(
+        &mut self,
+        now: Mono,
+        ledger: &Ledger,
+        report: &Report,
+        stop: &mut Vec<(JobId, Fence)>,
+    ) -> bool {
+        let Some(worker) = self.workers.workers.get_mut(&report.node).filter(|_| report.running.is_some()) else {
+            return false;
+        };
+        let is_storing = |(id, fence): &(JobId, Fence)| {
+            ledger.job(*id).is_some_and(|job| {
+                job.role().step().is_some_and(|step| !step.keep.is_empty()) && ledger.is_not_yet_replaced(&job, *fence)
+            })
+        };
+        worker.storing_since = stop.iter().any(is_storing).then(|| worker.storing_since.unwrap_or(now));
+
+        let waits = !report.leaving && worker.storing_since.is_some_and(|since| now.since(since) < STORING_MS);
+        stop.retain(|attempt| !waits || !is_storing(attempt));
+        waits
     }
 
     /// Returns the records that update the node's state according to the report.

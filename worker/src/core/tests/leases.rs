@@ -114,7 +114,7 @@ fn a_stopping_node_offers_exclusive_work_until_its_last_earlier_job_ends() {
     };
     let mut worker = leased();
     worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop)]));
-    let (number, is_offered) = offers(worker.handle(Mono(30), Input::AwaitJobs));
+    let (number, is_offered) = offers(worker.handle(Mono(30), Input::AwaitJobs(None)));
     assert!(is_offered);
 
     worker.handle(Mono(40), answer(number, 3_000, vec![]));

@@ -3,13 +3,20 @@
 use super::blocking;
 use super::files::AttemptFiles;
 use super::job_files::FileStore;
-use super::kept;
-use crate::executor::{AttemptStatus, Outcome, StopSignal, Task, run_with_limits, write_message};
+use super::kept::{self, KeptFiles};
+use crate::executor::{
+    AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits, wait_for_stop, write_message,
+};
 use relais_copy_spec::KeepPattern;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long artifacts wait for the dispatcher once the lease has ended, and once the job or its node was told to stop.
+const PATIENCE_AFTER_LEASE: Duration = Duration::from_mins(10);
+const PATIENCE_AFTER_STOP: Duration = Duration::from_mins(1);
 
 /// Fetches the files of an attempt that are in a store.
 pub(super) async fn fetch_large(
@@ -62,9 +69,9 @@ pub(super) async fn keep(
 
     if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
         let failure = format!("can't keep `{}`", largest.file.path);
-        transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop).await?;
+        transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop.clone()).await?;
     }
-    let stored = store.keep(task.job, task.fence, kept.all).await;
+    let stored = store_small(store, task, kept.all, stop).await;
     stored.map_err(|why| AttemptStatus::node_fault(format!("its artifacts were not stored: {why}")))
 }
 
@@ -84,15 +91,27 @@ pub(super) async fn keep_after_failure(
 
     let (files, mask) = (Arc::clone(files), task.input.mask.clone());
     let reading = blocking::call(move || kept::read_after_failure(&files, &paths, mask.as_ref()));
-    let Ok((kept, mut refusals)) = blocking::after_end(reading, task.timeout_ms, stop).await else { return };
+    let Ok((kept, mut refusals)) = blocking::after_end(reading, task.timeout_ms, stop.clone()).await else { return };
 
     if !kept.is_empty()
-        && let Err(why) = store.keep(task.job, task.fence, kept).await
+        && let Err(why) = store_small(store, task, kept, stop).await
     {
         refusals.push(format!("its artifacts were not stored: {why}"));
     }
     for why in refusals {
         write_message(&task.output, &why).await;
+    }
+}
+
+/// Storing files does no harm after the lease has ended, and can save the step from being repeated. So it outlasts a stop request.
+async fn store_small(store: &dyn FileStore, task: &Task, files: KeptFiles, mut stop: StopSignal) -> Result<(), String> {
+    let limit = async {
+        let is_cut_off = wait_for_stop(&mut stop, None).await == StopReason::Fenced;
+        tokio::time::sleep(if is_cut_off { PATIENCE_AFTER_LEASE } else { PATIENCE_AFTER_STOP }).await;
+    };
+    tokio::select! {
+        stored = store.keep(task.job, task.fence, files) => stored,
+        () = limit => Err("the dispatcher is unreachable".to_owned()),
     }
 }
 

@@ -132,8 +132,12 @@ class Feed:
             return
         if self.is_due and not self.reporting.is_busy:
             self._report(now)
-        if not self.is_asking and not self.pool.is_stopping and self.pool.free() > 0:
+        if not self.is_asking and not self.pool.is_stopping and self.pool.free() > 0 and not self._has_late_results():
             self._send(self.polling, [], [], now)
+
+    def _has_late_results(self) -> bool:
+        """After an outage, a poll that overtook these results could lease their jobs again."""
+        return self.is_cut_off and any(attempt.end for attempt in self.attempts.values())
 
     def _gather_ends(self, now: float) -> None:
         if not self.pool.has_ends:

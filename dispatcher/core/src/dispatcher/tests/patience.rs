@@ -251,20 +251,32 @@ fn a_bound_job_waits_for_its_node_until_it_is_cancelled() {
 }
 
 #[test]
-fn a_stopping_node_starts_an_at_most_once_job_only_if_it_would_expire() {
-    let mut fixture = cluster();
-    let Input::Report(ticket, mut report) = fixture.reported(2, vec![], vec![]) else { panic!("no report") };
-    (report.node, report.leaving) = (SILENT, true);
-    let facts = report.facts.as_mut().unwrap();
-    facts.slots = 3;
-    facts.fields.set(relais_protocol::fields::field::StartsExclusiveWork(()));
-    fixture.input(Input::Report(ticket, report));
+fn a_stopping_node_starts_only_the_jobs_that_fit_or_would_expire() {
+    use StateName::{Queued, Running};
+    use relais_protocol::fields::field::{StartsExclusiveWork, StopTimeout};
 
-    fixture.submit(1);
-    fixture.submit_with(2, JobOptions { expires_at: Some(UnixMs(HOUR_MS)), ..at_most_once() });
-    fixture.submit_with(3, at_most_once());
-    let states = [1, 2, 3].map(|id| fixture.ledger.job(JobId(id)).unwrap().state.name());
-    assert_eq!(states, [StateName::Running, StateName::Running, StateName::Queued]);
+    let with_limit = [Queued, Queued, Queued, Running, Running];
+    for (stop_timeout_ms, expected) in [(Some(HOUR_MS), with_limit), (None, [Running; 5])] {
+        let mut fixture = cluster();
+        let Input::Report(ticket, mut report) = fixture.reported(2, vec![], vec![]) else { panic!("no report") };
+        (report.node, report.leaving) = (SILENT, true);
+        let facts = report.facts.as_mut().unwrap();
+        facts.slots = 5;
+        facts.fields.set(StartsExclusiveWork(()));
+        facts.fields.extend(stop_timeout_ms.map(StopTimeout));
+        fixture.input(Input::Report(ticket, report));
+
+        fixture.submit(1);
+        fixture.submit_with(2, JobOptions { timeout_ms: Some(HOUR_MS), ..JobOptions::default() });
+        fixture.submit_with(3, JobOptions { expires_at: Some(UnixMs(24 * HOUR_MS)), ..JobOptions::default() });
+        fixture.submit_with(4, JobOptions { expires_at: Some(UnixMs(HOUR_MS)), ..at_most_once() });
+        fixture.submit_with(5, JobOptions { timeout_ms: Some(HOUR_MS / 2), ..JobOptions::default() });
+        let states = |fixture: &Fixture| [1, 2, 3, 4, 5].map(|id| fixture.ledger.job(JobId(id)).unwrap().state.name());
+        assert_eq!(states(&fixture), expected);
+
+        heartbeat(&mut fixture, SPARE);
+        assert_eq!(states(&fixture)[0], Running, "a node that stays takes the first waiting job");
+    }
 }
 
 #[test]

@@ -85,6 +85,13 @@ impl Ledger {
         self.entry_has(Feature::AtMostOnce) && changes_outcome && self.lacks_result_of(job, finish.fence)
     }
 
+    /// Returns whether this attempt was lost, and the job is still waiting for the next one.
+    pub(crate) fn is_not_yet_replaced(&self, job: &Job, fence: Fence) -> bool {
+        self.entry_has(Feature::UndisturbedAttempts)
+            && job.state == JobState::Queued
+            && job.lost_attempt() == Some(fence)
+    }
+
     /// Returns whether the job ended only because this attempt was lost, and nobody has retried it since.
     pub(super) fn lacks_result_of(&self, job: &Job, fence: Fence) -> bool {
         job.has_unknown_outcome() && job.lost_attempt() == Some(fence) && !self.is_superseded_step(job)

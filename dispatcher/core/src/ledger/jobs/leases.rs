@@ -68,6 +68,7 @@ impl Deadlines {
 
 impl Ledger {
     /// Ends an external attempt. The result is accepted while the attempt runs, and as a [late result](super::late_results).
+    /// A success is also accepted until the next attempt starts.
     /// A repeated report gets the same answer as the first one.
     pub(in crate::ledger) fn end_lease(&mut self, end: LeaseEnd, details: EndDetails) -> Outcome {
         let Some(mut job) = self.take_job(end.job) else { return Outcome::Refused(Refusal::NoSuchJob) };
@@ -79,6 +80,13 @@ impl Ledger {
             let was_leased = job.attempts.last().is_some_and(|last| last.external_worker.is_some());
             if was_leased && self.is_late_result(&job, &late) {
                 self.accept_late_result(job, late);
+                return self.jobs.state(&self.overlay, end.job).map_or(Outcome::Done, Outcome::LeaseEnded);
+            }
+
+            // A late failure may only say that the worker has stopped the job, so the retry goes ahead.
+            if was_leased && late.outcome == AttemptOutcome::Succeeded && self.is_not_yet_replaced(&job, end.fence) {
+                self.jobs.put_back(job);
+                self.finish_attempt(late);
                 return self.jobs.state(&self.overlay, end.job).map_or(Outcome::Done, Outcome::LeaseEnded);
             }
 

@@ -318,6 +318,7 @@ impl Ledger {
         let state = self.fail_if_node_is_removed(&mut job, state);
         let state = self.fail_if_run_before_restore(&mut job, state);
         job.set_held_for_peer(false);
+        job.set_needs_staying_node(false);
         self.track_last_success(&mut job, &state);
         let state = self.start_without_slot(&mut job, state);
         job.changed = self.stamp();

@@ -12,6 +12,9 @@ use relais_protocol::probation::Grounds;
 use relais_protocol::spec::{Placement, QueueName, Requires};
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The time that a stopped node is given to come back, in ms. It covers a reboot.
+const RESTART_MS: u64 = 600_000;
+
 /// How well a node suits a job. Lower is better, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
@@ -127,11 +130,21 @@ impl Ledger {
     pub(in crate::ledger) fn best_node(&self, job: &Job, requires: &Requires) -> Option<(NodeId, Incarnation)> {
         let spared_voters = if job.spec.kind().spares_voters() { self.noted_voters() } else { Vec::new() };
 
-        // A stopping node may have to kill the job. That is only worth risking if the job can be repeated, or would expire.
-        let may_be_cut_short = !job.runs_at_most_once() || job.spec.options().expires_at.is_some();
-        let candidates = self.nodes.with_room(requires).filter(|row| may_be_cut_short || row.accepts_work());
+        let candidates = self.nodes.with_room(requires).filter(|row| self.is_worth_starting(job, row));
         let best = candidates.min_by_key(|row| self.rank_for_job(row, job, &spared_voters))?;
         Some((best.id, best.incarnation))
+    }
+
+    /// A stopping node kills its jobs at the stop timeout. It only risks that for a job that might expire before the node is back.
+    fn is_worth_starting(&self, job: &Job, row: &NodeRow) -> bool {
+        let Some(&stop_timeout_ms) = row.facts.fields.stop_timeout().filter(|_| !row.accepts_work()) else {
+            return true;
+        };
+        let options = job.spec.options();
+        // The node only starts jobs in the first half of its timeout.
+        let finishes_in_time = options.timeout_ms.is_some_and(|timeout_ms| timeout_ms <= stop_timeout_ms / 2);
+        let back_at = self.now().plus(stop_timeout_ms.saturating_add(RESTART_MS));
+        finishes_in_time || options.expires_at.is_some_and(|expires_at| expires_at <= back_at)
     }
 
     fn rank_for_job(&self, row: &NodeRow, job: &Job, spared_voters: &[NodeId]) -> Rank {

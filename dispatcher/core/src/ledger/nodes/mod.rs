@@ -229,8 +229,12 @@ impl Nodes {
     fn matching(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
         let has_staying_node =
             || self.accepting_work().any(|row| is_match(row, requires) && self.is_large_enough(row, requires));
-        let accepts_job =
-            move |row: &NodeRow| row.accepts_work() || (row.accepts_exclusive_work() && !has_staying_node());
+        let accepts_job = move |row: &NodeRow| {
+            row.accepts_work()
+                || (row.accepts_exclusive_work()
+                    && requires.fields.needs_staying_node().is_none()
+                    && !has_staying_node())
+        };
         self.rows.values().filter(move |row| accepts_job(row) && is_match(row, requires))
     }
 

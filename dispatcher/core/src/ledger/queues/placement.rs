@@ -8,6 +8,7 @@ use crate::planted::is_planted;
 use relais_protocol::document::VOTER_IDS;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
+use relais_protocol::job::Job;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::{QueueName, Requires};
@@ -134,8 +135,19 @@ impl Ledger {
                 self.start_attempt(job, node, incarnation, None);
                 return true;
             }
-            self.jobs.put_back(job);
+            self.wait_for_staying_node(job);
         }
         false
+    }
+
+    /// Moves a job that only a stopping node has room for to a class of its own, so that the jobs behind it can pass.
+    fn wait_for_staying_node(&mut self, mut job: Job) {
+        if !self.entry_has(Feature::UndisturbedAttempts) || job.needs_staying_node() || !self.use_transition() {
+            return self.jobs.put_back(job);
+        }
+        self.queues.remove(&job);
+        job.set_needs_staying_node(true);
+        self.queues.add(&job);
+        self.jobs.put(job);
     }
 }

@@ -5,7 +5,7 @@ use super::leases::{asks, completed, external};
 use super::schedules::name;
 use super::*;
 use relais_protocol::group::{GroupSize, completion_of};
-use relais_protocol::lease::LeaseOutcome;
+use relais_protocol::lease::{LeaseEnd, LeaseOutcome};
 use relais_protocol::schedule::Overlap;
 use relais_protocol::spec::Origin;
 use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
@@ -115,6 +115,27 @@ fn an_external_worker_can_report_after_its_lease_expired() {
         assert_eq!(fixture.end_lease(1, completed("7")), Outcome::LeaseEnded(StateName::Succeeded));
     }
     assert_eq!(fixture.ledger.job(JobId(1)).unwrap().result.as_deref(), Some("7"));
+}
+
+#[test]
+fn a_late_success_of_an_external_worker_counts_until_the_next_attempt_starts() {
+    for is_replaced in [false, true] {
+        let mut fixture = Fixture::new(1);
+        fixture.apply(external("default", 50, 1, JobOptions::default()));
+        fixture.apply(Record::Lease(Box::new(asks(1, &[]))));
+        let fence = fixture.fence(1);
+        assert_eq!(fixture.end_lease(1, LeaseOutcome::Expired), Outcome::LeaseEnded(StateName::Queued));
+        if is_replaced {
+            fixture.apply(Record::Lease(Box::new(asks(1, &[]))));
+        }
+
+        let late = fixture.apply(Record::LeaseEnd(Box::new(LeaseEnd { job: JobId(1), fence, how: completed("7") })));
+        let expected = match is_replaced {
+            true => (Outcome::Refused(Refusal::LeaseOver), StateName::Running),
+            false => (Outcome::LeaseEnded(StateName::Succeeded), StateName::Succeeded),
+        };
+        assert_eq!((late, fixture.state(1)), expected);
+    }
 }
 
 #[test]

@@ -442,7 +442,8 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn keep_files(&mut self, id: JobId, fence: Fence, files: Vec<JobFile>) -> Outcome {
-        let Some(before) = self.running_job(id, fence).map(|(job, _)| job.spec.clone()) else {
+        let lost = || self.job(id).filter(|job| self.is_not_yet_replaced(job, fence)).map(|job| job.spec.clone());
+        let Some(before) = self.running_job(id, fence).map(|(job, _)| job.spec.clone()).or_else(lost) else {
             return Outcome::Refused(Refusal::StaleFence);
         };
         if !files.iter().all(|file| file.is_outside() || self.has_file(file.sha256, file.size)) {

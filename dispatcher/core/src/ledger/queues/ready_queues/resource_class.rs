@@ -18,6 +18,9 @@ pub(super) fn class_of(job: &Job) -> Cow<'_, Requires> {
     if let Some(nodes) = job.avoided_nodes() {
         class.to_mut().fields.set(field::FailedOn(nodes.to_vec()));
     }
+    if job.needs_staying_node() {
+        class.to_mut().fields.set(field::NeedsStayingNode(()));
+    }
     class
 }
 
