@@ -167,7 +167,7 @@ fn a_step_with_artifacts_that_finished_during_an_outage_is_not_repeated() {
     cluster.nodes[dispatcher].set(&json!({"reassign_after": "0s", "max_lease": "0s", "lease": "8s"}));
     let (gate, log) = (cluster.gate("end"), cluster.folder().join("log"));
     let pay = json!({
-        "run": format!("{}; echo paid | tee receipt >> '{}'", gate.wait(), log.display()),
+        "command": gate.payload(&format!("echo paid | tee receipt >> '{}'", log.display()))["command"],
         "keep": ["receipt"],
         "requires": cluster.requires_node(worker),
         // Only a job that holds a lock is given up.

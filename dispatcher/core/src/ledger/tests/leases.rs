@@ -144,7 +144,7 @@ fn workers_need_the_required_labels() {
 }
 
 #[test]
-fn results_count_once_and_only_during_the_lease() {
+fn results_count_once_and_failures_only_during_the_lease() {
     let mut fixture = Fixture::new(1);
     let retry = RetryPolicy { max_attempts: 2, initial_interval_ms: 0, max_lost: 1, ..RetryPolicy::default() };
     let options = || JobOptions { retry: retry.clone(), ..JobOptions::default() };
@@ -152,10 +152,10 @@ fn results_count_once_and_only_during_the_lease() {
     fixture.grant(asks(1, &[]));
     let first = fixture.fence(1);
     assert_eq!(fixture.end_lease(1, LeaseOutcome::Expired), Outcome::LeaseEnded(StateName::Queued));
-    assert_eq!(fixture.apply(ended(1, first, completed("1"))), Outcome::Refused(Refusal::LeaseOver), "it is over");
+    assert_eq!(fixture.apply(ended(1, first, failed("x"))), Outcome::Refused(Refusal::LeaseOver), "it is over");
     fixture.grant(asks(1, &[]));
     assert!(fixture.fence(1) > first);
-    assert_eq!(fixture.apply(ended(1, first, failed("x"))), Outcome::Refused(Refusal::LeaseOver));
+    assert_eq!(fixture.apply(ended(1, first, completed("1"))), Outcome::Refused(Refusal::LeaseOver));
     assert_eq!(fixture.end_lease(1, failed("x")), Outcome::LeaseEnded(StateName::Retrying));
     assert_eq!(fixture.end_lease(1, failed("x")), Outcome::LeaseEnded(StateName::Queued), "told again");
     assert_eq!(fixture.end_lease(1, failed("y")), Outcome::Refused(Refusal::LeaseOver));
