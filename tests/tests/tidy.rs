@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 /// The packages, by the folder of their source files.
 const PACKAGES: [&str; 24] = [
     "protocol/src",
+    "protocol/formats/src",
     "protocol/mailbox/src",
     "protocol/planted/src",
     "dispatcher/core/src",
@@ -14,7 +15,6 @@ const PACKAGES: [&str; 24] = [
     "dispatcher/src",
     "worker/src",
     "worker/copy/src",
-    "worker/copy/spec/src",
     "node/host/src",
     "node/oidc/src",
     "node/transport/src",

@@ -9,10 +9,8 @@ pub mod handler;
 mod http;
 mod input;
 pub mod kind;
-pub mod message;
 mod noop;
 pub mod origin;
-pub mod payload;
 
 pub use exec::{
     ContainerSettings, Containers, DiskSpace, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers,
@@ -29,6 +27,7 @@ use futures::future::BoxFuture;
 use relais_protocol::fields::{Fields, of};
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::ErrorKind;
+use relais_protocol::json_text::Json;
 use relais_protocol::kind::JobKind;
 use relais_protocol::time::{UnixMs, duration_text};
 use relais_protocol::usage::Usage;
@@ -80,8 +79,8 @@ pub struct Task {
 
 impl Task {
     /// Returns the parsed payload.
-    fn payload_value(&self) -> serde_json::Value {
-        serde_json::from_str(&self.payload).unwrap_or_default()
+    fn payload_json(&self) -> Json {
+        Json::parse(&self.payload).unwrap_or_default()
     }
 }
 

@@ -98,7 +98,7 @@ struct SettingsView {
 impl SettingsView {
     fn of(found: (&DocumentRow, &Document), ledger: &Ledger, users: &Users, caller: &Caller) -> Self {
         let (row, stored) = found;
-        let settings = serde_json::from_str(&stored.text).unwrap_or_default();
+        let settings = settings_of(stored);
         let definition = DefinitionView {
             used_by: users.visible_to(ledger, caller, &row.id),
             lacks: uses::lacks_of_settings(ledger, stored),
@@ -287,9 +287,15 @@ pub(crate) fn read_alone(id: &DocumentId, body: &[u8]) -> Result<Document, Probl
     Ok(raw.into_document(nodes))
 }
 
+/// Returns the settings of a connection or a channel. Unreadable ones are shown as text, which `apply` rejects in an export.
+fn settings_of(document: &Document) -> Map<String, Value> {
+    let as_text = |_| Map::from_iter([("unreadable".to_owned(), document.text.as_str().into())]);
+    serde_json::from_str(&document.text).unwrap_or_else(as_text)
+}
+
 /// Returns a connection or a channel as the body of a `PUT`.
 pub(crate) fn shown(document: &Document) -> Value {
-    let mut fields: Map<String, Value> = serde_json::from_str(&document.text).unwrap_or_default();
+    let mut fields = settings_of(document);
     fields.extend((!document.queues.is_empty()).then(|| ("queues".to_owned(), serde_json::json!(document.queues))));
     fields.extend((!document.nodes.is_empty()).then(|| ("nodes".to_owned(), serde_json::json!(document.nodes))));
     fields.into()

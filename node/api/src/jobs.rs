@@ -200,7 +200,7 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
     filter.submitted_by = query
         .one("submitted_by")?
         .map(|name| if name == SUBMITTED_BY_CALLER { request.caller.name.clone() } else { name.to_owned() });
-    filter.search = query.one("search")?.map(|text| JobSearch::new(text, relais_worker::executor::kind::describe));
+    filter.search = query.one("search")?.map(|text| JobSearch::new(text, relais_formats::kind::describe));
     if let Some(group) = query.one("group")? {
         let group = group.parse().map_err(|_| wrong(format!("`group` is `{group}`, which is not a group id")))?;
         filter.group = Some(group);

@@ -255,7 +255,7 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
     let step = &workflow.steps[workflow.position(&name).map_err(|why| Problem::invalid_field("/step", why))?];
     let state = StepState::read(&api.backend.ledger(), &run, step);
     let job = match (state.progress, state.job) {
-        _ if step.kind != StepKind::Approval => {
+        _ if step.kind() != StepKind::Approval => {
             return Err(Problem::invalid_field("/step", format!("`{name}` is not an approval step")));
         }
         (Progress::Open, Some(job)) => job,

@@ -10,7 +10,7 @@ use relais_protocol::job::{AttemptOutcome, ErrorKind};
 use relais_protocol::kind::JobKind;
 use relais_protocol::settings::{OUTPUT_COPIES_MAX, Settings as All};
 use relais_protocol::state::StateName;
-use relais_spec::description::{documents, job, payload};
+use relais_spec::description::{documents, job};
 use relais_spec::{described, schemas};
 use relais_workflow::definition::description::WORKFLOW;
 use serde_json::{Map, Value, json};
@@ -139,7 +139,7 @@ described!(WorkflowSpec, WORKFLOW);
 
 /// Returns the named schemas that follow from the descriptions of fields.
 pub(crate) fn of_descriptions() -> Map<String, Value> {
-    let payloads = JobKind::ALL.map(|kind| payload::field(kind).value);
+    let payloads = JobKind::ALL.map(|kind| relais_formats::kind::payload_field(kind).value);
     let documents = [documents::schedule(), documents::preview(), documents::service()];
 
     let mut schemas = Map::new();

@@ -110,7 +110,7 @@ pub(crate) fn check(
                 continue;
             }
         };
-        let has_worker = step.kind.needs_worker();
+        let has_worker = step.kind().needs_worker();
         let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
         let allowed =
             queue_access::check_sql(api, caller, &valid.spec, planned).and_then(|()| check(api, caller, &valid.spec));

@@ -1,6 +1,7 @@
 //! `relais copy`: submits a copy job and waits for it, or sets a schedule for it.
 
 mod figures;
+mod payload;
 mod tables;
 
 use crate::alerts::{AlertOptions, Follower};
@@ -15,7 +16,9 @@ use crate::schedules::schedule_name;
 use crate::signals::unless_interrupted;
 use crate::submit::submit_spec;
 use futures::future::try_join_all;
+use payload::{End, Payload, end};
 use relais_client::{Client, Request, types};
+use relais_formats::{CopyFields, Moment};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -37,10 +40,10 @@ Examples:
 pub(crate) struct CopyData {
     /// Where to copy from
     #[arg(value_parser = end)]
-    source: Value,
+    source: End,
     /// Where to copy to
     #[arg(value_parser = end)]
-    target: Value,
+    target: End,
     /// Also delete target files that don't exist in the source
     #[arg(long, group = "mode")]
     sync: bool,
@@ -69,10 +72,10 @@ pub(crate) struct CopyData {
     #[arg(long, value_name = "NAME", value_parser = definitions::name)]
     cursor: Option<String>,
     /// How each file is verified [default: checksum]
-    #[arg(long, value_parser = ["checksum", "read_back", "size"])]
+    #[arg(long, value_parser = CopyFields::default().verify.words().to_vec())]
     verify: Option<String>,
     /// What to do if a file already exists in the target [default: update]
-    #[arg(long, value_parser = ["update", "skip", "overwrite", "refuse"])]
+    #[arg(long, value_parser = CopyFields::default().existing.words().to_vec())]
     existing: Option<String>,
     /// The maximum number of files that --sync can delete, or a percentage such as 20%
     #[arg(long, value_name = "AMOUNT", requires = "sync")]
@@ -112,54 +115,49 @@ pub(crate) struct CopyData {
     options: ClientOptions,
 }
 
-/// Parses a source or a target.
-fn end(text: &str) -> Result<Value, String> {
-    match text.split_once(':').filter(|(name, _)| !name.contains('/')) {
-        Some(("http" | "https", rest)) if rest.starts_with("//") => Ok(json!({ "url": text })),
-        Some((name, path)) if !path.starts_with("//") && definitions::name(name).is_ok() => {
-            Ok(json!({ "connection": name, "path": path }))
-        }
-        Some(_) => {
-            Err("create a connection to the server with `relais connections set`, then use NAME:PATH".to_owned())
-        }
-        None => {
-            let path = std::path::absolute(text).map_err(|error| error.to_string())?;
-            Ok(json!({ "path": path.to_str().ok_or("the current directory's path is not valid UTF-8")? }))
-        }
-    }
-}
-
-/// Drops the fields of options that were not given.
-fn without_empty(value: Value) -> Value {
-    let Value::Object(fields) = value else { return value };
-    let fields = fields.into_iter().map(|(name, value)| (name, without_empty(value)));
-    fields.filter(|(_, value)| ![Value::Null, json!(false), json!([]), json!({})].contains(value)).collect()
-}
-
 impl CopyData {
-    fn spec(&self) -> Value {
+    fn payload(&self) -> Value {
         let takes_new_files = self.cursor.is_some() && !self.tables.is_export();
-        let since = self.since.as_deref().or(takes_new_files.then_some("last_success"));
-
-        let mut from = self.source.clone();
-        (from["include"], from["exclude"], from["modified"]) =
-            (json!(self.include), json!(self.exclude), json!({ "since": since, "until": self.until }));
         let modes = [(self.sync, "sync"), (self.r#move, "move"), (self.check, "check")];
-        let mode = modes.into_iter().find_map(|(is_set, mode)| is_set.then_some(mode));
-        let payload = json!({"from": from, "to": self.target, "mode": mode, "existing": self.existing,
-            "delete": {"max": self.max_delete}, "limits": {"bandwidth": self.bandwidth}, "shards": self.shards,
-            "verify": self.verify, "dry_run": self.dry_run, "cursor": {"name": self.cursor}});
+
+        let copy = CopyFields::default();
+        let mut payload = Payload::between(&self.source, &self.target);
+        payload.set(&copy.from.filter.include, &self.include);
+        payload.set(&copy.from.filter.exclude, &self.exclude);
+        payload.set(
+            &copy.from.filter.modified.since,
+            self.since.as_deref().or(takes_new_files.then_some(Moment::LAST_SUCCESS)),
+        );
+        payload.set(&copy.from.filter.modified.until, &self.until);
+        payload.set(&copy.mode, modes.into_iter().find_map(|(is_set, mode)| is_set.then_some(mode)));
+        payload.set(&copy.existing, &self.existing);
+        payload.set(&copy.verify, &self.verify);
+        payload.set(&copy.delete.max, &self.max_delete);
+        payload.set(&copy.limits.rate.bandwidth, &self.bandwidth);
+        payload.set(&copy.shards, self.shards);
+        payload.set(&copy.dry_run, self.dry_run);
+        payload.set(&copy.cursor.name, &self.cursor);
+        self.tables.add_to(&mut payload, &self.source, &self.target);
+        payload.into_value()
+    }
+
+    fn spec(&self) -> Value {
         let mut spec =
-            without_empty(json!({"kind": "copy", "payload": payload, "name": self.name, "queue": self.queue,
-            "requires": {"labels": Value::from_iter(self.require.clone())},
-            "retry": {"max_attempts": u32::from(self.retries) + 1}}));
-        self.tables.add_to(&mut spec["payload"]);
+            json!({"kind": "copy", "payload": self.payload(), "retry": {"max_attempts": u32::from(self.retries) + 1}});
+        for (field, value) in
+            [("name", &self.name), ("queue", &self.queue)].into_iter().filter(|(_, value)| value.is_some())
+        {
+            spec[field] = json!(value);
+        }
+        if !self.require.is_empty() {
+            spec["requires"]["labels"] = Value::from_iter(self.require.clone());
+        }
         spec
     }
 
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
-        let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
+        let is_plain = |end: &End| end.connection.is_none() && end.url.is_none();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
             tell!(
                 "relais: a path without a connection is local to whichever node runs the job; to choose the node, \
@@ -238,6 +236,7 @@ mod tests {
 
     #[test]
     fn ends_are_connections_paths_or_urls() {
+        let end = |text| end(text).map(|source| Payload::between(&source, &End::default()).into_value()["from"].take());
         assert_eq!(end("lake:a:b/"), Ok(json!({"connection": "lake", "path": "a:b/"})));
         assert_eq!(end("/srv/a:b/"), Ok(json!({"path": "/srv/a:b/"})));
         assert_eq!(end("https://example.org/a"), Ok(json!({"url": "https://example.org/a"})));

@@ -1,11 +1,12 @@
 //! Decides whether a job may use the secrets, connections and channels that it names, and limits it to the nodes that may.
 
-use crate::channel::secrets_in;
 use crate::error::{Cause, SpecError};
 use crate::job::sql;
 use crate::spelling;
-use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
 use relais_core::ledger::Ledger;
+use relais_formats::MessagePayload;
+use relais_formats::channel::Channel;
+use relais_formats::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::confinement::named_user;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
@@ -15,8 +16,6 @@ use relais_protocol::kind::JobKind;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::secret::references;
 use relais_protocol::spec::{JobSpec, QueueName};
-use relais_worker::executor::message::MessagePayload;
-use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
@@ -49,12 +48,24 @@ pub fn documents_in_payload(job: &JobSpec) -> Vec<DocumentId> {
     }
 }
 
+/// Returns the secrets that a stored connection or channel names.
+///
+/// # Errors
+/// If its settings are unreadable. It may still name secrets then.
+pub fn secrets_of(stored: &Document) -> Result<BTreeSet<DocumentId>, Invalid> {
+    let ids = |names: Vec<&str>| names.into_iter().map(|name| DocumentKind::Secret.named(name)).collect();
+    // No type is both a channel and a connection.
+    match Channel::stored(&stored.text) {
+        Ok(channel) => Ok(ids(channel.secrets())),
+        Err(_) => Connection::stored(&stored.text).map(|connection| ids(connection.secrets())),
+    }
+}
+
 /// Returns whether the attempts of a job get a secret, which is then masked in their results.
 #[must_use]
 pub fn gets_secrets(ledger: &Ledger, job: &JobSpec) -> bool {
     let is_free_of_secrets = |id: &DocumentId| {
-        let settings = ledger.document(id).map(|(_, stored)| serde_json::from_str(&stored.text));
-        matches!(settings, Some(Ok(settings)) if secrets_in(&settings).is_empty())
+        ledger.document(id).is_some_and(|(_, stored)| secrets_of(stored).is_ok_and(|secrets| secrets.is_empty()))
     };
     !references(&job.kind, &job.payload).is_empty() || !documents_in_payload(job).iter().all(is_free_of_secrets)
 }
@@ -267,7 +278,7 @@ impl Access<'_> {
     /// Requires a connection and its secrets.
     fn connection(&self, spec: &mut JobSpec, name: &str, pointer: &str) -> Result<Connection, SpecError> {
         let stored = self.require(spec, &DocumentKind::Connection.named(name), pointer)?;
-        let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
+        let connection = Connection::stored(&stored.text).map_err(invalid)?;
         for secret in connection.secrets() {
             self.require(spec, &DocumentKind::Secret.named(secret), pointer)?;
         }
@@ -310,15 +321,17 @@ impl Access<'_> {
     fn check_message(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
         const POINTER: &str = "/payload/to";
         let message = MessagePayload::parse_text(&spec.payload)
-            .map_err(|wrong| SpecError::field(Cause::Invalid, wrong.pointer, wrong.message))?;
+            .map_err(|wrong| SpecError::field(Cause::Invalid, wrong.pointer, wrong.detail))?;
 
         let mut has_mail = false;
         for name in &message.to {
-            let channel = self.find(&spec.queue, &DocumentKind::Channel.named(name), POINTER)?;
-            let settings: Map<String, Value> = serde_json::from_str(&channel.text).unwrap_or_default();
-            has_mail |= settings.get("type").is_some_and(|kind| kind == "email");
+            let stored = self.find(&spec.queue, &DocumentKind::Channel.named(name), POINTER)?;
+            let unreadable = format!("the settings of the channel `{name}` are unreadable; set them again");
+            let channel =
+                Channel::stored(&stored.text).map_err(|_| SpecError::field(Cause::Invalid, POINTER, unreadable))?;
+            has_mail |= matches!(channel, Channel::Email(_));
 
-            for id in secrets_in(&settings).iter().map(|name| DocumentKind::Secret.named(name)) {
+            for id in channel.secrets().into_iter().map(|name| DocumentKind::Secret.named(name)) {
                 if let Some(secret) = document(self.ledger, self.planned, &id) {
                     Self::add_labels(spec, &id, secret, POINTER)?;
                 }
@@ -346,7 +359,7 @@ fn document<'a>(ledger: &'a Ledger, planned: &'a Planned, id: &DocumentId) -> Op
 fn planned_labels(ledger: &Ledger, planned: &Planned, connection: &str) -> BTreeMap<String, String> {
     let find = |id: DocumentId| document(ledger, planned, &id);
     let stored = find(DocumentKind::Connection.named(connection));
-    let parsed = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+    let parsed = stored.and_then(|stored| Connection::stored(&stored.text).ok());
     let secrets = parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DocumentKind::Secret.named(name)));
     stored.into_iter().chain(secrets).flat_map(|definition| definition.nodes.clone()).collect()
 }
@@ -401,7 +414,7 @@ fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId, hints: Hin
 /// # Errors
 /// If it is a database or a web server.
 pub fn check_store(stored: &Document) -> Result<(), SpecError> {
-    let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
+    let connection = Connection::stored(&stored.text).map_err(invalid)?;
     if matches!(connection.service, Service::Database(_) | Service::Http(_)) {
         let why = "this connection can't store files; use a connection of type file, s3, azure, gcs or sftp";
         return Err(SpecError::field(Cause::Invalid, "/keep_in", why));

@@ -2,6 +2,7 @@
 
 #![warn(missing_docs)]
 
+use relais_formats::Invalid;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -36,6 +37,13 @@ pub enum Cause {
     Missing,
     /// The job may not use a secret or a connection.
     Forbidden,
+}
+
+impl From<Vec<Invalid>> for SpecError {
+    fn from(wrong: Vec<Invalid>) -> Self {
+        let errors = wrong.into_iter().map(|Invalid { pointer, detail }| FieldError { pointer, detail });
+        Self::Fields(Cause::Invalid, errors.collect())
+    }
 }
 
 impl SpecError {

@@ -27,9 +27,10 @@ use crate::error::{Cause, FieldError, SpecError};
 use crate::fields::{FieldErrors, push};
 use crate::json::Outline;
 use crate::warning::Warning;
+use relais_formats::{CommandFields, ProgramFields, Record};
 use relais_protocol::codec;
 use relais_protocol::fields::field;
-use relais_protocol::json_text::fields_of;
+use relais_protocol::json_text::may_have_key;
 use relais_protocol::kind::JobKind;
 use relais_protocol::run::GroupSize;
 use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
@@ -194,20 +195,20 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
 
 /// Returns the image of a valid payload. Only nodes that allow it may get the job.
 fn image_of(kind: JobKind, payload: &str) -> Option<String> {
-    let fields = kind.runs_program().then(|| fields_of(payload))??;
-    // Of two fields with one name, the executor reads the last.
-    let (_, image) = fields.into_iter().rfind(|(name, _)| name == "image")?;
-    serde_json::from_str(image).ok()
+    // Most jobs have none, and this runs for each submit.
+    let may_have_image = kind.runs_program() && may_have_key(payload, "image");
+    may_have_image.then(|| ProgramFields::of_text(payload))?.image.optional().ok()?
 }
 
 /// Returns the field of a valid payload with an image for which a node of version 0.6.0 would refuse it.
 fn newer_container_field(payload: &str) -> Option<&'static str> {
-    let fields = fields_of(payload)?;
-    let given = |wanted: &str| fields.iter().rfind(|(name, _)| name == wanted).map(|(_, json)| *json);
-
-    // It is `null`, or a list of strings.
-    let has_command = given("command").is_some_and(|json| json.contains('"'));
-    if has_command { ["mounts", "shm_size"].into_iter().find(|name| given(name).is_some()) } else { Some("command") }
+    let CommandFields { command, program, .. } = CommandFields::of_text(payload);
+    let options = [("mounts", program.mounts.is_given()), ("shm_size", program.shm_size.is_given())];
+    if command.items().next().is_none() {
+        Some("command")
+    } else {
+        options.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
+    }
 }
 
 /// Checks the format of an idempotency key.
@@ -264,8 +265,8 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
             *place = if is_whole_url { "http://localhost/".into() } else { named.reference.prefix.into() };
         }
     }
-    if let Err(wrong) = relais_worker::executor::kind::check(kind, value, text) {
-        push(errors, &wrong.pointer, &wrong.message);
+    if let Err(wrong) = relais_formats::kind::check(kind, &value, text) {
+        push(errors, &wrong.pointer, &wrong.detail);
         return None;
     }
     if let Some(pointer) = placeholder {

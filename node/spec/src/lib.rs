@@ -7,7 +7,6 @@
 
 pub mod access;
 pub mod alert;
-pub mod channel;
 pub mod default_queue;
 pub mod description;
 pub mod fields;
@@ -16,7 +15,6 @@ pub mod json;
 pub mod number;
 pub mod project;
 pub mod schedule;
-pub mod schema;
 pub mod service;
 pub mod spelling;
 pub mod webhook_signature;
@@ -25,4 +23,5 @@ mod error;
 mod warning;
 
 pub use error::{Cause, FieldError, SpecError};
+pub use relais_formats::{described, schema, schemas};
 pub use warning::Warning;

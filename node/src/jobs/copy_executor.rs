@@ -8,7 +8,7 @@ use crate::jobs::inputs::JobInputs;
 use crate::jobs::scans;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_copy_spec::{CopyTask, SEEN_VARIABLE, ScanTask, Task as EngineTask};
+use relais_formats::{CopyTask, SEEN_VARIABLE, ScanTask, Task as EngineTask};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::role::JobRole;

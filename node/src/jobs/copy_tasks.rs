@@ -5,10 +5,12 @@ use crate::jobs::cursors::job_before;
 use crate::jobs::scans;
 use crate::jobs::secrets::Access;
 use crate::jobs::step_copies;
-use relais_copy_spec::{
+use relais_core::ledger::Ledger;
+use relais_formats::{Background, ExecPayload};
+use relais_formats::{CopyFields, Record as _};
+use relais_formats::{
     CopyTask, End, FarEnd, FileAction, FilesTask, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
 };
-use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::GroupId;
@@ -22,11 +24,10 @@ use relais_protocol::spec::Origin;
 use relais_protocol::time::UnixMs;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
-use relais_worker::executor::payload::{Background, ExecPayload};
 use relais_workflow::run::receipts;
 use relais_workflow::{Versions, cursors, own_files, read_files};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 
 /// The argument with which this program runs a copy.
@@ -122,7 +123,8 @@ pub(crate) async fn input(
         if far.as_ref().is_some_and(|far| far.connection == name) != (side != Side::Near) {
             // This is the other engine's connection. Its text has no credentials.
             let (ledger, id) = (node.ledger.read(), DocumentKind::Connection.named(name));
-            let stored = ledger.document(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
+            let stored = ledger.document(&id).map(|(_, stored)| serde_json::from_str(&stored.text));
+            let stored = stored.transpose().map_err(refused)?;
             connections.extend(stored.map(|connection| (name.to_owned(), connection)));
             continue;
         }
@@ -237,10 +239,10 @@ pub(crate) fn connection_users(ledger: &Ledger) -> Vec<(String, u32)> {
     let mut users: BTreeMap<String, u32> = BTreeMap::new();
     for (job, _) in running.filter(|(job, _)| job.spec.kind() == JobKind::Copy) {
         // This is cheaper than to parse the payload with its patterns.
-        let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
-        let [from, to] = ["from", "to"].map(|end| payload[end]["connection"].as_str());
-        for name in from.into_iter().chain(to.filter(|_| to != from)) {
-            *users.entry(name.to_owned()).or_default() += 1;
+        let copy = CopyFields::of_text(&job.spec.payload);
+        let names = BTreeSet::from_iter([&copy.from.end, &copy.to.end].map(|end| end.connection.get().ok()));
+        for name in names.into_iter().flatten() {
+            *users.entry(name).or_default() += 1;
         }
     }
     users.into_iter().collect()

@@ -14,7 +14,7 @@ pub(crate) use socket::EngineSocket;
 use crate::base::node::Node;
 use crate::jobs::copy_tasks;
 use crate::jobs::inputs::JobInputs;
-use relais_copy_spec::{FarEnd, Task as EngineTask};
+use relais_formats::{FarEnd, Task as EngineTask};
 use relais_host::entropy;
 use relais_protocol::confinement::Confinement;
 use relais_protocol::fields::{Fields, field};

@@ -1,7 +1,7 @@
 //! The dispatcher's part in [cursors]: it lists those of earlier versions, and lets copies take turns.
 
 use crate::base::node::Node;
-use relais_copy_spec::{CopySpec, Payload};
+use relais_formats::{CopySpec, Payload};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;

@@ -1,16 +1,16 @@
 //! Finds what an incremental copy has delivered to later steps before it was repeated. Those files are not new any more, but the
 //! run still needs them.
 
-use relais_copy_spec::{CopySpec, increments_identity};
 use relais_core::ledger::Ledger;
+use relais_formats::{CopyFields, CopySpec, Record as _, increments_identity};
 use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::json_text::Json;
 use relais_protocol::kind::JobKind;
 use relais_protocol::role::WorkflowRun;
 use relais_protocol::state::StateName;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Returns the files of earlier attempts, of earlier rounds under any step's name, and of the children that this run replaces.
@@ -43,9 +43,9 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, target: &str) -
     Some(files.into_values().collect())
 }
 
-fn patterns_of(job: &Job) -> [Value; 2] {
-    let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
-    ["include", "exclude"].map(|field| payload["from"][field].clone())
+fn patterns_of(job: &Job) -> [Json; 2] {
+    let filter = CopyFields::of_text(&job.spec.payload).from.filter;
+    [filter.include.json().clone(), filter.exclude.json().clone()]
 }
 
 fn replaced_children(ledger: &Ledger, run: &Job) -> Vec<JobId> {

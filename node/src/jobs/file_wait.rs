@@ -1,7 +1,7 @@
 //! Prepares the looks of a wait for a file on the dispatcher, which knows the connection and its secrets.
 
 use crate::jobs::secrets::Access;
-use relais_copy_spec::{Payload, Task, WaitTask};
+use relais_formats::{Payload, Task, WaitTask};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;

@@ -8,7 +8,7 @@ use crate::jobs::kept_transfers;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_copy_spec::LargeFile;
+use relais_formats::LargeFile;
 use relais_protocol::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};

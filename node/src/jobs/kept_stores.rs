@@ -4,10 +4,10 @@
 //! what is left of a deleted run.
 
 use crate::base::node::Node;
-use crate::jobs::secrets::Secrets;
+use crate::jobs::secrets::{Secrets, read_connection};
 use parking_lot::Mutex;
-use relais_copy_spec::{Connection, KeptStore, TestTask};
 use relais_core::ledger::Ledger;
+use relais_formats::{KeptStore, TestTask};
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::file::FileHash;
 use relais_protocol::ids::{Fence, JobId, NodeId};
@@ -217,8 +217,7 @@ impl KeptStores {
             found.ok_or_else(|| InputError::Refused(format!("the {id} was deleted; create it again")))
         };
         let (_, text) = read(DocumentKind::Connection, &used.store.connection)?;
-        let connection = serde_json::from_str(&text).unwrap_or_default();
-        let parsed = Connection::parse(&connection).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
+        let (connection, parsed) = read_connection(&text)?;
 
         let mut secrets = BTreeMap::new();
         for name in parsed.secrets() {

@@ -7,7 +7,7 @@ use crate::jobs::inputs::JobInputs;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use nix::sys::statvfs::statvfs;
-use relais_copy_spec::{KeptAction, KeptStore, KeptTask, LargeFile, Task};
+use relais_formats::{KeptAction, KeptStore, KeptTask, LargeFile, Task};
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::file::{JobFile, PIECE_BYTES};
 use relais_protocol::ids::{Fence, JobId};

@@ -5,9 +5,9 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
-use relais_copy_spec::{NewFile, Payload, ScanResult, ScanSpec, ScanTask};
 use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
+use relais_formats::{NewFile, Payload, ScanResult, ScanSpec, ScanTask};
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::{Fields, Owner, field};

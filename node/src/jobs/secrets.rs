@@ -3,7 +3,7 @@
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
 use parking_lot::Mutex;
-use relais_copy_spec::{Connection, TestTask};
+use relais_formats::{Connection, TestTask};
 use relais_host::entropy;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
@@ -179,8 +179,7 @@ impl Access<'_> {
 
     async fn connection_for(&mut self, name: &str, queue: Option<&QueueName>) -> Result<TestTask, InputError> {
         let (stored, _) = self.document_for(DocumentKind::Connection.named(name), queue)?;
-        let connection = serde_json::from_str(&stored.text).unwrap_or_default();
-        let parsed = Connection::parse(&connection).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
+        let (connection, parsed) = read_connection(&stored.text)?;
 
         let mut secrets = BTreeMap::new();
         for secret in parsed.secrets() {
@@ -238,4 +237,10 @@ impl Access<'_> {
         }
         records
     }
+}
+
+/// Reads a stored connection. Returns its settings for the engine, and their meaning.
+pub(crate) fn read_connection(text: &str) -> Result<(serde_json::Value, Connection), InputError> {
+    let connection = Connection::stored(text).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
+    Ok((serde_json::from_str(text).map_err(|error| InputError::Refused(error.to_string()))?, connection))
 }

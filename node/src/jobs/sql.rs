@@ -2,7 +2,7 @@
 
 use crate::base::node::Node;
 use crate::jobs::secrets::Access;
-use relais_copy_spec::{SqlSpec, SqlTask, Task, TestTask};
+use relais_formats::{SqlSpec, SqlTask, Task, TestTask};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{AttemptOutcome, Job};

@@ -1,8 +1,8 @@
 //! A copy gets its window of time and its files from the run that it belongs to.
 
 use crate::jobs::earlier_deliveries;
-use relais_copy_spec::{Commit, CopySpec, CopyTask, End, pin_window};
 use relais_core::ledger::Ledger;
+use relais_formats::{Commit, CopySpec, CopyTask, End, pin_window};
 use relais_protocol::file::JobFile;
 use relais_protocol::job::Job;
 use relais_protocol::role::WorkflowRun;
@@ -26,13 +26,13 @@ pub(crate) fn set_window(ledger: &Ledger, job: &Job, payload: &mut serde_json::V
 
 /// Returns the files with which the folder of a copy begins, if they are not those of its order.
 pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, task: &CopyTask) -> Option<Vec<JobFile>> {
-    if let End::Kept(path) = &spec.from {
+    if let End::Artifacts(path) = &spec.from {
         let path = task.expand(path);
         let wanted = job.spec.files().iter().filter(|file| file.path.starts_with(path.trim_end_matches('/')));
         // A step writes with the umask 077, which would hide the copies from those who use them.
         return Some(wanted.map(|file| JobFile { mode: file.mode | 0o644, ..file.clone() }).collect());
     }
-    let End::Kept(target) = &spec.to else { return None };
+    let End::Artifacts(target) = &spec.to else { return None };
     // With `commit: run`, the files of a failed run are still new, and those of a successful one were used.
     if spec.is_incremental() && spec.commit() == Commit::Step {
         earlier_deliveries::files(ledger, job, spec, &task.expand(target))

@@ -33,8 +33,10 @@ pub use steps::{possible_jobs, sample_job};
 pub use watch::check_scan;
 
 use crate::definition::description::names_at;
+use crate::definition::step_fields::JobFields;
 use crate::definition::{Step, Workflow, Written, data};
 use fields::{ERRORS_MAX, check_fields, member_pointer};
+use relais_formats::Record;
 use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, JobFile};
 use relais_protocol::queue::QueuePattern;
@@ -203,13 +205,13 @@ fn read_name(written: &mut Option<String>, needed: Option<&str>, errors: &mut Fi
 
 /// A run is listed in the queue of the defaults, or else in that of its first step.
 fn queue_of(defaults: &Json, steps: &[Step]) -> QueueName {
-    let name = defaults.get("queue").as_str().map(String::from).or(steps.first().map(|step| step.queue.clone()));
+    let name = JobFields::of(defaults.clone()).queue.get().ok().or(steps.first().map(|step| step.queue.clone()));
     name.and_then(|name| QueueName::parse(&name).ok()).unwrap_or_default()
 }
 
 /// Replaces the contents in the field `files` by their hashes, and returns the files.
 fn take_files(fields: &mut Json, pointer: &str, errors: &mut FieldErrors) -> Vec<NewFile> {
-    let Some(list) = fields.given("files") else { return Vec::new() };
+    let Some(list) = JobFields::of(fields.clone()).files.given_json() else { return Vec::new() };
     let job = format!(r#"{{"kind":"exec","payload":{{"command":["true"]}},"files":{list}}}"#);
     let checked = check_single(job.as_bytes(), None).map_err(|error| errors.extend(error.errors_under(pointer)));
     let files = checked.map(|valid| valid.files).unwrap_or_default();

@@ -10,6 +10,7 @@ pub mod description;
 pub mod params;
 pub mod vars;
 
+pub(crate) mod action;
 pub(crate) mod allowed_names;
 pub(crate) mod copy_step;
 pub(crate) mod data;
@@ -23,6 +24,7 @@ mod sql_step;
 pub(crate) mod staging;
 mod starts;
 mod step;
+pub(crate) mod step_fields;
 
 pub use expectation::{Expectation, FileHistory};
 pub use graph::Need;
@@ -30,10 +32,13 @@ pub use kinds::StepKind;
 pub use starts::Hook;
 pub use step::Step;
 
+use crate::definition::copy_step::Values;
 use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
 use relais_core::ledger::Ledger;
+use relais_formats::{PayloadFields, ScanFields};
 use relais_protocol::file::pieces_of;
+use relais_protocol::watch::Watch;
 use relais_protocol::workflow::Version;
 use relais_spec::fields::FieldErrors;
 use relais_spec::json::Json;
@@ -102,11 +107,11 @@ impl Workflow {
         let params = written.params.iter().flat_map(|params| &params.0);
         let params: Vec<Param> = params.map(|(name, fields)| Param::read(name, fields)).collect();
         let steps = written.steps.as_ref().map_or(&[][..], |steps| &steps.0);
-        let (mut steps, order) = step::read_all(steps, &written.defaults, errors);
+        let (mut steps, order) =
+            step::read_all(steps, &written.defaults, Values { params: &params, vars: &written.vars }, errors);
 
         let choices = Json::map(params.iter().filter_map(|param| Some((&param.name, param.listed_values()?))));
         for step in &mut steps {
-            step.vars = written.vars.clone();
             step.choices = choices.clone();
         }
 
@@ -162,6 +167,12 @@ impl Workflow {
         let names = || self.steps.iter().map(|step| step.name.as_str());
         names().position(|known| known == name).ok_or_else(|| unknown("step", name, names()))
     }
+}
+
+/// Returns the folder that a stored workflow watches.
+pub(crate) fn scan_of(watch: &Watch) -> Option<Box<ScanFields>> {
+    let job = job::WrittenJob::from_json(&Json::parse(&watch.job).ok()?);
+    if let PayloadFields::Scan(scan) = PayloadFields::of(job.payload) { Some(scan) } else { None }
 }
 
 /// Returns the first errors as one sentence.

@@ -88,7 +88,7 @@ pub fn mentions(workflow: &Workflow) -> Vec<Mention<'_>> {
             }
             Some(Wait::Time) | None => continue,
         };
-        all.push(Mention { other, pointer: format!("/steps/{}/{}", step.name, step.kind.name()), relation });
+        all.push(Mention { other, pointer: format!("/steps/{}/{}", step.name, step.kind().name()), relation });
     }
     all
 }
@@ -166,7 +166,7 @@ impl<'a> Graph<'a> {
 
         let step = match mention.relation {
             Relation::Calls(step) => step,
-            Relation::WaitsFor { step, .. } => return wrong_values(&step.written_job().payload.get("params"), other),
+            Relation::WaitsFor { step, .. } => return wrong_values(&step.linked_params(), other),
             Relation::Follows(followed) => return wrong_values(&followed.params, other),
         };
         let levels = self.levels(&other.name);
@@ -218,8 +218,7 @@ impl<'a> Graph<'a> {
             found.extend(pairing::of_follower(&years).map(|detail| warning(of(own).follows, "/on/after", detail)));
         }
 
-        let has_cursors =
-            own.steps.iter().any(|step| step.copy.as_ref().is_some_and(|copy| copy.cursor_name().is_some()));
+        let has_cursors = own.steps.iter().any(|step| step.copy().is_some_and(|copy| copy.cursor_name().is_some()));
         for (other, _) in self.0.values().filter(|(other, _)| has_cursors && other.name < own.name) {
             let shared = staging::shared_cursor(own, other);
             found.extend(shared.map(|(pointer, detail)| warning(vec![other.name.clone()], &pointer, detail)));
@@ -253,7 +252,7 @@ impl<'a> Graph<'a> {
 }
 
 fn wrong_params(step: &Step, child: &Workflow) -> Vec<String> {
-    let given = step.written_job().payload.get("params");
+    let given = step.linked_params();
     if given.is_string() {
         return Vec::new();
     }

@@ -2,6 +2,7 @@
 
 mod definitions;
 mod expressions;
+mod parameters;
 mod rules;
 mod step_data;
 mod variables;

@@ -7,7 +7,7 @@ use crate::host;
 use crate::job::Job;
 use crate::report::Report;
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{CopySpec, CopyTask, End, Existing, Mode};
+use relais_formats::{CopySpec, CopyTask, End, Existing, Mode};
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(task: CopyTask) -> Result<()> {
     let mut spec = CopySpec::parse(&task.payload)?;
-    if let End::Kept(path) = &spec.from {
+    if let End::Artifacts(path) = &spec.from {
         let path = task.expand(path);
         if !Path::new(".").join(&path).exists() {
             return Err(Kind::Fatal.because(format!(
@@ -31,7 +31,7 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
         }
     }
 
-    let delivered = if let End::Kept(path) = &spec.to { Some(task.expand(path)) } else { None };
+    let delivered = if let End::Artifacts(path) = &spec.to { Some(task.expand(path)) } else { None };
     Box::pin(copy(task, spec)).await?;
 
     // Without new files, later steps get an empty folder.

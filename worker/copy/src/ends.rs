@@ -13,10 +13,10 @@ use crate::store::sftp::Remote;
 use crate::store::{Opened, Settings, Source, Store, as_folder, short_hash, split};
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
-use relais_copy_spec::{
+use relais_copy_tables::Login;
+use relais_formats::{
     self as spec, Connection, CopySpec, CopyTask, Direction, Http, Layout, Mode, Secrets, Service, TestTask, Verify,
 };
-use relais_copy_tables::Login;
 use relais_protocol::time::UnixMs;
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl Place {
                 let path = without_links(&task.expand(path)).trim_start_matches('/').to_owned();
                 Self { connection: None, service: Service::File("/".to_owned()), path, is_far }
             }
-            spec::End::Kept(path) => {
+            spec::End::Artifacts(path) => {
                 let folder = std::env::current_dir()?;
                 let path = as_folder(folder.to_string_lossy().trim_start_matches('/')) + &task.expand(path);
                 Self { connection: None, service: Service::File("/".to_owned()), path, is_far }

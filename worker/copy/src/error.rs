@@ -1,6 +1,6 @@
 //! Errors, by what can be done about them.
 
-use relais_copy_spec::{Invalid, SkipReason};
+use relais_formats::{Invalid, SkipReason};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 

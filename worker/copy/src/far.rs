@@ -11,7 +11,7 @@ use crate::error::{Error, Kind};
 use crate::store::Entry;
 use crate::throttle::Throttle;
 use bytes::Bytes;
-use relais_copy_spec::SOCKET_VARIABLE;
+use relais_formats::SOCKET_VARIABLE;
 use relais_protocol::time::UnixMs;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

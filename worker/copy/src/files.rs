@@ -7,7 +7,7 @@ use crate::seen::hash;
 use crate::store::{Entry, Source, Store};
 use crate::{ends, host};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{Connection, FileAction, FilesSpec, FilesTask, LastSeen, Payload};
+use relais_formats::{Connection, FileAction, FilesSpec, FilesTask, LastSeen, Payload};
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! What the engine gets from its node: the clock, threads, and the files that the environment names.
 
 use crate::error::{Error, Result};
-use relais_copy_spec::JOURNAL_DEVICE_VARIABLE;
+use relais_formats::JOURNAL_DEVICE_VARIABLE;
 use relais_protocol::time::UnixMs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

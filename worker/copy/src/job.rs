@@ -11,9 +11,7 @@ use crate::store::{Entry, Proof, Type, as_folder};
 use crate::survey::Survey;
 use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{
-    CopySpec, CopyTask, Existing, Layout, Mode, Moment, OwnFiles, SEEN_VARIABLE, Verify, check_name,
-};
+use relais_formats::{CopySpec, CopyTask, Existing, Layout, Mode, Moment, OwnFiles, SEEN_VARIABLE, Verify, check_name};
 use relais_planted::is_planted;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

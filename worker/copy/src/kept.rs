@@ -8,7 +8,7 @@ use crate::throttle::Throttle;
 use crate::transfer::{Buffers, Transfer};
 use crate::{ends, host};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{Connection, KeptAction, KeptStore, KeptTask, LargeFile, Verify};
+use relais_formats::{Connection, KeptAction, KeptStore, KeptTask, LargeFile, Verify};
 use relais_protocol::file::{FileHash, JobFile};
 use rustix::fs::{Mode, OFlags};
 use std::cell::RefCell;
@@ -91,7 +91,7 @@ impl Folder {
     async fn open(kept: KeptStore, fence: u64) -> Result<Self> {
         let no_store = || Kind::Fatal.because("this connection can't store files; set `keep_in` to a different one");
         let connection = Connection::parse(&kept.connection)?;
-        if matches!(connection.service, relais_copy_spec::Service::Database(_)) {
+        if matches!(connection.service, relais_formats::Service::Database(_)) {
             return Err(no_store());
         }
 

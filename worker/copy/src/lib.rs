@@ -29,7 +29,7 @@ mod transfer;
 mod wait;
 
 use error::{Error, Kind, Result};
-use relais_copy_spec::Task;
+use relais_formats::Task;
 use serde_json::{Map, Value};
 use std::process::ExitCode;
 

@@ -2,7 +2,7 @@
 
 use crate::error::{Kind, Result};
 use crate::store::{Entry, Source, Type, Visitor, split};
-use relais_copy_spec::PathPattern;
+use relais_formats::PathPattern;
 use relais_protocol::time::UnixMs;
 use serde_json::json;
 use std::ops::Range;

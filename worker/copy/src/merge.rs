@@ -6,7 +6,7 @@ use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{Filter, check_name};
+use relais_formats::{Filter, check_name};
 use relais_protocol::time::UnixMs;
 use std::ops::Range;
 use std::sync::Arc;

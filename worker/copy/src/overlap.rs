@@ -8,7 +8,7 @@ use crate::plan::{Pair, Plan};
 use crate::store::{Entry, Store, short_hash, split};
 use crate::throttle::Throttle;
 use bytes::Bytes;
-use relais_copy_spec::{CopyTask, check_name};
+use relais_formats::{CopyTask, check_name};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
 use crate::listing::{Key, Listing};
 use crate::store::{Entry, Type, Visitor, as_folder, is_marker, split};
-use relais_copy_spec::{CopySpec, Existing, Layout, Mode, check_name};
+use relais_formats::{CopySpec, Existing, Layout, Mode, check_name};
 
 #[derive(Default)]
 pub(crate) struct Plan {

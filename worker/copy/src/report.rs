@@ -2,7 +2,7 @@
 
 use crate::host;
 use crate::store::Proof;
-use relais_copy_spec::{CopySpec, CopyTask};
+use relais_formats::{CopySpec, CopyTask};
 use relais_protocol::time::UnixMs;
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::seen::{FILES_MAX, Seen, hash};
 use crate::store::{Entry, Source, Type, Visitor, as_folder, is_marker};
-use relais_copy_spec::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask};
+use relais_formats::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 use std::time::Duration;

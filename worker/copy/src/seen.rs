@@ -9,7 +9,7 @@ use crate::error::{Kind, Result};
 use crate::host;
 use crate::store::{Entry, as_folder};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use relais_copy_spec::{CopySpec, CopyTask, Moment};
+use relais_formats::{CopySpec, CopyTask, Moment};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

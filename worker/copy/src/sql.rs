@@ -2,8 +2,8 @@
 
 use crate::error::{Error, Kind, Result};
 use crate::{ends, host};
-use relais_copy_spec::{Connection, Service, SqlSpec, SqlTask};
 use relais_copy_tables::{Script, Stopper};
+use relais_formats::{Connection, Service, SqlSpec, SqlTask};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;

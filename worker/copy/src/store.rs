@@ -16,7 +16,7 @@ use crate::error::{Kind, Result};
 use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
-use relais_copy_spec::{Secret, Secrets, Verify};
+use relais_formats::{Secret, Secrets, Verify};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

@@ -5,7 +5,7 @@ use crate::listing::Key;
 use crate::overlap::Suspects;
 use crate::plan::{Pair, Plan};
 use crate::store::{Entry, Type};
-use relais_copy_spec::{Delete, DeleteMax, check_name};
+use relais_formats::{Delete, DeleteMax, check_name};
 use std::collections::BTreeSet;
 
 #[derive(Default)]

@@ -20,10 +20,8 @@ use crate::host;
 use crate::report::{Report, Stage};
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{
-    CopySpec, CopyTask, Direction, FILES_REMEMBERED, Moment, SEEN_VARIABLE, STAMP, Stamp, TableCopy,
-};
 use relais_copy_tables::{LoadJob, Login, RowRange, StampCheck, Tally};
+use relais_formats::{CopySpec, CopyTask, Direction, FILES_REMEMBERED, Moment, SEEN_VARIABLE, STAMP, Stamp, TableCopy};
 use scratch::Scratch;
 use serde_json::{Value, json};
 use std::cell::{OnceCell, RefCell};
@@ -129,7 +127,7 @@ impl Attempt<'_> {
         self.report.borrow_mut().left_out_rows.clone_from(&range.warnings);
         let mut result = self.report.borrow().result(self.task, self.spec);
         let bad_rows = self.bad_rows.as_ref().filter(|_| self.tally.bad_rows() > 0 && !self.spec.dry_run);
-        let root = if matches!(self.table.bad_rows, Some(relais_copy_spec::End::Local(_))) { "/" } else { "" };
+        let root = if matches!(self.table.bad_rows, Some(relais_formats::End::Local(_))) { "/" } else { "" };
         result["rows"] = json!(self.tally.rows());
         result["bad_rows"] = json!(self.tally.bad_rows());
         result["bad_rows_file"] = json!(bad_rows.map(|(_, name)| format!("{root}{name}")));

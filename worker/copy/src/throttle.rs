@@ -2,7 +2,7 @@
 
 use crate::host;
 use parking_lot::Mutex;
-use relais_copy_spec::Timetable;
+use relais_formats::Timetable;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

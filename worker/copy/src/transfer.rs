@@ -7,7 +7,7 @@ use crate::store::{Entry, PART, Proof, Source, Store, Upload, part_range, short_
 use crate::throttle::Throttle;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::Verify;
+use relais_formats::Verify;
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::host;
 use crate::matches::{RESULT_PATHS_BYTES_MAX, Search};
 use crate::seen::hash;
 use crate::store::Entry;
-use relais_copy_spec::{Connection, Payload, QUIET_MS, Secrets, WaitSpec, WaitTask};
+use relais_formats::{Connection, Payload, QUIET_MS, Secrets, WaitSpec, WaitTask};
 use relais_protocol::time::{UnixMs, duration_text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

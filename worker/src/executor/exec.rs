@@ -34,7 +34,6 @@ pub use job_files::FileStore;
 pub use kept::{KeptFiles, hash_of};
 pub use users::{JobUsers, UserError};
 
-use super::payload::{Background, ExecPayload};
 use super::wait_for_timeout;
 use super::{
     AttemptResult, AttemptStatus, Clock, Executor, Outcome, StopReason, StopSignal, Task, wait_for_stop, write_message,
@@ -51,6 +50,7 @@ use health::{HealthWatch, Sensors, Surroundings};
 use job_files::{FileCache, PlaceError, Target};
 use nix::sys::signal::Signal;
 use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
+use relais_formats::{Background, ExecPayload};
 use relais_protocol::file::JobFile;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
@@ -481,7 +481,7 @@ impl Exec {
 impl Executor for Exec {
     fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
         async move {
-            match ExecPayload::parse(&task.payload_value()) {
+            match ExecPayload::parse(task.payload_json()) {
                 Ok(payload) => self.run_process(payload, task, stop).await,
                 Err(error) => {
                     let now = (self.clock)();

@@ -191,7 +191,7 @@ impl Handler {
             attempt: task.attempt,
             fence: task.fence,
             kind: task.kind.clone(),
-            payload: task.payload_value(),
+            payload: serde_json::from_str(&task.payload).unwrap_or_default(),
             node: task.node_name.clone(),
             cancelled,
             progress: task.progress.clone(),

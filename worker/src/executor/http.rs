@@ -9,12 +9,12 @@ mod redirects;
 mod result;
 
 use super::origin;
-use super::payload::{Body, HttpPayload, ResultForm};
 use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
 use crate::http_client::{HttpClient, error_text, header_text, url_text};
 use crate::output::{Capture, Stream};
 use futures::future::{BoxFuture, FutureExt};
 use redirects::Answer;
+use relais_formats::{Body, HttpPayload, ResultForm};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::lease::RESULT_BYTES_MAX;
 use reqwest::Method;
@@ -22,8 +22,11 @@ use reqwest::header::{CONTENT_ENCODING, HeaderValue};
 use std::sync::Arc;
 
 /// Headers for the members of an array. An input that is not valid in a header is omitted.
-const ORIGIN_HEADERS: [(&str, &str); 3] =
-    [(origin::GROUP, "Relais-Group-Id"), (origin::INDEX, "Relais-Array-Index"), (origin::INPUT, "Relais-Array-Input")];
+const ORIGIN_HEADERS: [(&str, &str); 3] = [
+    (origin::GROUP, "Relais-Group-Id"),
+    (origin::INDEX, "Relais-Array-Index"),
+    (relais_formats::ARRAY_INPUT, "Relais-Array-Input"),
+];
 /// The trace context of the submit, unless the payload sets its own.
 const TRACE_HEADERS: [(&str, &str); 2] = [(origin::TRACE_PARENT, "traceparent"), (origin::TRACE_STATE, "tracestate")];
 

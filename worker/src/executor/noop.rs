@@ -1,10 +1,10 @@
 //! The executor of kind `noop`: does nothing for a given time, and fails a given number of times. It is meant for
 //! tests, and for benchmarks of everything around the executors.
 
-use super::payload::NoopPayload;
 use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
 use crate::output::OutputSummary;
 use futures::future::{BoxFuture, FutureExt};
+use relais_formats::NoopPayload;
 use relais_protocol::job::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl Executor for Noop {
     fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
         async move {
             let started_at = (self.clock)();
-            let status = match NoopPayload::parse(&task.payload_value()) {
+            let status = match NoopPayload::parse(task.payload_json()) {
                 Ok(payload) => run_with_limits(pass(payload, task.attempt), task.timeout_ms, stop).await,
                 Err(error) => AttemptStatus::failed(ErrorKind::Spawn, error.to_string()),
             };
@@ -45,7 +45,7 @@ impl Executor for Noop {
 
 fn parse(payload: &str) -> Result<NoopPayload, ()> {
     let payload = serde_json::from_str(payload).map_err(drop)?;
-    NoopPayload::parse(&payload).map_err(drop)
+    NoopPayload::parse(payload).map_err(drop)
 }
 
 async fn pass(payload: NoopPayload, attempt: u16) -> AttemptStatus {

@@ -1,6 +1,7 @@
 //! Environment variables about the origin of a job: its schedule, its place in an array, the jobs that it follows, and
 //! the trace context of its submit.
 
+use relais_formats::{ARRAY_INPUT, array_input_text};
 use relais_protocol::fields::{Fields, of};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
@@ -14,8 +15,6 @@ use serde::Deserialize;
 pub(super) const GROUP: &str = "RELAIS_GROUP_ID";
 /// The variable with the index of the array member.
 pub(super) const INDEX: &str = "RELAIS_ARRAY_INDEX";
-/// The variable with the input of the array member.
-pub(super) const INPUT: &str = "RELAIS_ARRAY_INPUT";
 
 /// The variable with the GPUs that a CUDA program uses.
 pub const VISIBLE_GPUS: &str = "CUDA_VISIBLE_DEVICES";
@@ -36,7 +35,7 @@ pub fn env_vars(job: JobId, origin: Option<&Origin>, traced: Option<&str>) -> Ve
         None => Vec::new(),
         Some(Origin::Member { index, input }) => {
             let mut all = vec![pair(GROUP, GroupId::of(job).to_string()), pair(INDEX, index.to_string())];
-            all.extend(input.as_ref().map(|input| pair(INPUT, input_text(input))));
+            all.extend(input.as_ref().map(|input| pair(ARRAY_INPUT, array_input_text(input))));
             all
         }
         Some(Origin::Completion { of, state }) => {
@@ -107,11 +106,6 @@ pub(super) fn is_trace_var(name: &str) -> bool {
     [TRACE_PARENT, TRACE_STATE].contains(&name)
 }
 
-/// Returns the input without the quotes of a JSON text. NUL characters are removed, since variables can't contain them.
-pub(super) fn input_text(input: &str) -> String {
-    serde_json::from_str::<String>(input).map_or_else(|_| input.to_owned(), |text| text.replace('\0', ""))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,7 +118,7 @@ mod tests {
             [(r#""a b""#, "a b"), ("7", "7"), (r#"{"x": [1]}"#, r#"{"x": [1]}"#), (r#""a\u0000""#, "a")]
         {
             let all = env_vars(job, Some(&Origin::Member { index: 7, input: Some(input.to_owned()) }), None);
-            assert_eq!(all[1..], [(INDEX.to_owned(), "7".to_owned()), (INPUT.to_owned(), expected.to_owned())]);
+            assert_eq!(all[1..], [(INDEX.to_owned(), "7".to_owned()), (ARRAY_INPUT.to_owned(), expected.to_owned())]);
         }
         assert!(env_vars(job, None, None).is_empty());
         let follows = env_vars(job, Some(&Origin::Completion { of: JobId(1), state: StateName::Failed }), None);

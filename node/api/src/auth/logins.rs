@@ -85,8 +85,13 @@ impl Profile {
 
     /// Returns the last answer of the provider. A person who has not signed in since version 0.7.0 has no record.
     pub(crate) fn current(ledger: &Ledger, name: &str, of_login: &Person) -> Self {
-        Self::stored(ledger, &of_login.subject)
-            .unwrap_or_else(|| Self { name: name.to_owned(), person: of_login.clone() })
+        if ledger.own_document(&record_id(&of_login.subject)).is_none() {
+            return Self { name: name.to_owned(), person: of_login.clone() };
+        }
+
+        // An unreadable record may have taken rights away, so the login's older name and groups can't stand in for it.
+        let nobody = || Self { name: String::new(), person: Person { groups: Vec::new(), ..of_login.clone() } };
+        Self::stored(ledger, &of_login.subject).unwrap_or_else(nobody)
     }
 }
 
@@ -100,7 +105,7 @@ pub(crate) fn record_id(subject: &str) -> DocumentId {
 pub(crate) struct PolicyCache(Mutex<(String, Arc<Policy>)>);
 
 impl PolicyCache {
-    /// Returns the current policy. Without sign-on, it has no rules.
+    /// Returns the current policy. Without sign-on, or if it is unreadable, it has no rules and so grants nothing.
     pub(crate) fn read(&self, ledger: &Ledger) -> Arc<Policy> {
         let text = stored_text(ledger).unwrap_or_default();
         let mut cached = self.0.lock();

@@ -6,10 +6,10 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
+use relais_formats::channel::Channel;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::{DocumentId, DocumentKind};
-use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
 use serde_json::json;
@@ -45,7 +45,7 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     let mut raw = RawSettings::read(body)?;
     // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
-    Channel::parse(&raw.settings)?;
+    Channel::parse(&raw.settings).map_err(relais_spec::SpecError::from)?;
     if name == "none" {
         return Err(Problem::new(
             ProblemKind::InvalidRequest,

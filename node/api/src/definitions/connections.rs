@@ -5,7 +5,7 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_copy_spec::Connection;
+use relais_formats::Connection;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::spec::Labels;
 use serde::Serialize;

@@ -15,7 +15,6 @@ use relais_protocol::spec::{JobSpec, QueueName};
 use relais_spec::access::documents_in_payload;
 use relais_workflow::{Workflow, check_scan, possible_jobs};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
@@ -189,18 +188,15 @@ pub(crate) fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
     names.iter().map(|name| DocumentKind::Channel.named(name)).collect()
 }
 
-/// Returns the secrets in the settings of a connection or a channel.
+/// Returns the secrets that a connection or a channel uses. An unreadable one can't be used, which [`lacks_of_settings`] reports.
 pub(crate) fn secrets_of(document: &Document) -> BTreeSet<DocumentId> {
-    let settings: serde_json::Map<String, Value> = serde_json::from_str(&document.text).unwrap_or_default();
-    let nested = settings.values().filter_map(Value::as_object).flat_map(|map| map.values());
-    let names = settings.values().chain(nested).filter_map(|value| value["secret"].as_str());
-    names.map(|name| DocumentKind::Secret.named(name)).collect()
+    relais_spec::access::secrets_of(document).into_iter().flatten().collect()
 }
 
 /// Returns what a connection or a channel lacks.
 pub(super) fn lacks_of_settings(ledger: &Ledger, document: &Document) -> Vec<String> {
-    let missing = secrets_of(document).into_iter().filter(|id| ledger.document(id).is_none());
-    missing.map(|id| format!("the {id}")).collect()
+    let Ok(secrets) = relais_spec::access::secrets_of(document) else { return vec!["readable settings".to_owned()] };
+    secrets.into_iter().filter(|id| ledger.document(id).is_none()).map(|id| format!("the {id}")).collect()
 }
 
 /// Returns what a schedule or a service lacks. A workflow needs [`Uses::lacks`].

@@ -12,7 +12,7 @@ use crate::jobs::hidden::{self, NotRestored, Reuse};
 use crate::jobs::submit::submit_spec;
 use crate::jobs::view::{JobTemplateView, has_shards};
 use crate::{Api, read};
-use relais_copy_spec::increments_identity;
+use relais_formats::{CopyFields, Record as _, increments_identity};
 use relais_protocol::json_text::members::{self, merged};
 use relais_protocol::kind::JobKind;
 use relais_protocol::record::Refusal;
@@ -20,7 +20,6 @@ use relais_protocol::role::JobRole;
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_spec::description::{self, Change};
-use relais_spec::json::Json;
 use relais_spec::{Warning, json};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -59,7 +58,7 @@ fn increments_warning(original: &JobSpec) -> Option<Warning> {
     let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
     let detail = "a clone of an incremental copy starts from the beginning, so it repeats the work of earlier runs; \
         to get only new data, trigger the original job's schedule or workflow";
-    if is_incremental && Json::parse(&original.payload).ok()?.given("cursor").is_some() {
+    if is_incremental && CopyFields::of_text(&original.payload).cursor.is_given() {
         return Some(Warning::new(
             "/payload/cursor",
             "the cloned job will advance this cursor, so later runs will skip any data that it copies",

@@ -12,11 +12,12 @@ use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
 use crate::schema::{Id, Time};
 use pattern::pattern_of;
+use relais_formats::kind::describe;
+use relais_formats::{CommandFields, Record as _, RequestFields};
 use relais_protocol::job::Job;
 use relais_protocol::role::rules::BulkAction;
 use relais_protocol::state::StateName;
 use relais_spec::json::Json;
-use relais_worker::executor::kind::describe;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -95,8 +96,8 @@ fn name_of(job: &Job) -> Option<&str> {
 /// Describes a job without a name. It reads the job's view, which has no hidden values.
 fn title_of(job: &Job, names: &NodeNames) -> String {
     let payload = Json::of(&JobView::of(job, names, "")).get("payload");
-    let command = payload.get("command");
-    let parts = command.items().chain([payload.get("url")]);
+    let (command, url) = (CommandFields::of(payload.clone()).command, RequestFields::of(payload).url);
+    let parts = command.json().items().chain(url.given_json());
     let words: Vec<String> = parts.filter_map(|word| Some(word.as_str()?.into_owned())).collect();
     if words.is_empty() { job.spec.kind.clone() } else { words.join(" ") }
 }

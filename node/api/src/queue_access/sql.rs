@@ -4,7 +4,7 @@ use super::why_not_managed;
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
-use relais_copy_spec::Connection;
+use relais_formats::Connection;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::spec::JobSpec;
 use relais_spec::access::Planned;
@@ -27,7 +27,7 @@ pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec, planned: &Pl
             continue;
         }
 
-        let connection = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+        let connection = stored.and_then(|stored| Connection::stored(&stored.text).ok());
         if connection.is_none_or(|connection| connection.sql != Some(true)) {
             let detail = format!(
                 "only an admin can run SQL on the connection `{name}`; to allow this for everyone who can use the connection, \

@@ -4,9 +4,9 @@ use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
+use relais_formats::{ApprovalFields, Record as _};
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
-use relais_spec::json::Json;
 use relais_workflow::run::rounds::{Plan, Reason, Repetition};
 use relais_workflow::run::state::{Progress, StepState};
 use relais_workflow::{Need, Step, StepKind, Wait, Workflow};
@@ -49,11 +49,11 @@ fn starters(ledger: &Ledger, approval: &Job) -> Vec<String> {
 
 impl Approval {
     pub(super) fn of(ledger: &Ledger, job: &Job) -> Self {
-        let payload = Json::parse(&job.spec.payload).unwrap_or_default();
-        let by: Vec<String> = payload.get("by").items().filter_map(|name| Some(name.as_str()?.into())).collect();
-        let excludes_starter = payload.get("exclude_starter").as_bool() == Some(true);
+        let question = ApprovalFields::of_text(&job.spec.payload);
+        let by: Vec<String> = question.by.items().map(|name| name.as_written()).collect();
+        let excludes_starter = question.exclude_starter.get() != Ok(false);
         Self {
-            text: payload.get("text").as_str().unwrap_or_default().into(),
+            text: question.text.as_written(),
             groups: by.iter().filter_map(|name| Some(name.strip_prefix(GROUP)?.trim().to_owned())).collect(),
             not_by: if excludes_starter { starters(ledger, job) } else { Vec::new() },
             by,
@@ -89,7 +89,7 @@ impl Approval {
 
 /// Returns whether a step is an approval, or calls a workflow that has one.
 fn asks(api: &Api, step: &Step, seen: &mut BTreeSet<String>) -> bool {
-    let Some(Wait::Child(name)) = step.wait() else { return step.kind == StepKind::Approval };
+    let Some(Wait::Child(name)) = step.wait() else { return step.kind() == StepKind::Approval };
     let stored = api.backend.ledger().workflow(&name).map(|child| child.job.clone());
     let child = stored.and_then(|run| super::definition(api, &run).ok());
     seen.insert(name) && child.is_some_and(|child| child.steps.iter().any(|step| asks(api, step, seen)))
@@ -125,7 +125,7 @@ pub(super) fn check_repetitions(
     let is_repeated = |step: &Step| plan.repeated.iter().any(|repeated| repeated.step == step.name);
     for repeated in &plan.repeated {
         let Some(step) = workflow.steps.iter().find(|step| step.name == repeated.step) else { continue };
-        if step.kind == StepKind::Approval || !repeats_effect(api, run, step, repeated) {
+        if step.kind() == StepKind::Approval || !repeats_effect(api, run, step, repeated) {
             continue;
         }
 

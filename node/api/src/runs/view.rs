@@ -280,17 +280,17 @@ impl RunStep {
         let first_attempt = job.and_then(|job| job.attempts.first());
         Self {
             position: 0,
-            kind: step.kind.name(),
+            kind: step.kind().name(),
             needs: step
                 .needs
                 .iter()
                 .map(|(other, need)| (workflow.steps[*other].name.clone(), need.as_str()))
                 .collect(),
             state: match (state.progress, job.map(|job| job.state.name()).or(group.map(|group| group.state))) {
-                (Progress::Open, _) if step.kind == StepKind::Approval => "waiting",
+                (Progress::Open, _) if step.kind() == StepKind::Approval => "waiting",
 
                 (Progress::Open, Some(StateName::Queued | StateName::Scheduled | StateName::Blocked)) => "queued",
-                (Progress::Open, _) if step.kind.is_waiting() => "waiting",
+                (Progress::Open, _) if step.kind().is_waiting() => "waiting",
                 (Progress::Open, Some(StateName::Retrying)) => "retrying",
                 (Progress::Pending, _) if run.state.is_terminal() => "skipped",
                 (progress, _) => progress.as_str(),
@@ -349,7 +349,7 @@ struct CopyResult {
 
 impl CopyResult {
     fn of(job: &Job, step: &Step) -> Option<Self> {
-        let has_copied = step.kind == StepKind::Copy && job.state == JobState::Succeeded;
+        let has_copied = step.kind() == StepKind::Copy && job.state == JobState::Succeeded;
         serde_json::from_str(job.result.as_ref().filter(|_| has_copied)?).ok()
     }
 }
@@ -372,7 +372,7 @@ fn describe_copy(job: &Job, step: &Step) -> Option<String> {
 /// Returns the last error and the next time of a step that waits for another attempt.
 fn describe_retry(job: &Job, step: &Step) -> Option<String> {
     let JobState::Retrying { at } = job.state else { return None };
-    let attempt = if step.kind == StepKind::FileWait { "check" } else { "attempt" };
+    let attempt = if step.kind() == StepKind::FileWait { "check" } else { "attempt" };
     let next = format!("the next {attempt} is at {}", at.local_text("UTC"));
 
     let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());

@@ -21,7 +21,7 @@ use crate::jobs::view::JobTemplateView;
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_copy_spec::increments_identity;
+use relais_formats::{CopyFields, Record as _, increments_identity};
 use relais_protocol::fields::field;
 use relais_protocol::json_text::members::{self, find};
 use relais_protocol::kind::JobKind;
@@ -153,7 +153,7 @@ fn with_stored_numbers(mut job: String, before: &JobSpec) -> String {
 /// Warns if an incremental copy will not continue where its last run has ended.
 pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
     let has_other_ends = identity(before)? != identity(after)?;
-    let name_in = |job: &JobSpec| Json::parse(&job.payload).ok()?.get("cursor").given("name");
+    let name_in = |job: &JobSpec| CopyFields::of_text(&job.payload).cursor.name.given_json();
 
     let anew = "so the next run starts from the beginning and copies everything again";
     let detail = match (name_in(before), name_in(after)) {

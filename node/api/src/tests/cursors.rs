@@ -8,7 +8,7 @@ use super::harness::TestServer;
 use super::history::send;
 use super::run_order::{decide, running_step};
 use crate::backend::Backend;
-use relais_copy_spec::{CopyTask, Payload};
+use relais_formats::{CopyTask, Payload};
 use relais_protocol::job::AttemptOutcome;
 use relais_workflow::Versions;
 use relais_workflow::cursors::{self, Cursor};

@@ -1,5 +1,7 @@
 //! The options of `relais copy` for tables.
 
+use super::payload::{End, Payload};
+use relais_formats::CopyFields;
 use serde_json::{Value, json};
 
 #[derive(clap::Args)]
@@ -74,42 +76,37 @@ impl TableOptions {
     }
 
     /// Adds the options that were given to the payload of a copy.
-    pub(super) fn add_to(&self, payload: &mut Value) {
-        let files = if self.into.is_some() { "from" } else { "to" };
+    pub(super) fn add_to(&self, payload: &mut Payload, source: &End, target: &End) {
+        let CopyFields { from, to, .. } = CopyFields::default();
+        let (files, format) = if self.into.is_some() { (source, &from.format) } else { (target, &to.format) };
         let is_between = self.into.is_some() && self.is_export();
         let bad_rows = self.bad_rows.as_ref().map(|path| match std::path::absolute(path) {
-            Ok(absolute) if is_between || payload[files]["connection"].is_null() => {
-                absolute.to_string_lossy().into_owned()
-            }
+            Ok(absolute) if is_between || files.connection.is_none() => absolute.to_string_lossy().into_owned(),
             _ => path.clone(),
         });
-        let fields = [
-            ("from.table", json!(self.table)),
-            ("from.query", json!(self.query)),
-            ("from.split.column", json!(self.split)),
-            ("from.split.parts", json!(self.parts)),
-            ("from.since.column", json!(self.since_column)),
-            ("from.since.after", json!(self.after)),
-            ("from.since.lookback", json!(self.lookback)),
-            ("to.table", json!(self.into)),
-            ("to.create", json!(self.create)),
-            ("to.replace", json!(self.replace)),
-            ("to.upsert", json!((!self.upsert.is_empty()).then_some(&self.upsert))),
-            ("to.bad_rows", json!(bad_rows)),
-            ("to.max_bad_rows", json!(self.max_bad_rows)),
-            ("to.allow_inexact", json!(self.allow_inexact)),
-        ];
-        for (path, value) in fields.into_iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)))
-        {
-            *path.split('.').fold(&mut *payload, |object, name| &mut object[name]) = value;
-        }
+
+        payload.set(&from.end.table, &self.table);
+        payload.set(&from.query, &self.query);
+        payload.set(&from.split.column, &self.split);
+        payload.set(&from.split.parts, self.parts);
+        payload.set(&from.since.column, &self.since_column);
+        payload.set(&from.since.after, &self.after);
+        payload.set(&from.since.lookback, &self.lookback);
+        payload.set(&to.end.table, &self.into);
+        payload.set(&to.create, self.create);
+        payload.set(&to.replace, self.replace);
+        payload.set(&to.upsert, &self.upsert);
+        payload.set(&to.bad_rows, bad_rows);
+        payload.set(&to.max_bad_rows, self.max_bad_rows);
+        payload.set(&to.allow_inexact, self.allow_inexact);
+
         let renamed = self.rename_column.iter().map(|(old, new)| (old, Some(new)));
         for (old, new) in renamed.chain(self.skip_column.iter().map(|name| (name, None))) {
-            payload["to"]["columns"][old] = json!(new);
+            payload.set_member(&to.columns, old, Some(json!(new)));
         }
         for setting in &self.format {
-            let (field, value) = setting.split_once('=').unwrap_or(("type", setting));
-            payload[files]["format"][field] = value.parse().map_or_else(|_| value.into(), Value::Bool);
+            let (field, value) = setting.split_once('=').unwrap_or((format.r#type.name(), setting));
+            payload.set_member(format, field, Some(value.parse().map_or_else(|_| value.into(), Value::Bool)));
         }
     }
 }
@@ -121,9 +118,9 @@ mod tests {
 
     fn payload(line: &str) -> Value {
         let matches = TableOptions::augment_args(Command::new("copy")).try_get_matches_from(line.split(' ')).unwrap();
-        let mut payload = json!({"from": {}, "to": {}});
-        TableOptions::from_arg_matches(&matches).unwrap().add_to(&mut payload);
-        payload
+        let mut payload = Payload::default();
+        TableOptions::from_arg_matches(&matches).unwrap().add_to(&mut payload, &End::default(), &End::default());
+        payload.into_value()
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The kinds of documents in the files of a project.
 
 use crate::submit::input::tree::Node;
+use relais_formats::channel::ChannelFields;
+use relais_formats::{ConnectionFields, Record};
 use relais_spec::description::types::{record, text};
 use relais_spec::description::{Field, Type, documents};
 use relais_workflow::definition::description::WORKFLOW;
@@ -12,8 +14,8 @@ pub(super) static KINDS: LazyLock<[(&str, Type); 6]> = LazyLock::new(|| {
         ("workflow", WORKFLOW.clone()),
         ("service", documents::service()),
         ("schedule", documents::schedule()),
-        ("connection", documents::connection()),
-        ("channel", documents::channel()),
+        ("connection", ConnectionFields::describe()),
+        ("channel", ChannelFields::describe()),
         ("queue", documents::queue()),
     ];
     kinds.map(|(key, body)| {

@@ -7,9 +7,10 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
 use relais_client::{Client, Request, Response};
+use relais_formats::{CommandFields, Record};
+use relais_protocol::json_text::Json;
 use relais_protocol::kind::JobKind;
 use relais_protocol::time::UnixMs;
-use serde_json::Value;
 
 pub(super) async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/schedules")).await?;
@@ -120,9 +121,10 @@ fn print_schedules(printer: Printer, response: &Response, schedules: &[Schedule]
 
 /// Returns the command of a job, or its kind and payload.
 fn work(job: &JobTemplate) -> String {
-    match job.payload["command"].as_array().filter(|_| JobKind::named(&job.kind).runs_program()) {
-        Some(words) if words.is_empty() => job.payload["image"].as_str().unwrap_or_default().to_owned(),
-        Some(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
+    let CommandFields { command, program, .. } = CommandFields::of(Json::of(&job.payload));
+    match command.get().ok().filter(|_| JobKind::named(&job.kind).runs_program()) {
+        Some(words) if words.is_empty() => program.image.as_written(),
+        Some(words) => words.join(" "),
         None => format!("{} {}", job.kind, job.payload),
     }
 }

@@ -1,12 +1,10 @@
-//! The fields of schedules, services, queues, connections and channels. Workflows describe their own.
+//! The fields of schedules, services and queues. Workflows describe their own.
 
 use super::job::{FIELDS, alert};
-use super::model::{Field, Type};
-use super::types::{
-    choice, duration, flag, integer, job, labels, like, list, name, one_or_more, or_secret, plain, record, text, texts,
-};
-use super::{copy, payload};
+use super::types::{choice, duration, flag, integer, job, like, list, name, record, text, texts};
+use super::{Field, Type};
 use crate::schema;
+use relais_formats::{CommandFields, Record};
 use relais_protocol::date_move::DateMove;
 
 /// Returns the fields that say which days count, and where.
@@ -89,7 +87,7 @@ pub fn schedule() -> Type {
 /// A service.
 #[must_use]
 pub fn service() -> Type {
-    let mut fields = [vec![payload::command()], payload::of_program(), FIELDS.clone()].concat();
+    let mut fields = [CommandFields::visible_fields(), FIELDS.clone()].concat();
     fields.retain(|field| field.is_for_services);
 
     fields.extend([
@@ -154,92 +152,4 @@ fn health() -> Type {
 #[must_use]
 pub fn queue() -> Type {
     record(vec![Field::new("user", text(), "The user that the queue's jobs run as."), alert()])
-}
-
-fn credential(name: &'static str, about: &'static str) -> Field {
-    Field::new(name, or_secret(text()), about)
-}
-
-fn of_connections_and_channels() -> Vec<Field> {
-    vec![
-        Field::new("type", plain("string"), "The type, which determines the other available fields.").required(),
-        Field::new("queues", texts(), "Restricts access to jobs in these queues."),
-        Field::new("host", text(), "The server's hostname or IP address."),
-        Field::new("port", integer(1..=65_535), "The server's port."),
-        Field::new("tls", plain("string"), "How the connection to the server is encrypted."),
-        Field::new("ca", text(), "The CA certificate used to verify the server, in PEM format."),
-        Field::new("user", text(), "The username to log in with."),
-        credential("password", "The password to log in with."),
-    ]
-}
-
-/// A connection, with the fields of all types.
-#[must_use]
-pub fn connection() -> Type {
-    let own = vec![
-        Field::new("nodes", labels(), "The labels that a node must have to use this connection."),
-        Field::new("path", text(), "The root directory for all paths, or the SQLite database file."),
-        Field::new("timeout", duration(), "How long to wait for the server to respond."),
-        Field::new("endpoint", text(), "The URL of the server."),
-        credential("token", "The bearer token for a web server."),
-        Field::new("instance", text(), "The SQL Server named instance, used instead of `port`."),
-        Field::new("database", text(), "The name of the database."),
-        Field::new(
-            "sql",
-            flag(),
-            "If `true`, anyone with access to the connection can run SQL. If `false`, nobody can. If omitted, only \
-             admins can.",
-        ),
-        Field::new("host_key", text(), "The SFTP server's public host key."),
-        credential("private_key", "The SFTP user's private key."),
-        Field::new(
-            "in_place",
-            flag(),
-            "Writes files directly under their final names, for servers that can't rename files.",
-        ),
-    ];
-    let of_s3 = vec![
-        Field::new("bucket", text(), "The bucket."),
-        Field::new("region", text(), "The bucket's region."),
-        Field::new(
-            "addressing",
-            choice(&["path", "virtual"]),
-            "Whether the bucket name goes in the URL path or the hostname.",
-        ),
-        Field::new(
-            "max_parts",
-            plain("integer"),
-            "The maximum number of parts that the server accepts in a multipart upload.",
-        ),
-        Field::new("encryption", plain("string"), "How the server encrypts new files."),
-        Field::new("kms_key_id", text(), "The KMS key for server-side encryption."),
-        Field::new("storage_class", text(), "The storage class of new files."),
-        credential("access_key_id", "The access key ID."),
-        credential("secret_access_key", "The secret access key."),
-        credential("session_token", "The session token for temporary credentials."),
-    ];
-    let of_azure = vec![
-        Field::new("account", text(), "The storage account."),
-        Field::new("container", text(), "The container."),
-        Field::new("tenant_id", text(), "The service principal's tenant ID."),
-        Field::new("client_id", text(), "The service principal's client ID."),
-        Field::new("login_endpoint", text(), "The URL used to authenticate the service principal."),
-        credential("client_secret", "The service principal's client secret."),
-        credential("access_key", "The storage account key."),
-        credential("sas_token", "A shared access signature."),
-    ];
-    record([of_connections_and_channels(), own, of_s3, of_azure, copy::bandwidth()].concat())
-}
-
-/// A channel, with the fields of all types.
-#[must_use]
-pub fn channel() -> Type {
-    let own = vec![
-        credential("url", "The URL that receives the messages."),
-        credential("secret", "The key used to sign webhook requests."),
-        credential("routing_key", "The PagerDuty integration key."),
-        Field::new("from", text(), "The sender's email address."),
-        Field::new("to", one_or_more(), "The recipients' email addresses."),
-    ];
-    record([of_connections_and_channels(), own].concat())
 }

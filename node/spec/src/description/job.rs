@@ -1,14 +1,14 @@
 //! The fields of a job.
 
-use super::model::Context::{Defaults, FollowUp, Schedule, Step};
-use super::model::{Change, Context, Field, Type};
-use super::payload;
+use super::Context::{Defaults, FollowUp, Schedule, Step};
 use super::types::{
     duration, integer, job, json, json_object, labels, like, list, map, name, octal, or_secret, plain, record, text,
     text_of_length, verbatim,
 };
+use super::{Change, Context, Field, Type};
 use crate::fields::{FieldErrors, push};
 use crate::schema;
+use relais_formats::kind::payload_field;
 use relais_protocol::file::FILES_MAX;
 use relais_protocol::group::MEMBERS_MAX;
 use relais_protocol::json_text::members;
@@ -28,7 +28,7 @@ pub fn of_kind(kind: JobKind) -> &'static Type {
 
     RECORDS[kind as usize].get_or_init(|| {
         let name = Field::new("kind", text().shown_as::<schema::Kind>(), "What the job does.").required();
-        let fields = [name, payload::field(kind)].into_iter().chain(FIELDS.iter().cloned());
+        let fields = [name, payload_field(kind)].into_iter().chain(FIELDS.iter().cloned());
         record(fields.collect()).named("JobSpec", "A job to submit. Fields set to `null` are treated as omitted.")
     })
 }

@@ -4,7 +4,8 @@
 use crate::job::raw::{RawRequires, RawRetry, RawSpec};
 use crate::json::Json;
 use crate::warning::Warning;
-use relais_copy_spec::{Commit, Payload};
+use relais_formats::{Commit, Payload};
+use relais_formats::{Record, RequestFields};
 use relais_protocol::document::SecretRef;
 use relais_protocol::kind::JobKind;
 use relais_protocol::size::parse_bytes;
@@ -59,7 +60,7 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
     }
     let detail =
         "contains {\"secret\": …}, which is sent as literal text; secrets can only be used in `headers` and `url`";
-    has_reference(Json::parse(payload).ok()?.member("body")?).then(|| Warning::new("/payload/body", detail))
+    has_reference(RequestFields::of_text(payload).body.given_json()?).then(|| Warning::new("/payload/body", detail))
 }
 
 /// JavaScript counts in milliseconds.

@@ -5,11 +5,11 @@ use crate::description::job::check_context;
 use crate::fields::{FieldErrors, bounded, push};
 use crate::job::raw::{RawArray, RawSpec};
 use crate::job::{ValidSpec, check_raw, read_raw};
-use relais_copy_spec::Payload;
+use relais_formats::Payload;
+use relais_formats::check_array_input;
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
 use relais_protocol::kind::JobKind;
 use relais_protocol::spec::JobSpec;
-use relais_worker::executor::payload::check_array_input;
 use serde::Serialize;
 
 /// The highest index of a first member.

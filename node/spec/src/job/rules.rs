@@ -5,6 +5,7 @@ use crate::job::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec,
 use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::json::Json;
 use crate::webhook_signature::SigningKey;
+use relais_formats::parse_url;
 use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::job::ErrorKind;
@@ -20,7 +21,6 @@ use relais_protocol::spec::{
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::units::{self, RESOURCES_MAX, UNITS_MAX};
 use relais_protocol::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
-use relais_worker::executor::payload::parse_url;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Jobs of kind `sql`. If a program has a handler with that name, plain jobs stay its own, so only the ledger can tell.
 
 use crate::error::{Cause, SpecError};
-use relais_copy_spec::SqlSpec;
+use relais_formats::SqlSpec;
 use relais_protocol::fields::field;
 use relais_protocol::kind::JobKind;
 use relais_protocol::spec::JobSpec;

@@ -1,6 +1,6 @@
 //! The socket with which an engine reaches its node.
 
-use relais_copy_spec::SOCKET_VARIABLE;
+use relais_formats::SOCKET_VARIABLE;
 use relais_host::entropy::random_u64;
 use std::io;
 use std::time::Duration;

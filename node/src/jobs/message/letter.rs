@@ -8,9 +8,9 @@ use crate::jobs::channels::markup::{
 use lettre::Message;
 use lettre::message::header::{ContentTransferEncoding, ContentType};
 use lettre::message::{Attachment, Body, MultiPart, SinglePart};
+use relais_formats::MessagePayload;
+use relais_formats::channel::Email;
 use relais_protocol::time::UnixMs;
-use relais_spec::channel::Email;
-use relais_worker::executor::message::MessagePayload;
 use serde_json::{Value, json};
 
 /// Without a subject, a mail gets so many characters of its first line.
@@ -183,7 +183,7 @@ fn content_type(path: &str) -> ContentType {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_spec::channel::Channel;
+    use relais_formats::channel::Channel;
 
     #[test]
     fn a_long_text_goes_in_numbered_parts_that_each_chat_takes() {

@@ -2,12 +2,12 @@
 
 use crate::base::node::Node;
 use crate::jobs::secrets::Access;
+use relais_formats::MessagePayload;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
-use relais_spec::channel::secrets_in;
+use relais_spec::access::secrets_of;
 use relais_worker::executor::InputError;
-use relais_worker::executor::message::MessagePayload;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -47,9 +47,11 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>) -> Result<Attemp
     for name in &message.to {
         let (stored, _) = access.document(DocumentKind::Channel.named(name))?;
         let settings: Map<String, Value> = serde_json::from_str(&stored.text).map_err(refused)?;
-        for secret in secrets_in(&settings) {
-            let value = access.secret_of_channel(&secret).await?;
-            secrets.insert(secret, value.0);
+        for secret in
+            secrets_of(&stored).map_err(|_| refused(format!("the channel `{name}` is unreadable; set it again")))?
+        {
+            let value = access.secret_of_channel(&secret.name).await?;
+            secrets.insert(secret.name, value.0);
         }
         channels.insert(name.clone(), settings);
     }

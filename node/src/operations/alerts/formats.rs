@@ -8,9 +8,9 @@ use crate::jobs::channels::markup::{
 use lettre::Message;
 use lettre::message::header::ContentType;
 use relais_api::reason::code_and_details;
+use relais_formats::channel::Email;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_state::WorkKind;
-use relais_spec::channel::Email;
 use serde_json::{Value, json};
 
 /// Returns a message of Block Kit.
@@ -145,11 +145,11 @@ pub(super) fn mail(notice: &Notice, settings: &Email) -> Result<Message, lettre:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use relais_formats::channel::Channel;
     use relais_protocol::alert::{Alert, Cause, Subject};
     use relais_protocol::alert_message::{AlertMessage, Contents};
     use relais_protocol::alert_state::{AlertState, Facts, Work};
     use relais_protocol::time::UnixMs;
-    use relais_spec::channel::Channel;
 
     fn notice(name: &str, output: &str) -> Notice {
         let subject = Subject::Job { queue: "default".into(), name: name.into() };

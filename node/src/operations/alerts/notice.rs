@@ -4,6 +4,7 @@ use super::error_line::error_line;
 use crate::base::node::Node;
 use crate::jobs::channels::markup::printable;
 use relais_core::ledger::Ledger;
+use relais_formats::{ApprovalFields, Record as _};
 use relais_protocol::alert::{Alert, AlertEvent, Subject};
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::alert_state::{AlertState, WorkKind};
@@ -11,7 +12,6 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::spec::Origin;
-use serde_json::Value;
 
 const QUESTION_CHARS: usize = 1_000;
 /// The most characters of an item, and of the headline and the error of each further alert. Teams takes 28 KB in all.
@@ -148,8 +148,8 @@ fn item_of(job: &Job) -> Option<String> {
 }
 
 fn question_of(approval: &Job) -> Option<String> {
-    let payload: Value = serde_json::from_str(&approval.spec.payload).ok()?;
-    Some(format!("{:.QUESTION_CHARS$}", payload["text"].as_str()?))
+    let question = ApprovalFields::of_text(&approval.spec.payload).text.get().ok()?;
+    Some(format!("{question:.QUESTION_CHARS$}"))
 }
 
 fn path_of(ledger: &Ledger, subject: &Subject, job: Option<JobId>) -> String {

@@ -8,11 +8,11 @@ use crate::jobs::channels::post::{Post, key_in, url_in};
 use crate::jobs::channels::smtp;
 use crate::jobs::channels::undelivered::{Remedy, Undelivered, because};
 use lettre::transport::smtp::authentication::Credentials;
+use relais_formats::channel::{Address, Channel, Email};
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::secret::SealedFor;
-use relais_spec::channel::{Address, Channel, Email};
 use relais_worker::executor::InputError;
 use relais_worker::http_client::HttpClient;
 use serde_json::Value;
@@ -72,7 +72,7 @@ impl Transport {
 
     async fn send_notice(&self, notice: &Notice, extent: Extent, progress: &mut Progress) -> Result<(), Undelivered> {
         let (stored, _) = self.document(&DocumentKind::Channel.named(&notice.message.channel))?;
-        let channel = Channel::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(|_| {
+        let channel = Channel::stored(&stored.text).map_err(|_| {
             because(
                 "this version can't read the channel's settings; reconfigure the channel with `relais channels set`",
             )

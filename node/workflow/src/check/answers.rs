@@ -5,6 +5,7 @@
 use crate::definition::StepKind;
 use crate::expression::Expr;
 use crate::expression::template::each_expression;
+use relais_formats::{Record, RequestFields};
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
 
@@ -27,9 +28,9 @@ pub(super) fn ask_for_those_read(steps: &mut [(String, Json)], result: &Json) {
     }
 
     for (name, step) in steps {
-        let request = step.get(StepKind::Http.name());
-        if request.is_map() && request.given("result").is_none() && reads.get(name).is_some_and(|count| *count > 0) {
-            *step = step.with(StepKind::Http.name(), request.with("result", true.into()));
+        let request = RequestFields::of(step.get(StepKind::Http.name()));
+        if request.json().is_map() && !request.result.is_given() && reads.get(name).is_some_and(|count| *count > 0) {
+            *step = step.with(StepKind::Http.name(), request.result.replaced_in(request.json(), true.into()));
         }
     }
 }

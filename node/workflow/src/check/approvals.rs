@@ -16,13 +16,13 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
     let fuel = Fuel::default();
     let mut warnings = BTreeMap::new();
 
-    let approvals = workflow.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::Approval);
+    let approvals = workflow.steps.iter().enumerate().filter(|(_, step)| step.kind() == StepKind::Approval);
     for (position, approval) in approvals.take(APPROVALS_MAX) {
         let answers = [Progress::Succeeded, Progress::Failed, Progress::Cancelled];
         let [approved, rejected, cancelled] = answers.map(|answer| play(workflow, conditions, position, answer, &fuel));
 
         for (at, step) in workflow.steps.iter().enumerate() {
-            let is_meant = step.own.get("without_approval").as_bool() == Some(true);
+            let is_meant = step.own.without_approval.literal() == Some(true);
             if !step.before[position] || approved[at] != Progress::Succeeded || is_meant {
                 continue;
             }

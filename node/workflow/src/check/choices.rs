@@ -77,7 +77,7 @@ impl<'a> Variants<'a> {
         let mut choices = Vec::new();
         template::walk(&job, &[], &mut |path, part| {
             let Some(string) = part.as_str() else { return };
-            let allowed = step.kind.expressions(path);
+            let allowed = step.kind().expressions(path);
             let place = allowed.place();
             let is_url = place == Place::Url && has_open_host(&string);
             let is_chosen_table = place == Place::Table && reads_only_choices(part, step);
@@ -145,8 +145,6 @@ impl<'a> Variants<'a> {
             changes.push((part, value));
         }
 
-        let job = self.job.replaced(&changes);
-        let rest = Json::map(job.members().filter(|(field, _)| field != "payload" && field != "files"));
-        Ok(WrittenJob { payload: job.get("payload"), files: job.member("files"), rest })
+        Ok(WrittenJob::from_json(&self.job.replaced(&changes)))
     }
 }

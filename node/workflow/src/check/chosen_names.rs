@@ -15,11 +15,11 @@ const VALUE_IN_SQL: &str = "a value inserted here would run as SQL; write `:name
 const BEFORE_VALUES: [&str; 8] = ["=", "<", ">", " like", " limit", " top", " between", " in ("];
 
 pub(super) fn check(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let patterns = step.own.given(FIELD);
+    let patterns = step.own.allowed_names.given_json();
     let mut chooses_names = false;
 
     template::walk(&step.written_job().payload, &["payload"], &mut |path, part| {
-        let place = step.kind.expressions(path).place();
+        let place = step.kind().expressions(path).place();
         let (Place::Table | Place::Sql, Some(text)) = (place, part.as_str()) else { return };
         chooses_names = true;
 
@@ -59,7 +59,7 @@ fn is_listed(workflow: &Workflow, step: &Step, value: &Json) -> bool {
         "params" => workflow.params.iter().any(|param| Some(&param.name) == path.get(1) && param.is_listed()),
         root => root == "vars",
     };
-    let has_listed_items = reads_only(&step.own.get("for_each"), &is_written);
+    let has_listed_items = reads_only(step.own.for_each.json(), &is_written);
     reads_only(value, &|path| is_written(path) || has_listed_items && ["item", "index"].contains(&path[0].as_str()))
 }
 

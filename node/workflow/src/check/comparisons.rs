@@ -35,7 +35,7 @@ pub(super) fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
     template::walk(&written.on, &["on"], &mut visit);
     template::walk(&written.defaults, &["defaults"], &mut visit);
     for step in &workflow.steps {
-        template::walk(&step.own, &["steps", &step.name], &mut visit);
+        template::walk(step.own.json(), &["steps", &step.name], &mut visit);
     }
     warnings
 }
@@ -84,9 +84,9 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
         Expr::Step(of) if of.field == "state" && !STATES.contains(&text) => Some(unknown("state", text, STATES)),
         Expr::Step(of) if of.field == "result" && is_like_state(text) => {
             let step = &workflow.steps[workflow.position(&of.step).ok()?];
-            fuel.copy(&step.own).ok()?;
-            let writes_result =
-                matches!(step.kind, StepKind::Task | StepKind::Http) || step.own.text().contains("RELAIS_RESULT_FILE");
+            fuel.copy(step.own.json()).ok()?;
+            let writes_result = matches!(step.kind(), StepKind::Task | StepKind::Http)
+                || step.own.json().text().contains("RELAIS_RESULT_FILE");
             (!writes_result).then(|| {
                 let states = STATES.join(", ");
                 format!(

@@ -1,15 +1,18 @@
 //! Rejects cursors that can't work, and warns about incremental copies that would lose or duplicate rows.
 
-use crate::definition::copy_step::{CommitPoint, CopyStep, CursorFields, End, Write};
+use crate::definition::copy_step::{CommitPoint, CopyStep, End, StepCursor, Write};
 use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
+use relais_formats::{Answer, CopyFields, Mode};
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 
+const IF_LAST_SUCCESS: &str = ". This applies whenever `modified.since` is `last_success`; to rule that out, give its parameter `choices` or `type: date`";
+
 pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
-    let (Some(copy), Ok(at)) = (&step.copy, workflow.position(&step.name)) else { return };
+    let (Some(copy), Ok(at)) = (step.copy(), workflow.position(&step.name)) else { return };
     let load = Load { workflow, at, step, copy };
     check_name(load, errors);
     check_commit(load, errors);
@@ -64,7 +67,6 @@ fn check_name(Load { step, copy, .. }: Load<'_>, errors: &mut FieldErrors) {
 }
 
 fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldErrors) {
-    let written = step.work().get("cursor").get("commit");
     let why = match copy.commit() {
         Some(CommitPoint::After(name)) => match workflow.position(name).map(|merge| &workflow.steps[merge]) {
             Err(why) => why,
@@ -76,7 +78,9 @@ fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldE
             }
             Ok(_) => return,
         },
-        Some(CommitPoint::Step) if written != "step".into() => "must be `step`, `run` or `{after: STEP}`".to_owned(),
+        Some(CommitPoint::Step) if copy.fields.cursor.commit.get().is_err() => {
+            "must be `step`, `run` or `{after: STEP}`".to_owned()
+        }
         _ => return,
     };
     push(errors, &step.pointer("/payload/cursor/commit"), &why);
@@ -85,7 +89,7 @@ fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldE
 pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for (at, step) in workflow.steps.iter().enumerate() {
-        let Some(copy @ CopyStep { cursor: Some(cursor), .. }) = step.copy.as_deref() else { continue };
+        let Some(copy @ CopyStep { cursor: Some(cursor), .. }) = step.copy() else { continue };
         let copy = Incremental { load: Load { workflow, at, step, copy }, cursor };
         let of_commit = match cursor.commit {
             CommitPoint::Unset => copy.unnamed_merge(),
@@ -95,14 +99,15 @@ pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
             }
         };
         let details = of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files());
-        warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail)));
+        let doubt = if copy.load.copy.may_be_full() { IF_LAST_SUCCESS } else { "" };
+        warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail + doubt)));
     }
     warnings
 }
 
 struct Incremental<'a> {
     load: Load<'a>,
-    cursor: &'a CursorFields,
+    cursor: &'a StepCursor,
 }
 
 impl Incremental<'_> {
@@ -153,7 +158,7 @@ impl Incremental<'_> {
     fn early_commit(&self) -> Option<String> {
         let steps = &self.load.workflow.steps;
         let merge = self.load.named_merge()?;
-        let effects = &steps[merge].sql.as_ref()?.effects;
+        let effects = &steps[merge].sql()?.effects;
         let refilled = effects.empties.iter().find(|table| effects.appends_to.contains(*table))?;
         let later = self.load.consumers().find(|at| steps[*at].before[merge])?;
         Some(format!(
@@ -193,7 +198,7 @@ impl Incremental<'_> {
     fn doubled_in_table(&self, stage: Load<'_>) -> Option<String> {
         // A procedure or a program can empty the table without naming it here.
         let may_empty = |(other, is_before): (&Step, &bool)| match is_before {
-            true => other.copy.as_ref().is_none_or(|copy| copy.write == Write::Replace),
+            true => other.copy().is_none_or(|copy| copy.write == Write::Replace),
             false => other.cleans_up() && other.visibly_empties(stage.copy),
         };
         let is_emptied = stage.workflow.steps.iter().zip(&stage.step.before).any(may_empty);
@@ -224,9 +229,10 @@ impl Incremental<'_> {
     fn moved_files(&self) -> Option<String> {
         let source = &self.load.copy.source;
         let moves_all = |other: &&Step| {
-            let written = other.work();
-            let has_same_source = other.copy.as_ref().is_some_and(|copy| copy.source == *source);
-            has_same_source && written.get("mode") == "move".into() && written.get("from").given("modified").is_none()
+            other.copy().is_some_and(|copy| {
+                let CopyFields { from, mode, .. } = &copy.fields;
+                copy.source == *source && mode.is(&Mode::Move) != Answer::No && !from.filter.modified.is_given()
+            })
         };
         let is_folder = source.path.ends_with('/') || !source.path.contains('.');
         let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;

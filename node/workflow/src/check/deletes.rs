@@ -1,34 +1,37 @@
 //! Warns of a step that deletes files which no step has read.
 
-use crate::definition::{Step, StepKind, Workflow};
+use crate::definition::action::Action;
+use crate::definition::{Step, Workflow};
+use relais_formats::Input;
 use relais_spec::Warning;
-use relais_spec::json::Json;
 
 pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
-    let deletes = workflow.steps.iter().filter(|step| step.kind == StepKind::Delete);
-    deletes.filter_map(|step| warning(workflow, step)).collect()
+    workflow.steps.iter().filter_map(|step| warning(workflow, step)).collect()
 }
 
 fn warning(workflow: &Workflow, step: &Step) -> Option<Warning> {
-    let deleted = step.work();
-    let has_wildcard = deleted.get("path").text().contains(['*', '?']);
-    if !has_wildcard || deleted.get("modified").given("until").is_some() {
+    let Action::Delete(deleted) = &step.action else { return None };
+    let has_wildcard = deleted.files.path.as_written().contains(['*', '?']);
+    if !has_wildcard || deleted.modified.until.is_given() {
         return None;
     }
 
-    let overlaps = |end: Json| {
-        let [own, other] = [&deleted, &end].map(fixed_start);
-        let is_same_store = end.get("connection") == deleted.get("connection");
-        is_same_store && (own.starts_with(&other) || other.starts_with(&own))
+    let overlaps = |connection: &Input, path: &Input| {
+        let (own, other) = (fixed_start(&deleted.files.path), fixed_start(path));
+        connection.json() == deleted.files.connection.json() && (own.starts_with(&other) || other.starts_with(&own))
     };
     let earlier = || workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before).map(|(one, _)| one);
     // A folder that the run has filled itself gets no files from others.
-    if earlier().any(|other| overlaps(other.work().get("to"))) {
+    if earlier().filter_map(Step::copy).any(|copy| overlaps(&copy.fields.to.end.connection, &copy.fields.to.end.path)) {
         return None;
     }
 
-    let source_of = |other: &Step| if other.kind == StepKind::List { other.work() } else { other.work().get("from") };
-    let reader = &earlier().find(|other| overlaps(source_of(other)))?.name;
+    let reads_them = |other: &&Step| match &other.action {
+        Action::List(list) => overlaps(&list.files.connection, &list.files.path),
+        Action::Copy(copy) => overlaps(&copy.fields.from.end.connection, &copy.fields.from.end.path),
+        _ => false,
+    };
+    let reader = &earlier().find(reads_them)?.name;
     let detail = format!(
         "also deletes files that arrive after `{reader}` runs, even though they haven't been read; `list` the files \
          first, then read and delete each file with `for_each`"
@@ -36,8 +39,7 @@ fn warning(workflow: &Workflow, step: &Step) -> Option<Warning> {
     Some(Warning::new(&format!("/steps/{}/delete/path", step.name), detail))
 }
 
-fn fixed_start(end: &Json) -> String {
-    let path = end.get("path");
+fn fixed_start(path: &Input) -> String {
     let path = path.as_str().unwrap_or_default();
     path.split(['*', '?', '[', '{', '$']).next().unwrap_or_default().to_owned()
 }

@@ -3,16 +3,19 @@
 
 use super::expressions::{Names, check_value};
 use super::fields::check_fields;
-use crate::definition::links::{After, Followed, SAMPLE_TIME, Wait, duration_ms};
+use crate::definition::action::Action;
+use crate::definition::links::{After, ChildFields, Followed, SAMPLE_TIME, Wait, WaitStepFields, duration_ms};
 use crate::definition::params;
 use crate::definition::{Step, Workflow, Written};
 use crate::expression::dates;
 use crate::expression::template::{OPEN, Place};
 use crate::links::same_work;
+use relais_formats::{Input, Record};
 use relais_protocol::fields::field;
 use relais_protocol::link::Links;
 use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use relais_protocol::spec::JobSpec;
+use relais_protocol::time::parse_duration_ms;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 use relais_spec::{Cause, SpecError};
@@ -106,7 +109,7 @@ fn check_followed(item: &Json, pointer: &str, errors: &mut FieldErrors) {
     }
 
     check_fields(item, pointer, &["workflow", "shift", "params"], errors);
-    check_times(item, pointer, errors);
+    check_times(&WaitStepFields::of(item.clone()), pointer, errors);
     if item.text().contains(OPEN) {
         push(errors, pointer, "must contain only literal values; to use expressions, add a `wait` step");
     } else if let Err(why) = same_work::check_choice(&item.get("params")) {
@@ -117,23 +120,28 @@ fn check_followed(item: &Json, pointer: &str, errors: &mut FieldErrors) {
 /// Checks the work of a step that is a wait.
 pub(super) fn check_step(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let Some(wait) = step.wait() else { return };
-    let at_work = format!("{pointer}/{}", step.kind.name());
-    let work = step.written_job().payload;
+    let at_work = format!("{pointer}/{}", step.kind().name());
+    // A call has `name`, and otherwise some of the fields of a wait.
+    let work = match &step.action {
+        Action::Child(call) => WaitStepFields::of(call.json().clone()),
+        Action::Wait(wait) => (**wait).clone(),
+        _ => return,
+    };
 
     let known: &[&str] = match wait {
         Wait::Child(_) => &["name", "params"],
         Wait::Run(_) => &["workflow", "shift", "time", "params"],
         Wait::Time => &["duration", "until", "workflow", "file"],
     };
-    check_fields(&work, &at_work, &[known, &["timeout"]].concat(), errors);
-    check_timeout(&step.own.get("timeout"), &format!("{pointer}/timeout"), errors);
-    check_timeout(&step.work().get("timeout"), &format!("{at_work}/timeout"), errors);
+    check_fields(work.json(), &at_work, &[known, &["timeout"]].concat(), errors);
+    check_timeout(step.own.job.timeout.json(), &format!("{pointer}/timeout"), errors);
+    check_timeout(work.timeout.json(), &format!("{at_work}/timeout"), errors);
     check_times(&work, &at_work, errors);
 
     match wait {
-        Wait::Child(_) => check_name(&work.get("name"), &at_work, errors),
-        Wait::Run(_) => check_name(&work.get("workflow"), &format!("{at_work}/workflow"), errors),
-        Wait::Time if work.given("duration").is_some() == work.given("until").is_some() => {
+        Wait::Child(_) => check_name(ChildFields::of(work.json().clone()).name.json(), &at_work, errors),
+        Wait::Run(_) => check_name(work.workflow.json(), &format!("{at_work}/workflow"), errors),
+        Wait::Time if work.duration.is_given() == work.until.is_given() => {
             push(errors, &at_work, "must have exactly one of workflow, file, duration, until");
         }
         Wait::Time if step.has_list() => push(
@@ -144,27 +152,27 @@ pub(super) fn check_step(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         ),
         Wait::Time => {}
     }
-    let params = work.get("params");
-    let is_choice = matches!(wait, Wait::Run(_)) && same_work::check_choice(&params).is_ok();
+    let params = work.params.json();
+    let is_choice = matches!(wait, Wait::Run(_)) && same_work::check_choice(params).is_ok();
     if !(is_choice || params.is_null() || params.is_map() || params.text().contains(OPEN)) {
         push(errors, &format!("{at_work}/params"), "must be a map");
     }
 }
 
 /// Checks the durations and times that have no expression.
-fn check_times(work: &Json, pointer: &str, errors: &mut FieldErrors) {
-    for (field, value) in work.members().filter(|(_, value)| !value.is_null() && !value.text().contains(OPEN)) {
-        let text = value.as_str().unwrap_or(value.text().into());
-        let error = match &*field {
-            "duration" => duration_ms(&value).err(),
-            "shift" => dates::shift(SAMPLE_TIME, &text, "UTC").err(),
-            "time" | "until" => dates::parse(&text, "UTC").err(),
-            _ => None,
-        };
-        if let Some(why) = error {
-            push(errors, &format!("{pointer}/{field}"), &why);
+fn check_times(work: &WaitStepFields, pointer: &str, errors: &mut FieldErrors) {
+    let mut check = |field: &Input, error_of: fn(&str) -> Option<String>| {
+        if field.is_given()
+            && !field.has_expression()
+            && let Some(why) = error_of(&field.as_written())
+        {
+            push(errors, &format!("{pointer}/{}", field.name()), &why);
         }
-    }
+    };
+    check(&work.duration, |text| parse_duration_ms(text).err());
+    check(&work.shift, |text| dates::shift(SAMPLE_TIME, text, "UTC").err());
+    check(&work.time, |text| dates::parse(text, "UTC").err());
+    check(&work.until, |text| dates::parse(text, "UTC").err());
 }
 
 /// Gives the run of a definition the fields that the ledger needs, because it never reads the definition.

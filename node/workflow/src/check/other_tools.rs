@@ -58,7 +58,7 @@ const PLACEHOLDERS: [(&str, &str); 5] = [
 
 /// Warns of a placeholder that another tool would fill in. Here, `where day = '{{ ds }}'` succeeds without any row.
 pub(super) fn warning(step: &Step) -> Option<Warning> {
-    let text = step.own.text().replace(' ', "").replace("${{", "");
+    let text = step.own.json().text().replace(' ', "").replace("${{", "");
     PLACEHOLDERS.iter().find_map(|(theirs, ours)| {
         let found = theirs.split(' ').find(|one| text.contains(one))?;
         let detail =

@@ -26,6 +26,6 @@ fn of_step(step: &Step) -> Vec<Warning> {
 
     let without_expressions = |text: &str| replace_expressions(text, |_| String::new());
     let payload = step.written_job().payload;
-    let found = unexpanded::warnings(step.kind.job_kind(), &payload, Origin::Step, &without_expressions);
+    let found = unexpanded::warnings(step.kind().job_kind(), &payload, Origin::Step, &without_expressions);
     found.into_iter().map(|warning| Warning::new(&step.pointer(&warning.pointer), warning.detail)).collect()
 }

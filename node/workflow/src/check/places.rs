@@ -1,9 +1,11 @@
 //! The places in a job that may have an expression. A value must not choose what runs, where, or with which rights.
 
 use super::choices;
+use crate::definition::action::Action;
 use crate::definition::job::Expressions;
 use crate::definition::{Step, StepKind};
 use crate::expression::template::Place;
+use relais_formats::{CommandFields, Record};
 use relais_spec::job::code::{TAKE_ANY_CODE, code_positions};
 use relais_spec::json::Json;
 
@@ -20,9 +22,10 @@ pub(super) struct JobPlaces {
 
 impl JobPlaces {
     pub(super) fn of(step: &Step, payload: &Json) -> Self {
-        let command: Vec<String> =
-            payload.get("command").items().map(|word| word.as_str().unwrap_or_default().into()).collect();
-        let has_json_text = payload.get("body").as_str().is_some_and(|text| text.trim_start().starts_with(['{', '[']));
+        let words = CommandFields::of(payload.clone()).command;
+        let command: Vec<String> = words.json().items().map(|word| word.as_str().unwrap_or_default().into()).collect();
+        let has_json_text = matches!(&step.action, Action::Http(request)
+            if request.body.as_str().is_some_and(|text| text.trim_start().starts_with(['{', '['])));
 
         // The host of `ssh` or `psql` is such an argument.
         let mut is_code_at = code_positions(&command);
@@ -31,7 +34,7 @@ impl JobPlaces {
                 *is_code &= !choices::is_one_choice(word, step);
             }
         }
-        Self { kind: step.kind, is_code_at, has_json_text }
+        Self { kind: step.kind(), is_code_at, has_json_text }
     }
 
     /// Returns the kind of a place in the job, or why it can't have an expression.

@@ -2,10 +2,10 @@
 //! because the workflow now watches other files. A scan knows a file by its path below the root of the connection.
 
 use super::watch::{as_folder, reads_param};
-use crate::definition::{Step, StepKind, Workflow};
+use crate::definition::{Step, StepKind, Workflow, scan_of};
 use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
-use relais_copy_spec::{Payload, ScanSpec};
+use relais_formats::{Answer, CommandFields, FilterFields, Mode, Record, ScanSpec};
 use relais_protocol::watch::Watch;
 use relais_spec::Warning;
 use relais_spec::json::Json;
@@ -22,8 +22,8 @@ type Roots<'a> = &'a dyn Fn(&str) -> String;
 pub struct WatchedFolder<'a> {
     watch: &'a Watch,
     scan: ScanSpec,
-    /// The same scan as JSON.
-    fields: Json,
+    /// Its patterns, as they are written.
+    patterns: FilterFields,
     root: String,
     /// The root and the path.
     place: String,
@@ -33,11 +33,11 @@ impl<'a> WatchedFolder<'a> {
     /// Reads what the ledger stores of `on.files`.
     #[must_use]
     pub fn of(watch: &'a Watch, roots: Roots<'_>) -> Option<Self> {
-        let payload = Json::parse(&watch.job).ok()?.get("payload");
-        let Payload::Scan(scan) = Payload::parse(payload.text()).ok()? else { return None };
+        let fields = scan_of(watch)?;
+        let scan = ScanSpec::read(&fields).ok()?;
         let root = roots(&scan.connection);
         let place = format!("{root}{}", as_folder(&scan.path));
-        Some(Self { watch, scan, fields: payload.get("scan"), root, place })
+        Some(Self { watch, scan, patterns: fields.filter, root, place })
     }
 
     /// Warns of the steps that put files into it.
@@ -45,7 +45,7 @@ impl<'a> WatchedFolder<'a> {
     pub fn warnings_of_steps(&self, workflow: &Workflow, roots: Roots<'_>) -> Vec<Warning> {
         let fuel = Fuel::default();
         let file = self.sample_file();
-        let warning = |step: &Step| match step.kind {
+        let warning = |step: &Step| match step.kind() {
             StepKind::Copy if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
                 let detail = "this is inside the watched folder, so the copied file will trigger another run; choose \
                     another folder, or add `exclude` or `recursive: false` to `on.files`";
@@ -69,7 +69,7 @@ impl<'a> WatchedFolder<'a> {
             return None;
         }
 
-        let excluded_before = before.fields.get("exclude");
+        let excluded_before = before.patterns.exclude.json();
         let mut folders_left_out = excluded_before.items().filter_map(|pattern| Some(sample_name(&pattern.as_str()?)));
         let is_taken_now = |folder: String| !self.scan.filter.excludes_folder(folder.trim_matches('/'));
 
@@ -95,7 +95,7 @@ impl<'a> WatchedFolder<'a> {
     /// Warns a new workflow that may be `other` under a new name.
     #[must_use]
     pub fn warning_of_twin(&self, other: &WatchedFolder<'_>) -> Option<Warning> {
-        let has_same_files = self.place == other.place && self.fields.get("include") == other.fields.get("include");
+        let has_same_files = self.place == other.place && self.patterns.include.json() == other.patterns.include.json();
         (has_same_files && self.scan.since <= other.scan.since).then(|| {
             let name = &other.watch.workflow;
             let cause =
@@ -110,25 +110,25 @@ impl<'a> WatchedFolder<'a> {
 
     /// Returns the path of a file that could start a run.
     fn sample_file(&self) -> String {
-        let pattern = self.fields.get("include").item(0).unwrap_or_default();
+        let pattern = self.patterns.include.json().item(0).unwrap_or_default();
         let name = sample_name(&pattern.as_str().unwrap_or("*.x".into()));
         format!("{}{}", as_folder(&self.scan.path), name.trim_start_matches('/'))
     }
 
     /// Returns where a copy step writes in the run for a file.
     fn target_of(&self, step: &Step, file: &str, roots: Roots<'_>, fuel: &Fuel) -> Option<String> {
-        let copy = step.work();
-        let to = copy.get("to");
-        if copy.get("mode") == "check".into() || to.given("table").is_some() {
+        let copy = &step.copy()?.fields;
+        let to = &copy.to.end;
+        if copy.mode.is(&Mode::Check) == Answer::Yes || to.table.is_given() {
             return None;
         }
 
         let params = Json::parse(&self.watch.params).ok()?.with(&self.watch.param, file.into());
         let scope = Scope { names: &[("params", params)], steps: &BTreeMap::new(), item: None, fuel };
-        let text = Text::parse(&to.get("path").as_str().unwrap_or_default(), Place::Text).ok()?;
+        let text = Text::parse(&to.path.as_str().unwrap_or_default(), Place::Text).ok()?;
         let path = text.render(Some(scope)).or_else(|_| text.render(None)).ok()?;
 
-        let root = to.get("connection").as_str().map_or_else(|| "/".to_owned(), |name| roots(&name));
+        let root = to.connection.as_str().map_or_else(|| "/".to_owned(), |name| roots(&name));
         let target = format!("{root}{}", path.as_str()?.trim_start_matches('/'));
         if target.rsplit('/').next()?.contains('.') {
             return Some(target);
@@ -140,8 +140,8 @@ impl<'a> WatchedFolder<'a> {
         let payload = step.written_job().payload;
         let moves =
             |text: &str| text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| MOVES.contains(&word));
-        let command = payload.get("command");
-        command.items().any(|word| moves(&word.as_str().unwrap_or_default()))
+        let command = CommandFields::of(payload.clone()).command;
+        command.json().items().any(|word| moves(&word.as_str().unwrap_or_default()))
             && reads_param(&payload, &self.watch.param)
     }
 }

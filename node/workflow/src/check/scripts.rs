@@ -2,11 +2,10 @@
 
 use super::shell_code::code_of;
 use crate::definition::Step;
-use crate::definition::script::SHELLS;
+use crate::definition::step_fields::{SHELLS, StepFields};
 use crate::names::unknown;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
-use relais_spec::json::Json;
 
 /// What a plain `sh` does not know: anywhere in the code, at the start of a command, and as a variable.
 const BASH_SYMBOLS: [&str; 9] = ["[[ ", "<<<", "&>", "|&", "<(", ">(", "=(", "$'", "pipefail"];
@@ -28,8 +27,8 @@ const BASH_VARIABLES: [&str; 3] = ["$RANDOM", "$BASH_", "$PIPESTATUS"];
 const KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do", "!", "{"];
 
 /// Checks `shell` among the fields of a step or of the defaults.
-pub(super) fn check_name_of_shell(fields: &Json, pointer: &str, errors: &mut FieldErrors) {
-    let Some(shell) = fields.given("shell") else { return };
+pub(super) fn check_name_of_shell(fields: &StepFields, pointer: &str, errors: &mut FieldErrors) {
+    let Some(shell) = fields.shell.given_json() else { return };
     let name = shell.as_str().unwrap_or(shell.text().into());
     if !SHELLS.contains(&&*name) {
         let why =
@@ -39,7 +38,7 @@ pub(super) fn check_name_of_shell(fields: &Json, pointer: &str, errors: &mut Fie
 }
 
 pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    if step.own.given("shell").is_none() {
+    if !step.own.shell.is_given() {
         return;
     }
     let why = match step.script() {

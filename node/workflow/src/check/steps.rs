@@ -5,13 +5,17 @@ use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, check_step_name, member_pointer};
 use super::places::JobPlaces;
 use super::{chosen_names, cursors, links, scripts};
+use crate::definition::action::Action;
 use crate::definition::description::names_at;
 use crate::definition::job::{WrittenJob, fields_in};
 use crate::definition::kinds::copy;
+use crate::definition::kinds::file_wait::FileWaitFields;
+use crate::definition::step_fields::StepFields;
 use crate::definition::{Need, Step, StepKind, Workflow, data};
 use crate::expression::Type;
 use crate::expression::template::Place;
 use crate::names::unknown;
+use relais_formats::{ApprovalFields, Input, Moment, ProgramFields, Record, RequestFields};
 use relais_protocol::group::MEMBERS_MAX;
 use relais_protocol::kind::JobKind;
 use relais_spec::description::{self, Context};
@@ -29,7 +33,7 @@ const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUT
 /// Returns the steps whose jobs can be built, because at most their names or some unknown fields are wrong.
 pub(super) fn check_all<'a>(workflow: &'a Workflow, defaults: &Json, errors: &mut FieldErrors) -> Vec<&'a Step> {
     check_known_fields(defaults, "/defaults", &names_at(&["defaults"]), Context::Defaults, errors);
-    scripts::check_name_of_shell(defaults, "/defaults", errors);
+    scripts::check_name_of_shell(&StepFields::of(defaults.clone()), "/defaults", errors);
 
     // A mistake in the defaults is found with each step.
     let mut seen = BTreeSet::new();
@@ -81,18 +85,18 @@ pub(super) fn check_jobs(steps: &[&Step], errors: &mut FieldErrors) {
 /// Names what a step takes, if it is an incremental copy that runs in each run.
 fn new_data_of(step: &Step) -> Option<String> {
     let may_be_skipped = step.has_condition() || step.needs.iter().any(|(_, need)| *need == Need::Failed);
-    if step.kind != StepKind::Copy || may_be_skipped {
-        return None;
+    let copy = step.copy().filter(|copy| copy.cursor.is_some() && !may_be_skipped)?;
+    let items = step.own.for_each.json();
+    if let Some(name) = copy.cursor_name() {
+        return Some(format!("{name} {items}"));
     }
 
-    if let Some(name) = step.copy.as_ref()?.cursor_name() {
-        return Some(format!("{name} {}", step.own.get("for_each")));
+    let (filter, mut payload) = (&copy.fields.from.filter, step.written_job().payload);
+    if filter.modified.since.has_expression() {
+        payload = filter.modified.since.replaced_in(&payload, Moment::LAST_SUCCESS.into());
     }
-
-    let copy = step.written_job().payload;
-    let from = copy.get("from");
-    let ends = relais_copy_spec::increments_identity(copy.text())?;
-    Some(format!("{ends} {} {} {}", from.get("include"), from.get("exclude"), step.own.get("for_each")))
+    let ends = relais_formats::increments_identity(payload.text())?;
+    Some(format!("{ends} {} {} {items}", filter.include.json(), filter.exclude.json()))
 }
 
 /// Returns whether the step's job can be built.
@@ -101,8 +105,8 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) -> bool {
     check_step_name(&step.name, &pointer, errors);
 
     let errors_before = errors.len();
-    check_known_fields(&step.own, &pointer, &names_at(&["steps", &step.name]), Context::Step, errors);
-    if StepKind::names().into_iter().filter(|kind| step.own.given(kind).is_some()).count() != 1 {
+    check_known_fields(step.own.json(), &pointer, &names_at(&["steps", &step.name]), Context::Step, errors);
+    if StepKind::names().into_iter().filter(|kind| step.own.json().given(kind).is_some()).count() != 1 {
         // An unknown field is probably its misspelt kind.
         if errors.len() == errors_before {
             push(errors, &pointer, &format!("must have exactly one of {}", StepKind::names().join(", ")));
@@ -141,63 +145,58 @@ fn check_known_fields(value: &Json, pointer: &str, known: &[&str], context: Cont
 
 /// Checks the field that says what a step does, as far as the checks of its job don't.
 fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let work = step.work();
-    let at_work = format!("{pointer}/{}", step.kind.name());
-    match step.kind {
-        StepKind::Run if !work.is_string() => {
+    let work = step.own.json().get(step.kind().name());
+    let at_work = format!("{pointer}/{}", step.kind().name());
+    match &step.action {
+        Action::Run(_) if !work.is_string() => {
             push(errors, &at_work, "must be a script; for a list of arguments, use `command`");
         }
-        StepKind::Run | StepKind::Command => {}
-        StepKind::Task if work.is_string() => {}
-        StepKind::Task
-        | StepKind::Http
-        | StepKind::Copy
-        | StepKind::Sql
-        | StepKind::Message
-        | StepKind::List
-        | StepKind::Delete => {
+        Action::Run(_) | Action::Command(_) => {}
+        Action::Task(name) if name.is_string() => {}
+        Action::Task(_)
+        | Action::Http(_)
+        | Action::Copy(_)
+        | Action::Sql(_)
+        | Action::Message(_)
+        | Action::List(_)
+        | Action::Delete(_) => {
             if !work.is_map() {
                 push(errors, &at_work, "must be a map");
             }
         }
-        StepKind::Approval => check_approval(&work, &at_work, errors),
-        StepKind::FileWait => check_file_wait(step, pointer, errors),
-        StepKind::Wait | StepKind::Child => links::check_step(step, pointer, errors),
+        Action::Approval(question) => check_approval(question, &at_work, errors),
+        Action::FileWait(wait) => check_file_wait(step, wait, pointer, errors),
+        Action::Wait(_) | Action::Child(_) => links::check_step(step, pointer, errors),
     }
 }
 
 fn check_fields_fit_kind(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let advice = if step.kind == StepKind::Child { "set it on the sub-workflow's steps instead" } else { "remove it" };
+    let advice =
+        if step.kind() == StepKind::Child { "set it on the sub-workflow's steps instead" } else { "remove it" };
 
-    for field in fields_in(Context::Step).filter(|field| !field.fits(step.kind.job_kind())) {
+    for field in fields_in(Context::Step).filter(|field| !field.fits(step.kind().job_kind())) {
         // A wait has no attempts, and takes this as its own limit.
         let is_limit_of_wait = field.name == "timeout" && step.wait().is_some();
-        if step.own.given(field.name).is_some() && !is_limit_of_wait {
-            let why = format!("is not supported in a step with `{}`; {advice}", step.kind.name());
+        if step.own.json().given(field.name).is_some() && !is_limit_of_wait {
+            let why = format!("is not supported in a step with `{}`; {advice}", step.kind().name());
             push(errors, &member_pointer(pointer, field.name), &why);
         }
     }
 }
 
-/// Returns the names of the fields within the field of a kind.
-fn names_within(kind: StepKind) -> Vec<&'static str> {
-    kind.module().field().value.fields().map(|field| field.name).collect()
-}
-
-fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let wait = step.work();
-    check_fields(&wait, &format!("{pointer}/wait"), &names_within(StepKind::FileWait), errors);
-    if !wait.get("file").is_map() {
+fn check_file_wait(step: &Step, wait: &FileWaitFields, pointer: &str, errors: &mut FieldErrors) {
+    check_fields(wait.json(), &format!("{pointer}/wait"), &FileWaitFields::names(), errors);
+    if !wait.file.json().is_map() {
         push(errors, &format!("{pointer}/wait/file"), "must be a map like {connection: partner, path: outbox/done}");
     }
-    if step.own.given("retry").is_some() {
+    if step.own.job.retry.is_given() {
         push(
             errors,
             &format!("{pointer}/retry"),
             "is not supported in a `wait` step, which already polls until it times out; set the interval with `wait.every`",
         );
     }
-    if step.own.given("timeout").is_some() && wait.given("timeout").is_some() {
+    if step.own.job.timeout.is_given() && wait.polling.timeout.is_given() {
         push(errors, &format!("{pointer}/timeout"), "is the same setting as `wait.timeout`; remove one of them");
     }
 }
@@ -205,25 +204,17 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
 
-    if step.kind == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
+    if step.kind() == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
         let why = "no earlier step produces artifacts; add `keep` to the step that writes the files, and list that step in `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
     }
 }
 
-fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
-    check_fields(work, pointer, &names_within(StepKind::Approval), errors);
-    if work.given("exclude_starter").is_some_and(|value| value.as_bool().is_none()) {
-        push(errors, &format!("{pointer}/exclude_starter"), "must be true or false");
-    }
-    if !work.get("text").is_string() {
-        push(errors, &format!("{pointer}/text"), "must be the question to ask the approver");
-    }
-
-    let are_names = |by: Json| by.item(0).is_some() && by.items().all(|name| name.is_string());
-    if !work.given("by").is_none_or(are_names) {
-        let why = "must be a list of tokens, people or groups, like [ci, ada@example.com, \"group:finance\"]";
-        push(errors, &format!("{pointer}/by"), why);
+fn check_approval(question: &ApprovalFields, pointer: &str, errors: &mut FieldErrors) {
+    check_fields(question.json(), pointer, &ApprovalFields::names(), errors);
+    let no_text = question.text.get().map_err(|_| question.text.invalid("must be the question to ask the approver"));
+    for wrong in [question.exclude_starter.get().err(), no_text.err(), question.by.get().err()].into_iter().flatten() {
+        push(errors, &format!("{pointer}{}", wrong.pointer), &wrong.detail);
     }
 }
 
@@ -235,8 +226,8 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
     };
     let names = Names { roots: &["params", "run", "steps"], params: &workflow.params, step: &earlier_step };
 
-    for (field, needed) in [("if", Type::Boolean), ("for_each", Type::List)] {
-        let Some(value) = step.own.given(field) else { continue };
+    for (written, needed) in [(&step.own.r#if, Type::Boolean), (&step.own.for_each, Type::List)] {
+        let (field, Some(value)) = (written.name(), written.given_json()) else { continue };
         let mut found = check_value(&value, &[field], names, &|_| Ok(Place::Json));
         if found.is_empty()
             && let Some(Err(why)) = known_type(&value, names).map(|known| known.require(needed))
@@ -262,11 +253,10 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
 }
 
 fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    for (field, count, least) in [("parallel", step.parallel, 1), ("max_failures", step.max_failures, 0)] {
-        let is_valid = step.has_list() && count.is_some_and(|count| (least..=MEMBERS_MAX).contains(&count));
-        if step.own.given(field).is_some() && !is_valid {
+    for (field, least) in [(&step.own.parallel, 1), (&step.own.max_failures, 0)] {
+        if field.is_given() && !(step.has_list() && field.get().is_ok()) {
             let why = format!("must be an integer from {least} to {MEMBERS_MAX}, and requires `for_each`");
-            push(errors, &format!("{pointer}/{field}"), &why);
+            push(errors, &format!("{pointer}/{}", field.name()), &why);
         }
     }
 }
@@ -276,24 +266,24 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     let mut refuse = |field: &str, why: &str| push(errors, &format!("{pointer}/{field}"), why);
     let keep = &step.keep;
 
-    for flag in ["allow_failure", "without_approval"] {
-        if step.own.given(flag).is_some_and(|value| value.as_bool().is_none()) {
-            refuse(flag, "must be true or false");
+    for flag in [&step.own.allow_failure, &step.own.without_approval] {
+        if flag.get().is_err() {
+            refuse(flag.name(), "must be true or false");
         }
     }
-    if step.own.given("keep").is_some_and(|value| !value.is_list()) {
+    if step.own.keep.is_given() && !step.own.keep.json().is_list() {
         refuse("keep", "must be a list of files and directories");
     }
     if !keep.is_empty() && !step.has_folder() && !step.delivers() {
         refuse("keep", "is only valid in a `run` or `command` step without `cwd`");
     }
-    if step.has_list() && step.kind == StepKind::Approval {
+    if step.has_list() && step.kind() == StepKind::Approval {
         refuse("for_each", "is not supported in an approval step");
     }
-    if step.has_list() && job.rest.given("array").is_some() {
+    if step.has_list() && job.fields().array.is_given() {
         refuse("for_each", "can't be combined with `array`");
     }
-    if step.has_list() && step.parallel.is_some() && job.rest.given("concurrency").is_some() {
+    if step.has_list() && step.own.parallel.json().as_u64().is_some() && job.fields().concurrency.is_given() {
         refuse("parallel", "can't be combined with `concurrency`");
     }
 
@@ -339,9 +329,8 @@ fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     let template = step.template_of(job).map_err(invalid)?;
     let mut job = template.render_without_payload(None).map_err(invalid)?;
     job.payload = template.payload.render(None).map_err(invalid)?;
-    if step.kind.job_kind() == Some(JobKind::Copy) {
-        let source = if step.kind == StepKind::Copy { "from" } else { step.kind.name() };
-        job.payload = copy::with_sample_values(source, &written, job.payload);
+    if step.kind().job_kind() == Some(JobKind::Copy) {
+        job.payload = copy::with_sample_values(step.copy(), written, job.payload);
     }
     if step.has_list() {
         job.rest = job.rest.with("array", Json::map([("count", 1_i64.into())]));
@@ -354,7 +343,7 @@ fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
 fn stops_in_silence(other: &Step, need: Need) -> bool {
     let needs_success = need == Need::Succeeded || need == Need::NotFailed && !other.has_condition();
     // To stop the steps after it is what an approval is for.
-    other.allow_failure && needs_success && other.kind != StepKind::Approval
+    other.allow_failure && needs_success && other.kind() != StepKind::Approval
 }
 
 /// Returns the values that may be mistakes.
@@ -372,12 +361,14 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
         }
 
         let payload = step.written_job().payload;
-        for field in ["env", "headers"] {
-            for (name, value) in payload.get(field).members() {
+        let (program, request) = (ProgramFields::of(payload.clone()), RequestFields::of(payload));
+        let maps: [&Input; 2] = [&program.env, &request.headers];
+        for field in maps {
+            for (name, value) in field.json().members() {
                 let is_private = PRIVATE_WORDS.iter().any(|word| name.to_uppercase().contains(word));
                 if value.is_string() && is_private && warnings.len() < FINDINGS_MAX {
                     let detail = "anyone who can read the workflow can see this value; write `{secret: NAME}`";
-                    let in_job = member_pointer(&format!("/payload/{field}"), &name);
+                    let in_job = member_pointer(&format!("/payload/{}", field.name()), &name);
                     warnings.push(Warning::new(&step.pointer(&in_job), detail));
                 }
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// Returns the `if` of a step.
 pub(super) fn condition_of(step: &Step) -> Option<Expr> {
-    let written = step.own.given("if")?;
+    let written = step.own.r#if.given_json()?;
     let Some(string) = written.as_str() else { return Some(Expr::Const(written.clone())) };
     let text = Text::parse(&string, Place::Json).ok()?;
     let (_, source) = text.expressions().next()?;

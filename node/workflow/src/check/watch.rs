@@ -7,6 +7,7 @@ use crate::definition::params::{self, Param};
 use crate::definition::{Expectation, Step, Workflow};
 use crate::expression::template::Template;
 use crate::names::unknown;
+use relais_formats::{Answer, CopyFields, Mode, PayloadFields, Record, ScanFields};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::watch::Watch;
@@ -17,8 +18,6 @@ use relais_spec::{Cause, SpecError};
 use serde_json::json;
 
 const POINTER: &str = "/on/files";
-/// The fields that go into the payload of a scan.
-const OF_SCAN: [&str; 6] = ["connection", "path", "include", "exclude", "modified", "quiet"];
 const EVERY_MS: u64 = 60_000;
 /// The pattern for all folders in the watched one.
 const ALL_FOLDERS: &str = "/?*/";
@@ -53,7 +52,7 @@ pub(super) fn check(
         "timeout": "30m", "retry": {"max_attempts": 3},
     });
     let job =
-        Json::of(&job).with("payload", Json::map([("scan", scan_of(given, &workflow.steps, &param))])).to_string();
+        Json::of(&job).with("payload", PayloadFields::scanning(scan_of(given, &workflow.steps, &param))).to_string();
     let watch = Watch { workflow: name.to_owned(), job, every_ms: every_ms.unwrap_or(EVERY_MS), params, param };
     errors.extend(check_scan(&watch, |_| Ok(())).err().into_iter().flat_map(|error| error.errors_under("")));
     watch
@@ -85,32 +84,32 @@ fn check_expectation(given: &Json, read: Option<&Expectation>, errors: &mut Fiel
 
 /// Returns the fields of a scan. The folders that don't count become patterns of `exclude`.
 fn scan_of(given: &Json, steps: &[Step], param: &str) -> Json {
+    let scan = ScanFields::of(only(given, &ScanFields::names()));
     let left_out: Vec<Json> = if given.get("recursive").as_bool() == Some(false) {
         vec![ALL_FOLDERS.into()]
     } else {
-        steps.iter().filter_map(|step| folder_for_finished_files(given, step, param)).map(Json::from).collect()
+        steps.iter().filter_map(|step| folder_for_finished_files(&scan, step, param)).map(Json::from).collect()
     };
 
-    let scan = only(given, &OF_SCAN);
-    let own = given.given("exclude").unwrap_or_else(|| Json::list([]));
+    let own = scan.filter.exclude.given_json().unwrap_or_else(|| Json::list([]));
     if left_out.is_empty() || !own.is_list() {
-        return scan;
+        return scan.json().clone();
     }
-    scan.with("exclude", Json::list(own.items().chain(left_out)))
+    scan.filter.exclude.replaced_in(scan.json(), Json::list(own.items().chain(left_out)))
 }
 
 /// Returns the pattern of the folder below the watched one to which a step moves the file of each run. A step with `if` may
 /// move a file there for a second run on purpose.
-fn folder_for_finished_files(given: &Json, step: &Step, param: &str) -> Option<String> {
-    let copy = step.copy.is_some().then(|| step.work())?;
-    let stays_in_store = ["from", "to"].iter().all(|end| copy.get(end).get("connection") == given.get("connection"));
-    let moves_file = copy.get("mode") == "move".into() && reads_param(&copy.get("from"), param);
+fn folder_for_finished_files(scan: &ScanFields, step: &Step, param: &str) -> Option<String> {
+    let CopyFields { from, to, mode, .. } = &step.copy()?.fields;
+    let stays_in_store = [&from.end, &to.end].iter().all(|end| end.connection.json() == scan.connection.json());
+    let moves_file = mode.is(&Mode::Move) == Answer::Yes && reads_param(from.json(), param);
     if !stays_in_store || !moves_file || step.has_condition() {
         return None;
     }
 
-    let watched = as_folder(&given.get("path").as_str().unwrap_or_default());
-    let target = copy.get("to").get("path").as_str()?.into_owned();
+    let watched = as_folder(&scan.path.as_str().unwrap_or_default());
+    let target = to.end.path.get().ok()?;
     // What follows an expression or a placeholder is not known yet, and the other signs have a meaning in patterns.
     let fixed = target.trim_start_matches('/').split(['{', '}', '[', '*', '?', '\\']).next()?;
     let (folder, _) = fixed.strip_prefix(&watched)?.rsplit_once('/')?;

@@ -49,7 +49,7 @@ pub fn warnings_of_change(
 
 fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
     workflow.steps.iter().enumerate().filter_map(move |(at, step)| {
-        let copy = step.copy.as_deref().filter(|copy| copy.cursor.is_some() && !copy.is_dry_run)?;
+        let copy = step.copy().filter(|copy| copy.cursor.is_some() && !copy.is_dry_run)?;
         Some(Load { workflow, at, step, copy })
     })
 }

@@ -6,7 +6,7 @@ use super::user::User;
 use crate::definition::Step;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
-use relais_copy_spec::Payload;
+use relais_formats::Payload;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
@@ -64,7 +64,7 @@ fn copies_of(source: &impl Source, versions: &Versions, name: &ScheduleName) -> 
     if spec.kind() == JobKind::Copy {
         return jobs;
     }
-    let has_cursor = |step: &Step| step.copy.as_ref().is_some_and(|copy| copy.cursor.is_some());
+    let has_cursor = |step: &Step| step.copy().is_some_and(|copy| copy.cursor.is_some());
     if !versions.of(source, &spec).is_ok_and(|workflow| workflow.steps.iter().any(has_cursor)) {
         return Vec::new();
     }

@@ -4,8 +4,8 @@ use super::schedules::position_of;
 use super::store::{
     Cursor, MARK, Pending, Position, batch_id, cursor_id, new_key, pending_id, position_id, put, read, remove, seen_id,
 };
-use relais_copy_spec::FILES_REMEMBERED;
 use relais_core::ledger::Ledger;
+use relais_formats::FILES_REMEMBERED;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;

@@ -3,6 +3,7 @@
 use crate::definition::{Workflow, params};
 use crate::expression::template::paths_in;
 use crate::run::state::item_of;
+use relais_formats::{CopyFields, Input};
 use relais_protocol::job::Job;
 use relais_spec::json::Json;
 use serde_json::Value;
@@ -12,16 +13,14 @@ use serde_json::Value;
 /// That is its source and its target. But `days/${{ run.date }}/` is one target, or each night would take all files again.
 pub(super) fn increments_identity(workflow: &Workflow, run: &Job, job: &Job) -> Option<String> {
     let step = &workflow.steps[workflow.position(&job.role().step()?.name).ok()?];
-    let written: Value = serde_json::from_str(step.copy.as_ref().map(|_| step.work())?.text()).ok()?;
+    let CopyFields { from, to, .. } = &step.copy()?.fields;
 
-    let of_query =
-        written["from"]["params"].as_object().into_iter().flatten().map(|(name, _)| format!("/from/params/{name}"));
-    let pointers = ["/from/path", "/from/url", "/from/since/after", "/to/path"].map(str::to_owned);
-    let lasting = pointers.into_iter().chain(of_query).filter_map(|pointer| {
-        let part = lasting_part(written.pointer(&pointer)?, workflow, run, job)?;
-        Some((pointer, part))
+    let places: [&Input; 4] = [&from.end.path, &from.url, &from.since.after, &to.end.path];
+    let lasting = places.into_iter().cloned().chain(from.params.members()).filter_map(|field| {
+        let written = serde_json::from_str(field.json().text()).ok()?;
+        Some((field.pointer(), lasting_part(&written, workflow, run, job)?))
     });
-    relais_copy_spec::increments_identity_with(&job.spec.payload, lasting)
+    relais_formats::increments_identity_with(&job.spec.payload, lasting)
 }
 
 /// If a field reads `run` or `steps`, returns its text with the values of the parameters and the item that it reads.

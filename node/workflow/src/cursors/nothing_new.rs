@@ -8,7 +8,7 @@ use crate::run::versions::Versions;
 use relais_protocol::job::Job;
 
 fn is_incremental(step: &Step) -> bool {
-    step.copy.as_ref().is_some_and(|copy| copy.cursor.is_some() && !copy.is_dry_run)
+    step.copy().is_some_and(|copy| !copy.may_be_full() && !copy.is_dry_run)
 }
 
 /// Returns whether a load gets its files from incremental copies of the same run, and these all found nothing new.
@@ -22,12 +22,12 @@ pub fn expects_no_rows(source: &impl Source, versions: &Versions, load: &Job) ->
     };
     let workflow = versions.of(source, &run.spec)?;
     let step = &workflow.steps[workflow.position(&step.name)?];
-    let Some(read) = step.copy.as_ref().filter(|copy| !copy.reads_rows).map(|copy| &copy.source) else {
+    let Some(read) = step.copy().filter(|copy| !copy.reads_rows).map(|copy| &copy.source) else {
         return Ok(false);
     };
 
     let provides_files = |other: &&Step| {
-        let written = other.copy.as_ref().map(|copy| &copy.target).filter(|_| is_incremental(other));
+        let written = other.copy().map(|copy| &copy.target).filter(|_| is_incremental(other));
         written.is_some_and(|written| {
             let is_inside = read.path.starts_with(written.path.trim_end_matches('/'));
             written.table.is_empty() && written.connection == read.connection && is_inside
@@ -47,7 +47,8 @@ pub fn expects_no_rows(source: &impl Source, versions: &Versions, load: &Job) ->
 /// # Errors
 /// If no step depends on the run's time, so that all the runs would succeed without repairing anything.
 pub fn check_repeat(workflow: &Workflow) -> Result<Option<String>, String> {
-    let Some(copy) = workflow.steps.iter().find(|step| is_incremental(step)) else { return Ok(None) };
+    let may_resume = |step: &&Step| step.copy().is_some_and(|copy| copy.cursor.is_some() && !copy.is_dry_run);
+    let Some(copy) = workflow.steps.iter().find(may_resume) else { return Ok(None) };
     let advice = format!(
         "`{}` resumes from its cursor, so rerunning past dates won't copy their data again; to reload \
          that data, move the cursor back with `relais cursors set NAME VALUE` and run the workflow once",
@@ -56,8 +57,8 @@ pub fn check_repeat(workflow: &Workflow) -> Result<Option<String>, String> {
 
     // A script can read the date from its environment.
     let may_use_time =
-        |step: &Step| step.kind.runs_program() || paths_in(&step.own).iter().any(|path| path[0] == "run");
-    if workflow.steps.iter().filter(|step| !is_incremental(step)).any(may_use_time) {
+        |step: &Step| step.kind().runs_program() || paths_in(step.own.json()).iter().any(|path| path[0] == "run");
+    if !is_incremental(copy) || workflow.steps.iter().filter(|step| !is_incremental(step)).any(may_use_time) {
         Ok(Some(advice))
     } else {
         Err(advice)

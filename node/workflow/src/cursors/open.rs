@@ -9,8 +9,8 @@ use super::user::User;
 use crate::definition::copy_step::CopyStep;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
-use relais_copy_spec::{Commit, CopySpec, CopyTask, CursorTask};
 use relais_core::ledger::Ledger;
+use relais_formats::{Commit, CopySpec, CopyTask, CursorTask};
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 

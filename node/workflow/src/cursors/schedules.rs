@@ -4,8 +4,8 @@
 //! it after a change that leaves source and target alone. If the document is missing, the last successful job has the position.
 
 use super::store::{Cursor, Position, position_id, read};
-use relais_copy_spec::increments_identity;
 use relais_core::ledger::Ledger;
+use relais_formats::increments_identity;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::fields::Owner;
 use relais_protocol::ids::JobId;

@@ -10,8 +10,8 @@
 //!
 //! The first cursor with a name has that name as its SLOT, as in 0.8.0. Those of other queues get `NAME@QUEUE`.
 
-use relais_copy_spec::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
 use relais_core::ledger::Ledger;
+use relais_formats::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::Owner;
 use relais_protocol::record::Record;

@@ -1,7 +1,7 @@
 //! Tells a copy about data that an earlier run read, but didn't finish processing.
 //!
 //! A cursor that waits for later steps delivers that data again, and warns if a step has already had it. A cursor without
-//! `commit` has moved past it, so the load [tracks it as a batch](relais_copy_spec::Batch).
+//! `commit` has moved past it, so the load [tracks it as a batch](relais_formats::Batch).
 
 use super::store::{Cursor, Pending, batch_id, pending_id, position_id, put, read, remove};
 use super::user::User;
@@ -11,7 +11,7 @@ use crate::run::consumption::{Consumption, Tally};
 use crate::run::locks;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::{Batch, CursorTask, Leftover, Payload};
+use relais_formats::{Batch, CursorTask, Leftover, Payload};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;

@@ -10,8 +10,8 @@ use crate::definition::staging::Load;
 use crate::expression::template::paths_in;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::{CopySpec, End, Relation};
 use relais_core::ledger::Ledger;
+use relais_formats::{CopySpec, End, Relation};
 use relais_protocol::job::Job;
 use relais_protocol::old_form::copy_mark_name;
 use relais_protocol::schedule::ScheduleName;
@@ -93,7 +93,7 @@ impl<'a> User<'a> {
         let (_, workflow) = self.run.as_ref()?;
         let at = workflow.position(&self.own_use.step).ok()?;
         let step = &workflow.steps[at];
-        Some(Load { workflow, at, step, copy: step.copy.as_deref()? })
+        Some(Load { workflow, at, step, copy: step.copy()? })
     }
 
     /// For a step: returns what the expressions in one of its fields read, such as `params.region`.
@@ -207,7 +207,7 @@ impl<'a> User<'a> {
 fn in_words(end: &End, table: Option<String>) -> String {
     match end {
         End::Connection { name, path } => format!("{name}:{:.200}", table.as_ref().unwrap_or(path)),
-        End::Local(path) | End::Kept(path) => format!("{path:.200}"),
+        End::Local(path) | End::Artifacts(path) => format!("{path:.200}"),
         // The query of a URL can hold a signature.
         End::Url(url) => format!("{:.200}", url.split('?').next().unwrap_or_default()),
     }

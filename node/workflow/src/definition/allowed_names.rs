@@ -2,7 +2,8 @@
 
 use crate::definition::copy_step::CopyStep;
 use crate::expression::template::OPEN;
-use relais_copy_spec::statement::names;
+use relais_formats::statement::names;
+use relais_formats::{CopyFields, Record, SqlFields};
 use relais_spec::json::Json;
 
 pub(crate) const FIELD: &str = "allowed_names";
@@ -12,12 +13,13 @@ pub(crate) fn check(patterns: Option<&[String]>, copy: Option<&CopyStep>, payloa
     // Without the field, `apply` has made sure that the author has listed all values.
     let Some(patterns) = patterns else { return Ok(()) };
     let payload = Json::parse(payload).map_err(|error| error.to_string())?;
+    let (filled, sql) = (CopyFields::of(payload.clone()), SqlFields::of(payload));
 
-    let ends = copy.into_iter().flat_map(|copy| [("from", &copy.source), ("to", &copy.target)]);
+    let ends = copy.into_iter().flat_map(|copy| [(&filled.from.end, &copy.source), (&filled.to.end, &copy.target)]);
     let chosen_ends = ends.filter(|(_, written)| written.table.contains(OPEN));
     let mut made: Vec<String> =
-        chosen_ends.map(|(end, _)| payload.get(end).get("table").as_str().unwrap_or_default().into_owned()).collect();
-    for query in [payload.get("query"), payload.get("from").get("query")] {
+        chosen_ends.map(|(end, _)| end.table.as_str().unwrap_or_default().into_owned()).collect();
+    for query in [&sql.query, &filled.from.query] {
         made.extend(names::marked_in(&query.as_str().unwrap_or_default()).map(str::to_owned));
     }
 

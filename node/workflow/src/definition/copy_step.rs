@@ -1,23 +1,33 @@
 //! What a `copy` step reads and writes. Names and paths are kept as written, with their expressions.
 
-use crate::expression::template::OPEN;
+use super::params::Param;
+use crate::expression::template::{OPEN, paths_in};
+use relais_formats::{Answer, Commit, CommitAfter, CopyFields, EndFields, Input, Layout, Moment, Record, Templated};
 use relais_spec::json::Json;
 
-/// The typed fields of a `copy` step.
+/// A `copy` step, and what follows from its fields.
 #[derive(Debug)]
 pub(crate) struct CopyStep {
+    pub(crate) fields: CopyFields,
     pub(crate) source: End,
     pub(crate) target: End,
     /// Whether the source is a table or a query.
     pub(crate) reads_rows: bool,
-    /// Whether an expression selects the data, so that each run may read something else.
-    pub(crate) has_variable_source: bool,
     pub(crate) write: Write,
-    /// Set for an incremental copy.
-    pub(crate) cursor: Option<CursorFields>,
+    /// If this is unknown, the step is treated as incremental where that protects data, and otherwise as a full copy.
+    pub(crate) incremental: Answer,
+    /// Set for a copy that may be incremental.
+    pub(crate) cursor: Option<StepCursor>,
     pub(crate) is_dry_run: bool,
     /// The fields that say what is copied and where to. A cursor without a name belongs to these.
     pub(crate) ends: Json,
+}
+
+/// The values of a workflow that a step's expressions can read.
+#[derive(Clone, Copy)]
+pub(crate) struct Values<'a> {
+    pub(crate) params: &'a [Param],
+    pub(crate) vars: &'a Json,
 }
 
 /// The source or the destination of a copy. Absent fields are empty.
@@ -40,7 +50,7 @@ pub(crate) enum Write {
 }
 
 #[derive(Debug)]
-pub(crate) struct CursorFields {
+pub(crate) struct StepCursor {
     pub(crate) name: Option<String>,
     /// The column of `since`. It is empty for files.
     pub(crate) column: String,
@@ -58,75 +68,113 @@ pub(crate) enum CommitPoint {
     After(String),
 }
 
-/// Returns a string without its quotes, a number as its digits, and nothing for null.
-pub(super) fn text_of(value: &Json) -> String {
-    match value.as_str() {
-        Some(text) => text.into_owned(),
-        None if value.is_null() => String::new(),
-        None => value.to_string(),
-    }
-}
-
 impl End {
-    pub(super) fn read(end: &Json) -> Self {
-        let table = end.get("table");
-        let parts: Vec<String> = table.items().map(|part| text_of(&part)).collect();
-        let is_relative = end.get("path").as_str().is_some_and(|path| !path.starts_with('/'));
+    fn read(end: &EndFields) -> Self {
+        let parts: Vec<String> = end.table.items().map(|part| part.as_written()).collect();
+        let is_relative = end.path.as_str().is_some_and(|path| !path.starts_with('/'));
         Self {
-            connection: text_of(&end.get("connection")),
-            path: text_of(&end.get("path")),
-            table: if table.is_list() { parts.join(".") } else { text_of(&table) },
-            is_artifact: is_relative && end.given("connection").is_none(),
+            connection: end.connection.as_written(),
+            path: end.path.as_written(),
+            table: if end.table.json().is_list() { parts.join(".") } else { end.table.as_written() },
+            is_artifact: is_relative && !end.connection.is_given(),
         }
     }
 }
 
 impl CommitPoint {
-    pub(super) fn read(commit: &Json) -> Self {
-        match commit.get("after").as_str() {
-            Some(step) if commit.count() == 1 => Self::After(step.into_owned()),
-            _ if *commit == "run".into() => Self::Run,
-            _ if commit.is_null() => Self::Unset,
-            // The job's own checks reject any other value.
+    pub(super) fn read(commit: &Templated<Commit>) -> Self {
+        let merge = CommitAfter::of(commit.json().clone()).after.get();
+        match (merge, commit.optional()) {
+            (Ok(step), _) if commit.json().count() == 1 => Self::After(step),
+            (_, Ok(Some(Commit::Run))) => Self::Run,
+            (_, Ok(None)) => Self::Unset,
+            // The checks reject any other value.
             _ => Self::Step,
         }
     }
 }
 
+/// Returns whether the expression in `modified.since` can give `last_success`. If not, [`CopyStep::check_window`] makes sure of that.
+fn may_give_last_success(since: &Input, step: &Json, values: Values<'_>) -> bool {
+    let has_the_word =
+        |json: &Json| json.text().split(Moment::LAST_SUCCESS).skip(1).any(|after| !after.starts_with('_'));
+    let of_params = values.params.iter().flat_map(|param| param.default.iter().chain(&param.item_choices));
+    let is_written = [step, values.vars].into_iter().chain(of_params).any(has_the_word);
+
+    let allows_it = |param: &Param| param.require(&Moment::LAST_SUCCESS.into()).is_ok();
+    let may_give_it = |path: &Vec<String>| match path[0].as_str() {
+        "run" | "index" => false,
+        "params" => {
+            values.params.iter().any(|param| path.get(1).is_none_or(|name| *name == param.name) && allows_it(param))
+        }
+        _ => is_written,
+    };
+    let is_whole = since.as_str().is_some_and(|text| text.starts_with(OPEN) && text.ends_with("}}"));
+    is_whole && (has_the_word(since.json()) || paths_in(since.json()).iter().any(may_give_it))
+}
+
 impl CopyStep {
-    pub(super) fn read(copy: &Json) -> Self {
-        let [from, to, cursor] = ["from", "to", "cursor"].map(|field| copy.get(field));
-        let since = from.get("since");
-        let is_incremental = !since.is_null() || from.get("modified").get("since") == "last_success".into();
-        let write = match (to.get("replace").as_bool(), to.given("upsert")) {
+    /// `step` is the whole step, whose items may also supply values.
+    pub(super) fn read(fields: CopyFields, step: &Json, values: Values<'_>) -> Self {
+        let CopyFields { from, to, cursor, .. } = &fields;
+        let incremental = match fields.is_incremental() {
+            Answer::Unknown if !may_give_last_success(&from.filter.modified.since, step, values) => Answer::No,
+            // A job with a cursor is rejected unless it is incremental.
+            Answer::Unknown if cursor.is_given() => Answer::Yes,
+            answer => answer,
+        };
+        let write = match (to.replace.literal(), to.upsert.is_given()) {
             (Some(true), _) => Write::Replace,
-            (_, Some(_)) => Write::Upsert,
+            (_, true) => Write::Upsert,
             _ => Write::Append,
         };
 
-        let mut ends =
-            Vec::from(["connection", "path", "url", "table", "query", "params"].map(|field| from.get(field)));
-        ends.extend(["column", "after"].map(|field| since.get(field)));
-        ends.extend(["connection", "path", "table"].map(|field| to.get(field)));
-        if copy.get("layout") == "merge".into() {
-            ends.extend(["include", "exclude", "modified"].map(|field| from.get(field)));
+        let mut ends: Vec<&Input> = vec![&from.end.connection, &from.end.path, &from.url, &from.end.table, &from.query];
+        ends.extend::<[&Input; 3]>([&from.params, &from.since.column, &from.since.after]);
+        ends.extend::<[&Input; 3]>([&to.end.connection, &to.end.path, &to.end.table]);
+        if fields.layout.is(&Layout::Merge) != Answer::No {
+            ends.extend::<[&Input; 3]>([&from.filter.include, &from.filter.exclude, &from.filter.modified]);
         }
 
         Self {
-            source: End::read(&from),
-            target: End::read(&to),
-            reads_rows: from.given("table").or(from.given("query")).is_some(),
-            has_variable_source: from.text().contains(OPEN),
+            source: End::read(&from.end),
+            target: End::read(&to.end),
+            reads_rows: from.end.table.is_given() || from.query.is_given(),
             write,
-            cursor: is_incremental.then(|| CursorFields {
-                name: cursor.given("name").map(|name| text_of(&name)),
-                column: text_of(&since.get("column")),
-                has_lookback: since.given("lookback").is_some(),
-                commit: CommitPoint::read(&cursor.get("commit")),
+            incremental,
+            cursor: (incremental != Answer::No).then(|| StepCursor {
+                name: cursor.name.is_given().then(|| cursor.name.as_written()),
+                column: from.since.column.as_written(),
+                has_lookback: from.since.lookback.is_given(),
+                commit: CommitPoint::read(&cursor.commit),
             }),
-            is_dry_run: copy.get("dry_run").as_bool() == Some(true),
-            ends: Json::list(ends),
+            is_dry_run: fields.dry_run.is(&true) == Answer::Yes,
+            ends: Json::list(ends.into_iter().map(|field| field.json().clone())),
+            fields,
         }
+    }
+
+    /// Rejects a job that an expression has made incremental, although its workflow was checked as a full copy.
+    pub(crate) fn check_window(&self, payload: &str) -> Result<(), String> {
+        let is_surprise = self.incremental == Answer::No
+            && self.fields.is_incremental() == Answer::Unknown
+            && CopyFields::of_text(payload).is_incremental() == Answer::Yes;
+        if is_surprise {
+            return Err("`modified.since` can't get `last_success` from this expression; write it in the step, or pass it as a \
+                parameter"
+                .to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns whether an expression selects the data, so that each run may read something else.
+    pub(crate) fn has_variable_source(&self) -> bool {
+        self.fields.from.has_expression()
+    }
+
+    /// Returns whether a run may copy everything again.
+    pub(crate) fn may_be_full(&self) -> bool {
+        self.incremental != Answer::Yes
     }
 
     /// Returns whether it writes to a table.
@@ -136,7 +184,7 @@ impl CopyStep {
 
     /// Returns whether it is a load that adds the same rows again each time it is repeated.
     pub(crate) fn only_appends(&self) -> bool {
-        self.is_load() && self.write == Write::Append && self.cursor.is_none()
+        self.is_load() && self.write == Write::Append && self.may_be_full()
     }
 
     pub(crate) fn commit(&self) -> Option<&CommitPoint> {

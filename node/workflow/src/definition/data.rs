@@ -1,6 +1,6 @@
 //! The fields `keep` and `keep_in`, by which steps pass files on.
 
-use relais_copy_spec::KeepPattern;
+use relais_formats::KeepPattern;
 use relais_protocol::kept::KeepIn;
 use relais_spec::json::Json;
 

@@ -2,13 +2,12 @@
 
 use crate::definition::StepKind;
 use crate::definition::job::fields_in;
-use crate::definition::script::SHELLS;
-use relais_protocol::group::MEMBERS_MAX;
+use crate::definition::step_fields::{StepFields, condition};
+use relais_formats::{Record, ScanFields};
 use relais_spec::description::types::{
-    choice, duration, either, flag, integer, json, json_object, like, list, map, name, one_or_more, or_secret, plain,
-    record, text, texts,
+    duration, either, flag, json, json_object, like, list, map, name, or_secret, plain, record, text,
 };
-use relais_spec::description::{Context, Field, Type, copy, documents, job};
+use relais_spec::description::{Context, Field, Type, documents, job};
 use relais_spec::schema;
 use std::sync::LazyLock;
 
@@ -18,7 +17,8 @@ pub static WORKFLOW: LazyLock<Type> = LazyLock::new(|| {
         Field::new("connection", text(), "The storage connection.").required(),
         Field::new("path", text(), "The folder within the connection."),
     ]);
-    let defaults = record(job_fields(Context::Defaults).chain([shell()]).collect());
+    let shell = StepFields::visible_fields().into_iter().filter(|field| field.name == "shell");
+    let defaults = record(job_fields(Context::Defaults).chain(shell).collect());
 
     record(vec![
         Field::new("workflow", name(), "The workflow's name."),
@@ -69,18 +69,6 @@ fn job_fields(context: Context) -> impl Iterator<Item = Field> {
     })
 }
 
-fn condition() -> Type {
-    either(vec![plain("string"), flag()])
-}
-
-fn shell() -> Field {
-    Field::new(
-        "shell",
-        choice(&SHELLS),
-        "The interpreter for `run`; `sh` by default. Unlike `sh`, `bash` detects failures anywhere in a pipeline.",
-    )
-}
-
 /// Returns the fields that say what a step does. Kinds with the same name share one.
 fn of_kinds() -> Vec<Field> {
     let mut fields: Vec<Field> = Vec::new();
@@ -94,37 +82,7 @@ fn of_kinds() -> Vec<Field> {
 }
 
 fn step() -> Type {
-    let need = choice(&["succeeded", "failed", "finished", "not_failed", "ran"]);
-    let items = either(vec![plain("string"), list(json())]);
-
-    let mut fields = of_kinds();
-    fields.extend([
-        Field::new("description", text(), "What the step is for."),
-        Field::new(
-            "needs",
-            either(vec![one_or_more(), map(need)]),
-            "The steps that this step depends on, and the \
-            required outcome of each.",
-        ),
-        Field::new("if", condition(), "An expression. If it is false, the step is skipped."),
-        Field::new("for_each", items, "A list to iterate over. The step runs one job per `item`."),
-        Field::new("parallel", integer(1..=MEMBERS_MAX), "The maximum number of items that run concurrently."),
-        Field::new("max_failures", integer(0..=MEMBERS_MAX), "How many items may fail; none by default."),
-        Field::new("allow_failure", flag(), "Lets the run succeed even if this step fails."),
-        Field::new("keep", one_or_more(), "The files, directories and patterns to pass to later steps as artifacts."),
-        Field::new(
-            "allowed_names",
-            texts(),
-            "The table and column names that the step's expressions can produce, such \
-            as `sales.*`.",
-        ),
-        shell(),
-        Field::new(
-            "without_approval",
-            flag(),
-            "Silences the warning that this step can start even if an earlier approval was not granted.",
-        ),
-    ]);
+    let mut fields = [of_kinds(), StepFields::visible_fields()].concat();
     fields.extend(job_fields(Context::Step));
 
     record(fields).named("StepSpec", &format!("A step. It has exactly one of `{}`.", StepKind::names().join("`, `")))
@@ -183,18 +141,11 @@ fn watched_folder() -> Type {
     let expect = record([deadlines, documents::calendar()].concat());
 
     let own = vec![
-        Field::new("connection", text(), "The storage connection.").required(),
-        Field::new("path", text(), "The folder within the connection."),
         Field::new("recursive", flag(), "Whether to watch subfolders too; `true` by default."),
         Field::new("every", duration(), "The interval between scans; 1m by default."),
-        Field::new(
-            "quiet",
-            duration(),
-            "How long a file must stay unchanged before it triggers a run: 30s by default, 10m at most.",
-        ),
         Field::new("expect", expect, "Raises an alert if no new file arrives in time."),
         Field::new("param", text(), "The parameter that receives the file's path; `file` by default."),
         params(),
     ];
-    record([own, copy::filter()].concat())
+    record([ScanFields::visible_fields(), own].concat())
 }

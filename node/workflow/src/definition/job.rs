@@ -1,18 +1,17 @@
 //! The job of a step, as far as it is the same for all kinds: its fields come from the step and from the defaults.
 
+use super::step_fields::{JobFields, StepFields};
 use crate::expression::template::Place;
+use relais_formats::{ProgramFields, Record};
 use relais_protocol::file::JobFile;
 use relais_protocol::kind::JobKind;
-use relais_spec::description::{Change, Context, Field, job, payload};
+use relais_spec::description::{Change, Context, Field, job};
 use relais_spec::json::Json;
 use std::collections::{BTreeMap, HashSet};
-use std::sync::LazyLock;
-
-static OF_PROGRAM: LazyLock<Vec<Field>> = LazyLock::new(payload::of_program);
 
 /// Returns the fields of jobs and programs that a step or the defaults can have.
 pub(crate) fn fields_in(context: Context) -> impl Iterator<Item = &'static Field> {
-    OF_PROGRAM.iter().chain(job::FIELDS.iter()).filter(move |field| field.refusal(context).is_none())
+    ProgramFields::fields().iter().chain(job::FIELDS.iter()).filter(move |field| field.refusal(context).is_none())
 }
 
 /// The part of the cluster that does the work of a step.
@@ -78,6 +77,17 @@ pub(crate) struct WrittenJob {
 }
 
 impl WrittenJob {
+    /// Takes a whole job apart.
+    pub(crate) fn from_json(job: &Json) -> Self {
+        let rest = Json::map(job.members().filter(|(field, _)| field != "payload" && field != "files"));
+        Self { payload: job.get("payload"), files: job.member("files"), rest }
+    }
+
+    /// Returns its fields beside the payload.
+    pub(crate) fn fields(&self) -> JobFields {
+        JobFields::of(self.rest.clone())
+    }
+
     /// Returns the whole job.
     pub(crate) fn into_json(self) -> Json {
         let files = self.files.map(|files| ("files".into(), files));
@@ -88,21 +98,19 @@ impl WrittenJob {
 /// A job that still lacks its payload.
 pub(crate) struct Draft<'a> {
     /// The fields of the step.
-    pub(super) own: &'a Json,
-    pub(super) defaults: &'a Json,
-    /// The value of the field that says what the step does.
-    pub(super) work: Json,
+    pub(super) own: &'a StepFields,
+    defaults: &'a StepFields,
     /// The fields of the job so far.
     pub(super) fields: BTreeMap<&'static str, Json>,
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(own: &'a Json, defaults: &'a Json, work: Json, done_by: Work) -> Self {
+    pub(super) fn new(own: &'a StepFields, defaults: &'a StepFields, done_by: Work) -> Self {
         let kind = match done_by {
             Work::Worker(kind) => kind.name(),
             Work::Dispatcher(name) => name,
         };
-        let mut draft = Self { own, defaults, work, fields: BTreeMap::from([("kind", kind.into())]) };
+        let mut draft = Self { own, defaults, fields: BTreeMap::from([("kind", kind.into())]) };
 
         for field in job::FIELDS.iter().filter(|field| field.fits(done_by.job_kind())) {
             let value = draft.value_of(field);
@@ -112,10 +120,11 @@ impl<'a> Draft<'a> {
     }
 
     fn value_of(&self, field: &Field) -> Option<Json> {
-        let given =
-            |fields: &Json, context| if field.refusal(context).is_none() { fields.given(field.name) } else { None };
+        let given = |fields: &StepFields, context| {
+            if field.refusal(context).is_none() { fields.json().given(field.name) } else { None }
+        };
         // The files of a job are placed in its private folder.
-        let has_no_folder = field.name == "files" && self.own.given("cwd").is_some();
+        let has_no_folder = field.name == self.own.job.files.name() && self.own.job.cwd.is_given();
         let default = if has_no_folder { None } else { given(self.defaults, Context::Defaults) };
 
         match (default, given(self.own, Context::Step)) {
@@ -126,7 +135,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the payload that runs a command.
     pub(super) fn program(&self, command: Json) -> Json {
-        let others = OF_PROGRAM.iter().filter_map(|field| Some((field.name, self.value_of(field)?)));
+        let others = ProgramFields::fields().iter().filter_map(|field| Some((field.name, self.value_of(field)?)));
         Json::map(others.chain([("command", command)]))
     }
 

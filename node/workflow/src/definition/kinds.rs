@@ -4,23 +4,23 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
+pub(crate) mod approval;
 pub(crate) mod copy;
+pub(crate) mod file_wait;
+pub(crate) mod message;
+pub(crate) mod task;
 
-mod approval;
 mod child;
 mod command;
-mod file_wait;
 mod files;
 mod http;
-mod message;
 mod run;
 mod sql;
-mod task;
 mod wait;
 
-use super::copy_step::End;
-use super::job::{Draft, Expressions, Work};
-use relais_copy_spec::FileAction;
+use super::job::{Expressions, Work};
+use file_wait::FileWaitFields;
+use relais_formats::{FileAction, Record};
 use relais_protocol::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;
@@ -64,10 +64,7 @@ pub(crate) trait Kind {
     /// Returns who does the work.
     fn work(&self) -> Work;
 
-    /// Returns the payload of the step's job, and changes the other fields of that job as the kind needs them.
-    fn payload(&self, job: &mut Draft<'_>) -> Json;
-
-    /// Returns which expressions may stand at a path in that payload.
+    /// Returns which expressions may stand at a path in the job's payload.
     fn expressions(&self, path: &[&str]) -> Expressions;
 
     /// Returns the place in the step for a place in its job. With `None`, the payload is the kind's field, and all else is where
@@ -128,7 +125,7 @@ impl StepKind {
     /// Reads the fields of a step.
     pub(crate) fn of(own: &Json) -> Option<Self> {
         let kind = Self::ALL.into_iter().find(|kind| own.given(kind.name()).is_some())?;
-        let waits_for_file = kind == Self::Wait && own.get(kind.name()).given("file").is_some();
+        let waits_for_file = kind == Self::Wait && FileWaitFields::of(own.get(kind.name())).file.is_given();
         Some(if waits_for_file { Self::FileWait } else { kind })
     }
 
@@ -183,17 +180,6 @@ impl StepKind {
             Self::Approval | Self::Message => true,
             Self::Run | Self::Command | Self::Http | Self::Copy | Self::Sql | Self::Task => false,
             Self::Wait | Self::FileWait | Self::Child => false,
-            Self::List | Self::Delete => false,
-        }
-    }
-
-    /// Returns whether a step needs the files that earlier steps have kept. `work` is the value of the kind's field.
-    pub(crate) fn takes_kept_files(self, work: &Json, has_folder: bool) -> bool {
-        match self {
-            Self::Run | Self::Command => has_folder,
-            Self::Copy => End::read(&work.get("from")).is_artifact,
-            Self::Message => work.given("attach").is_some(),
-            Self::Http | Self::Sql | Self::Task | Self::Approval | Self::Wait | Self::FileWait | Self::Child => false,
             Self::List | Self::Delete => false,
         }
     }

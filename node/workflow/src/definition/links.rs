@@ -1,7 +1,10 @@
 //! The parts of a definition that name other workflows, and the steps that wait without a worker.
 
 use crate::expression::dates;
+use relais_formats::written::syntax::{duration, text, unchecked};
+use relais_formats::{Input, Record, Templated, record};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
+use relais_spec::description::types::{either, json_object, plain};
 use relais_spec::json::Json;
 
 /// A step that needs no worker. A `wait` for a file is none of these, because a worker looks for the file.
@@ -15,14 +18,59 @@ pub enum Wait {
     Time,
 }
 
-/// Returns the payload of a wait. A value that is no map is short for the field `short_for`, as in `wait: 5m`.
-pub(super) fn payload(work: &Json, short_for: &str) -> Json {
-    if !work.is_map() {
-        return Json::map([(short_for, work.clone())]);
+record! {
+    /// The field `wait`, for a time or for another workflow. The job of such a step has the same fields, except for `timeout`.
+    pub(crate) struct WaitStepFields {
+        /// How long to wait.
+        duration: Templated<Json> = unchecked(plain("string")),
+        /// The time to wait until.
+        until: Templated<Json> = unchecked(plain("string")),
+        /// The workflow that must succeed before the step continues.
+        workflow: Templated<String> = text(),
+        /// The scheduled time or date of the run to wait for; `run.time` by default.
+        time: Templated<Json> = unchecked(plain("string")),
+        /// An offset to apply to `time`, such as `-1d`.
+        shift: Templated<Json> = unchecked(plain("string")),
+        /// The parameters that the awaited run must have, or `any`.
+        params: Templated<Json> = unchecked(either(vec![json_object(), plain("string")])),
+        /// How long to wait before the step fails; 24h by default.
+        timeout: Templated<u64> = duration(),
     }
+}
 
-    // A longer timeout does not make it other work.
-    Json::map(work.members().filter(|(field, _)| field != "timeout"))
+record! {
+    /// The field `workflow`. The job of such a step has the same fields, except for `timeout`.
+    pub(crate) struct ChildFields {
+        /// The name of the workflow.
+        name: Templated<String> = text().required(),
+        /// The sub-workflow's parameter values.
+        params: Templated<Json> = unchecked(either(vec![json_object(), plain("string")])),
+        /// The time limit for the sub-workflow's run.
+        timeout: Templated<u64> = duration(),
+    }
+}
+
+impl WaitStepFields {
+    /// Also reads the short form, as in `wait: 5m`.
+    pub(super) fn read(work: &Json) -> Self {
+        Self::of(long_form(work, &Self::default().duration))
+    }
+}
+
+impl ChildFields {
+    /// Also reads the short form `workflow: NAME`.
+    pub(super) fn read(work: &Json) -> Self {
+        Self::of(long_form(work, &Self::default().name))
+    }
+}
+
+fn long_form(work: &Json, short_for: &Input) -> Json {
+    if work.is_map() { work.clone() } else { Json::map([(short_for.name(), work.clone())]) }
+}
+
+/// Returns the payload of a wait's job. A longer timeout does not make it other work.
+pub(super) fn payload(fields: &Input, timeout: &Input) -> Json {
+    Json::map(fields.json().members().filter(|(field, _)| field != timeout.name()))
 }
 
 /// Reads a duration. A plain number is in seconds.

@@ -2,10 +2,9 @@
 //!
 //! The result is a plain command, so a worker needs to know nothing of scripts, and an image needs nothing of Relais.
 
+use super::step_fields::{SHELLS, StepFields};
 use relais_spec::json::Json;
 
-/// The values of the field `shell`.
-pub(crate) const SHELLS: [&str; 3] = ["bash", "sh", "python"];
 /// The programs that take `-eu -c`.
 const POSIX_SHELLS: [&str; 7] = ["sh", "dash", "ash", "bash", "ksh", "mksh", "zsh"];
 /// Unlike `sh`, bash goes on after a failure in `$(…)`. Versions before 4.4 lack the option against that. This text has no line
@@ -16,6 +15,7 @@ const IN_PRIVATE_FOLDER: &str = r#"printf %s "$1" > .relais-script; shift; exec 
 const IN_TEMPORARY_FILE: &str = r#"relais_script=$(mktemp); trap 'rm -f "$relais_script"' EXIT; trap : TERM; printf %s "$1" > "$relais_script"; shift; "$@" "$relais_script""#;
 
 /// The script of a step.
+#[derive(Debug)]
 pub(crate) struct Script {
     pub(crate) text: String,
     /// The field `shell` of the step or of the defaults.
@@ -26,13 +26,13 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    pub(super) fn read(own: &Json, defaults: &Json) -> Self {
-        let field = |name: &str| own.given(name).or_else(|| defaults.given(name));
-        let text = own.get("run").as_str().unwrap_or_default().into_owned();
+    pub(super) fn read(run: &Json, own: &StepFields, defaults: &StepFields) -> Self {
+        let text = run.as_str().unwrap_or_default().into_owned();
+        let shell = if own.shell.is_given() { &own.shell } else { &defaults.shell };
         Self {
-            shell: field("shell").and_then(|shell| shell.as_str().map(String::from)),
+            shell: shell.as_str().map(String::from),
             first_line: first_line(&text),
-            has_private_folder: field("cwd").is_none(),
+            has_private_folder: !own.job.cwd.is_given() && !defaults.job.cwd.is_given(),
             text,
         }
     }

@@ -1,9 +1,8 @@
 //! What an `sql` step visibly does to tables. That may add a lock or a hint, but its absence proves nothing.
 
-use super::copy_step::text_of;
 use crate::expression::template::replace_expressions;
-use relais_copy_spec::statement::Effects;
-use relais_spec::json::Json;
+use relais_formats::SqlFields;
+use relais_formats::statement::Effects;
 use std::collections::BTreeSet;
 
 /// Encloses the number that replaces an expression. The tokenizer treats it as part of a name.
@@ -11,15 +10,16 @@ const STAND_IN: char = '\u{e000}';
 
 #[derive(Debug)]
 pub(crate) struct SqlStep {
+    pub(crate) fields: SqlFields,
     pub(crate) connection: String,
     /// Its table names have their expressions, as in `stage_${{ item }}`.
     pub(crate) effects: Effects,
 }
 
 impl SqlStep {
-    pub(super) fn read(sql: &Json) -> Self {
+    pub(super) fn read(fields: SqlFields) -> Self {
         let mut expressions = Vec::new();
-        let plain = replace_expressions(&text_of(&sql.get("query")), |expression| {
+        let plain = replace_expressions(&fields.query.as_written(), |expression| {
             expressions.push(format!("${{{{ {expression} }}}}"));
             format!("{STAND_IN}{}{STAND_IN}", expressions.len() - 1)
         });
@@ -35,6 +35,6 @@ impl SqlStep {
         for names in [&mut effects.deletes_from, &mut effects.empties, &mut effects.appends_to] {
             *names = std::mem::take(names).into_iter().map(restore).collect::<BTreeSet<String>>();
         }
-        Self { connection: text_of(&sql.get("connection")), effects }
+        Self { connection: fields.connection.as_written(), effects, fields }
     }
 }

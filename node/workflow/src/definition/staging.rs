@@ -9,31 +9,31 @@ impl Step {
     /// Returns whether it runs code that could read or change any table.
     pub(crate) fn is_opaque(&self) -> bool {
         use StepKind::{Child, Command, Http, Run, Sql, Task};
-        matches!(self.kind, Run | Command | Task | Sql | Http | Child)
+        matches!(self.kind(), Run | Command | Task | Sql | Http | Child)
     }
 
     /// Returns whether it could touch staged data, and so needs the run's locks.
     pub(crate) fn needs_locks(&self) -> bool {
-        self.is_opaque() || self.copy.as_ref().is_some_and(|copy| copy.reads_rows || copy.stages_data())
+        self.is_opaque() || self.copy().is_some_and(|copy| copy.reads_rows || copy.stages_data())
     }
 
     /// Returns whether it could read what `load` wrote, and also runs when nothing fails.
     pub(crate) fn could_consume(&self, load: &CopyStep) -> bool {
         let could_read = |copy: &CopyStep| copy.reads_rows || !load.is_load();
-        !self.handles_failure && (self.is_opaque() || self.copy.as_deref().is_some_and(could_read))
+        !self.handles_failure && (self.is_opaque() || self.copy().is_some_and(could_read))
     }
 
     /// Returns whether its SQL visibly removes all rows from the table of `load`. This is only good for hints.
     pub(crate) fn visibly_empties(&self, load: &CopyStep) -> bool {
         let unqualified = |name: &str| name.rsplit('.').next().unwrap_or_default().replace(' ', "").to_lowercase();
-        let mut emptied = self.sql.iter().flat_map(|sql| &sql.effects.empties);
+        let mut emptied = self.sql().into_iter().flat_map(|sql| &sql.effects.empties);
         emptied.any(|name| unqualified(name) == unqualified(&load.target.table))
     }
 
     /// Returns a table to which it visibly adds rows without checking for duplicates. This is only good for hints.
     pub(crate) fn visibly_appends_to(&self) -> Option<&String> {
-        let loaded = self.copy.as_ref().filter(|copy| copy.only_appends()).map(|copy| &copy.target.table);
-        loaded.or_else(|| self.sql.as_ref()?.effects.appends_to.first())
+        let loaded = self.copy().filter(|copy| copy.only_appends()).map(|copy| &copy.target.table);
+        loaded.or_else(|| self.sql()?.effects.appends_to.first())
     }
 }
 
@@ -90,7 +90,7 @@ impl<'a> Load<'a> {
 impl Workflow {
     pub(crate) fn load_at(&self, at: usize) -> Option<Load<'_>> {
         let step = &self.steps[at];
-        let copy = step.copy.as_deref().filter(|copy| copy.stages_data())?;
+        let copy = step.copy().filter(|copy| copy.stages_data())?;
         Some(Load { workflow: self, at, step, copy })
     }
 
@@ -104,7 +104,7 @@ impl Workflow {
         for at in self.order.iter().rev().filter(|at| step.before[**at]) {
             let earlier = &self.steps[*at];
             if paths.iter().any(|path| path[0] == "steps" && path.get(1) == Some(&earlier.name)) {
-                paths.extend(paths_in(&earlier.own).into_iter().filter(|path| path[0] != "item"));
+                paths.extend(paths_in(earlier.own.json()).into_iter().filter(|path| path[0] != "item"));
             }
         }
         paths.into_iter().filter(|path| path[0] == "params" || path[0] == "item").collect()

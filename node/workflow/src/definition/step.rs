@@ -1,22 +1,24 @@
 //! The steps of a definition, parsed into types. A step's job stays text until the step starts, because it has expressions.
 
-use super::allowed_names;
-use super::copy_step::{CopyStep, text_of};
+use super::action::Action;
+use super::copy_step::{CopyStep, Values};
 use super::graph::{self, Need, Sorted};
 use super::job::{self, Draft, WrittenJob};
 use super::kinds::StepKind;
 use super::links::{Wait, duration_ms};
 use super::script::Script;
 use super::sql_step::SqlStep;
+use super::step_fields::StepFields;
 use crate::definition::vars;
 use crate::expression::template::Template;
 use crate::expression::{Expr, Scope};
-use relais_copy_spec::Payload;
+use relais_formats::{Input, Payload, Record};
 use relais_spec::description::{Change, Context};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, are_same_lists, check_single, sql};
 use relais_spec::json::{Json, escaped};
 use relais_spec::{Cause, SpecError};
+use std::sync::Arc;
 
 /// No more needs are read after so many errors.
 const ERRORS_MAX: usize = 1_000;
@@ -27,7 +29,7 @@ pub struct Step {
     /// Its name.
     pub name: String,
     /// What it does.
-    pub kind: StepKind,
+    pub(crate) action: Action,
     /// The positions of the steps that it needs.
     pub needs: Vec<(usize, Need)>,
     /// Whether it becomes a group.
@@ -39,24 +41,11 @@ pub struct Step {
     /// Whether it only runs after another step has failed.
     pub(crate) handles_failure: bool,
     pub(crate) queue: String,
-    /// The values of `if` and `for_each`, with their expressions.
-    pub(crate) condition: Option<Json>,
-    pub(crate) for_each: Option<Json>,
-    pub(crate) parallel: Option<u32>,
-    pub(crate) max_failures: Option<u32>,
     /// The files and directories that become its artifacts.
     pub(crate) keep: Vec<String>,
-    /// Its own alert rule, which is checked like that of a job.
-    pub(crate) alert: Option<Json>,
-    pub(crate) allowed_names: Option<Vec<String>>,
-    /// What it waits for, if it needs no worker for that, and for how long.
-    pub(crate) wait: Option<Wait>,
-    pub(crate) wait_timeout_ms: Option<u64>,
-    pub(crate) copy: Option<Box<CopyStep>>,
-    pub(crate) sql: Option<Box<SqlStep>>,
-    /// Its own fields and the defaults, as they are written. Only parsing and checking read them.
-    pub(crate) own: Json,
-    defaults: Json,
+    /// Its own fields and the defaults, as they are written.
+    pub(crate) own: StepFields,
+    defaults: Arc<StepFields>,
     /// The variables of its workflow.
     pub(crate) vars: Json,
     /// The lists of values of those parameters that can have no others, by name.
@@ -82,45 +71,45 @@ impl JobTemplate {
 }
 
 impl Step {
-    fn read(name: &str, own: &Json, defaults: &Json, needs: Vec<(usize, Need)>, before: Vec<bool>) -> Self {
-        // The checks reject a step without a kind.
-        let kind = StepKind::of(own).unwrap_or(StepKind::Run);
-        let work = own.get(kind.name());
-        let count = |field: &str| own.get(field).as_u64()?.try_into().ok();
-        let texts = |list: Json| list.items().map(|item| item.as_str().unwrap_or_default().into_owned()).collect();
-        let queue = own.given("queue").or_else(|| defaults.given("queue")).unwrap_or_default();
-        let wait = match kind {
-            StepKind::Child => Some(Wait::Child(text_of(&work.given("name").unwrap_or_else(|| work.clone())))),
-            StepKind::Wait => Some(work.given("workflow").map_or(Wait::Time, |other| Wait::Run(text_of(&other)))),
-            _ => None,
-        };
-        let timeout = work.given("timeout").or_else(|| own.given("timeout"));
-
+    fn read(
+        name: &str,
+        own: StepFields,
+        defaults: &Arc<StepFields>,
+        values: Values<'_>,
+        needs: Vec<(usize, Need)>,
+        before: Vec<bool>,
+    ) -> Self {
+        let action = Action::read(&own, defaults, values);
+        let queue = if own.job.queue.is_given() { &own.job.queue } else { &defaults.job.queue };
         Self {
             name: name.to_owned(),
-            kind,
             needs,
-            has_items: has_items(own, defaults),
-            allow_failure: own.get("allow_failure").as_bool() == Some(true),
+            has_items: has_items(&action, &own, defaults),
+            allow_failure: own.allow_failure.literal() == Some(true),
             before,
             handles_failure: false,
-            queue: queue.as_str().unwrap_or("default".into()).into_owned(),
-            condition: own.given("if"),
-            for_each: own.given("for_each"),
-            parallel: count("parallel"),
-            max_failures: count("max_failures"),
-            keep: texts(own.get("keep")),
-            alert: own.given("alert"),
-            allowed_names: own.given(allowed_names::FIELD).map(texts),
-            wait,
-            wait_timeout_ms: timeout.and_then(|timeout| duration_ms(&timeout).ok()),
-            copy: (kind == StepKind::Copy).then(|| Box::new(CopyStep::read(&work))),
-            sql: (kind == StepKind::Sql).then(|| Box::new(SqlStep::read(&work))),
-            own: own.clone(),
+            queue: queue.get().unwrap_or_else(|_| "default".to_owned()),
+            keep: own.keep.get().unwrap_or_default(),
+            action,
+            own,
             defaults: defaults.clone(),
-            vars: Json::default(),
+            vars: values.vars.clone(),
             choices: Json::default(),
         }
+    }
+
+    /// Returns its kind.
+    #[must_use]
+    pub fn kind(&self) -> StepKind {
+        self.action.kind()
+    }
+
+    pub(crate) fn copy(&self) -> Option<&CopyStep> {
+        if let Action::Copy(copy) = &self.action { Some(copy) } else { None }
+    }
+
+    pub(crate) fn sql(&self) -> Option<&SqlStep> {
+        if let Action::Sql(sql) = &self.action { Some(sql) } else { None }
     }
 
     /// Returns the name of its queue.
@@ -129,19 +118,34 @@ impl Step {
         &self.queue
     }
 
-    fn own_or_default(&self, field: &str) -> Option<Json> {
-        self.own.given(field).or_else(|| self.defaults.given(field))
-    }
-
-    /// Returns the value of the field that says what it does.
-    pub(crate) fn work(&self) -> Json {
-        self.own.get(self.kind.name())
-    }
-
     /// Returns what it waits for, if it needs no worker for that.
     #[must_use]
     pub fn wait(&self) -> Option<Wait> {
-        self.wait.clone()
+        match &self.action {
+            Action::Child(call) => Some(Wait::Child(call.name.as_written())),
+            Action::Wait(wait) if wait.workflow.is_given() => Some(Wait::Run(wait.workflow.as_written())),
+            Action::Wait(_) => Some(Wait::Time),
+            _ => None,
+        }
+    }
+
+    /// Returns the parameters of the run that it starts or waits for.
+    pub(crate) fn linked_params(&self) -> Json {
+        match &self.action {
+            Action::Child(call) => call.params.json().clone(),
+            Action::Wait(wait) => wait.params.json().clone(),
+            _ => Json::default(),
+        }
+    }
+
+    /// Returns how long it waits at most.
+    pub(crate) fn wait_timeout_ms(&self) -> Option<u64> {
+        let of_wait = match &self.action {
+            Action::Child(call) => call.timeout.given_json(),
+            Action::Wait(wait) => wait.timeout.given_json(),
+            _ => None,
+        };
+        duration_ms(&of_wait.or_else(|| self.own.job.timeout.given_json())?).ok()
     }
 
     /// Returns whether it needs the step at this position, directly or through others.
@@ -152,18 +156,17 @@ impl Step {
 
     /// Returns whether it has an `if`.
     pub(crate) fn has_condition(&self) -> bool {
-        self.condition.is_some()
+        self.own.r#if.is_given()
     }
 
     /// Returns whether its job has `on_lost: fail`.
     pub(crate) fn runs_at_most_once(&self) -> bool {
-        let on_lost = || self.written_job().rest.get("retry").get("on_lost");
-        self.kind.needs_worker() && on_lost().as_str().is_some_and(|value| value == "fail")
+        self.kind().needs_worker() && self.written_job().fields().retry.on_lost.get().is_ok_and(|value| value == "fail")
     }
 
     /// Returns whether it has a `for_each`.
     pub(crate) fn has_list(&self) -> bool {
-        self.for_each.is_some()
+        self.own.for_each.is_given()
     }
 
     /// Returns whether later steps get files from it.
@@ -174,12 +177,12 @@ impl Step {
 
     /// Returns whether it is a copy whose files later steps get.
     pub(crate) fn delivers(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| copy.target.is_artifact)
+        self.copy().is_some_and(|copy| copy.target.is_artifact)
     }
 
     /// Returns whether it gets the files that earlier steps keep.
     pub(crate) fn takes_kept_files(&self) -> bool {
-        self.kind.takes_kept_files(&self.work(), self.has_folder())
+        self.action.takes_artifacts(self.has_folder())
     }
 
     /// Returns whether it still runs after the first cancel.
@@ -189,24 +192,23 @@ impl Step {
 
     /// Returns whether the run can succeed although this step or one of its items fails.
     pub(crate) fn tolerates_failure(&self) -> bool {
-        self.allow_failure || self.max_failures > Some(0)
+        self.allow_failure || self.own.max_failures.literal() > Some(0)
     }
 
     /// Returns whether it runs a program in a private folder.
     pub(crate) fn has_folder(&self) -> bool {
-        self.kind.runs_program() && self.own_or_default("cwd").is_none()
+        self.kind().runs_program() && !self.own.job.cwd.is_given() && !self.defaults.job.cwd.is_given()
     }
 
     /// Returns its script, if it has `run`.
-    pub(crate) fn script(&self) -> Option<Script> {
-        (self.kind == StepKind::Run).then(|| Script::read(&self.own, &self.defaults))
+    pub(crate) fn script(&self) -> Option<&Script> {
+        if let Action::Run(script) = &self.action { Some(script) } else { None }
     }
 
     /// Returns its job with the defaults, as it is written.
     pub(crate) fn written_job(&self) -> WrittenJob {
-        let kind = self.kind.module();
-        let mut draft = Draft::new(&self.own, &self.defaults, self.work(), kind.work());
-        let payload = kind.payload(&mut draft);
+        let mut draft = Draft::new(&self.own, &self.defaults, self.kind().module().work());
+        let payload = self.action.payload(&mut draft);
         draft.finish(payload)
     }
 
@@ -214,11 +216,11 @@ impl Step {
     pub(crate) fn check_job(&self, job: &Json) -> Result<ValidSpec, SpecError> {
         let mut valid = check_single(job.text().as_bytes(), None)?;
 
-        if self.kind == StepKind::Sql {
+        if self.kind() == StepKind::Sql {
             let checked = sql::adopt(&mut valid.spec)?.check_query();
             checked.map_err(|wrong| SpecError::field(Cause::Invalid, "/payload/query", wrong.detail))?;
         }
-        if self.kind == StepKind::Copy
+        if self.kind() == StepKind::Copy
             && valid.array.is_some()
             && !self.has_list()
             && let Ok(Payload::Copy(copy)) = Payload::parse(&valid.spec.payload)
@@ -238,29 +240,32 @@ impl Step {
     /// Parses the expressions in one of its jobs.
     pub(crate) fn template_of(&self, job: WrittenJob) -> Result<JobTemplate, String> {
         let WrittenJob { payload, files, rest } = job;
-        let place = |path: &[&str]| self.kind.expressions(path).place();
+        let place = |path: &[&str]| self.kind().expressions(path).place();
         let payload = Template::parse(payload, &["payload"], &place)?;
         Ok(JobTemplate { payload, rest: Template::parse(rest, &[], &place)?, files })
     }
 
     /// Returns whether another version of it has the same value in this field.
-    pub(crate) fn has_same(&self, other: &Self, field: &str) -> bool {
-        self.own.get(field) == other.own.get(field)
+    pub(crate) fn has_same(&self, other: &Self, field: fn(&StepFields) -> &Input) -> bool {
+        field(&self.own).json() == field(&other.own).json()
     }
 
     /// Returns whether another version of it does the same work. Limits, retries and places don't count.
     pub(crate) fn does_the_same(&self, other: &Self) -> bool {
         let work = |step: &Self| {
-            let WrittenJob { payload, files, rest } = step.written_job();
-            let own = ["needs", "if", "for_each", "keep"].map(|field| step.own.get(field));
+            let job = step.written_job();
+            let (fields, WrittenJob { payload, files, .. }) = (job.fields(), job);
+            let own: [&Input; 4] = [&step.own.needs, &step.own.r#if, &step.own.for_each, &step.own.keep];
+            let own = own.map(|field| field.json().clone());
             let vars = vars::read_by(&Json::list(own.iter().chain([&payload]).cloned()), &step.vars);
-            ((payload, rest.get("kind"), rest.get("array"), own, vars), files.unwrap_or_default())
+            ((payload, fields.kind.given_json(), fields.array.given_json(), own, vars), files.unwrap_or_default())
         };
         let (own_work, own_files) = work(self);
         let (other_work, other_files) = work(other);
 
         // A file of the step can replace one in the middle of a folder of the defaults. Only the separate lists then match a set.
-        let have_same_list = |one: &Json, other: &Json| are_same_lists(&one.get("files"), &other.get("files"));
+        let have_same_list =
+            |one: &StepFields, other: &StepFields| are_same_lists(one.job.files.json(), other.job.files.json());
         let has_same_files = are_same_lists(&own_files, &other_files)
             || have_same_list(&self.own, &other.own) && have_same_list(&self.defaults, &other.defaults);
         own_work == other_work && has_same_files
@@ -269,7 +274,7 @@ impl Step {
     /// Returns the place in the definition for a place in its job.
     #[must_use]
     pub fn pointer(&self, in_job: &str) -> String {
-        let in_step = self.kind.pointer(in_job);
+        let in_step = self.kind().pointer(in_job);
         let mut keys = in_step.split('/').skip(1);
         let field = keys.next().unwrap_or_default();
 
@@ -277,11 +282,11 @@ impl Step {
         let is_merged_map = described.is_some_and(|known| known.is_merged_by(Change::Step) && known.value.takes_map());
         let is_own = match keys.next() {
             Some(key) if is_merged_map => {
-                self.own.get(field).member(&key.replace("~1", "/").replace("~0", "~")).is_some()
+                self.own.json().get(field).member(&key.replace("~1", "/").replace("~0", "~")).is_some()
             }
-            _ => self.own.given(field).is_some(),
+            _ => self.own.json().given(field).is_some(),
         };
-        if !is_own && self.defaults.given(field).is_some() {
+        if !is_own && self.defaults.json().given(field).is_some() {
             format!("/defaults{in_step}")
         } else {
             format!("/steps/{}{in_step}", escaped(&self.name))
@@ -302,14 +307,18 @@ impl Step {
 pub(super) fn read_all(
     written: &[(String, Json)],
     defaults: &Json,
+    values: Values<'_>,
     errors: &mut FieldErrors,
 ) -> (Vec<Step>, Vec<usize>) {
     let names: Vec<&str> = written.iter().map(|(name, _)| name.as_str()).collect();
     let pointer = |at: usize| format!("/steps/{}/needs", escaped(&format!("{:.300}", names[at])));
 
+    let fields: Vec<StepFields> = written.iter().map(|(_, own)| StepFields::of(own.clone())).collect();
+    let defaults = Arc::new(StepFields::of(defaults.clone()));
+
     let mut needs = Vec::new();
-    for (at, (_, own)) in written.iter().enumerate() {
-        let written = if errors.len() < ERRORS_MAX { own.get("needs") } else { Json::default() };
+    for (at, own) in fields.iter().enumerate() {
+        let written = if errors.len() < ERRORS_MAX { own.needs.json().clone() } else { Json::default() };
         needs.push(graph::read_needs(&written, &pointer(at), &names, errors));
     }
 
@@ -322,9 +331,9 @@ pub(super) fn read_all(
         }
     };
 
-    let read =
-        |(((name, own), needs), before): ((&(String, Json), _), _)| Step::read(name, own, defaults, needs, before);
-    let mut steps: Vec<Step> = written.iter().zip(needs).zip(before).map(read).collect();
+    let parts = names.iter().zip(fields).zip(needs).zip(before);
+    let mut steps: Vec<Step> =
+        parts.map(|(((name, own), needs), before)| Step::read(name, own, &defaults, values, needs, before)).collect();
     for &at in &order {
         let is_for_failure = |(other, need): &(usize, Need)| match need {
             Need::Failed => true,
@@ -336,14 +345,17 @@ pub(super) fn read_all(
     (steps, order)
 }
 
-fn has_items(own: &Json, defaults: &Json) -> bool {
-    let has_no_worker = StepKind::of(own).is_some_and(|kind| !kind.needs_worker());
-    let default = |name: &str| if has_no_worker { Json::default() } else { defaults.get(name) };
-    let field = |name: &str| own.member(name).unwrap_or_else(|| default(name));
+fn has_items(action: &Action, own: &StepFields, defaults: &StepFields) -> bool {
+    // Here, even `null` in the step overrides a default.
+    let value = |own_field: &Input, default: &Input| {
+        let inherited = || if action.kind().needs_worker() { default.json().clone() } else { Json::default() };
+        own.json().member(own_field.name()).unwrap_or_else(inherited)
+    };
+    let placement = value(&own.job.placement, &defaults.job.placement);
 
-    own.given("for_each").is_some()
-        || !field("array").is_null()
-        || field("placement") == "every".into()
-        || field("placement") == "every_or_fail".into()
-        || own.get(StepKind::Copy.name()).get("shards").as_u64() > Some(1)
+    own.for_each.is_given()
+        || !value(&own.job.array, &defaults.job.array).is_null()
+        || placement == "every".into()
+        || placement == "every_or_fail".into()
+        || matches!(action, Action::Copy(copy) if copy.fields.shards.json().as_u64() > Some(1))
 }

@@ -2,7 +2,7 @@
 
 use crate::expression::{self, Expr, Scope, text_of};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use relais_copy_spec::statement::names;
+use relais_formats::statement::names;
 use relais_spec::json::Json;
 use std::collections::BTreeSet;
 

@@ -27,8 +27,10 @@ impl EarlierSecrets {
         let step = workflow.steps.iter().find(|step| step.name == stored.name)?;
 
         let written = step.written_job().files.unwrap_or_default();
-        let own: BTreeSet<FileHash> =
-            written.items().filter_map(|file| file.get("sha256").as_str()?.parse().ok()).collect();
+        let own: BTreeSet<FileHash> = written
+            .items()
+            .filter_map(|file| Some(serde_json::from_str::<JobFile>(file.text()).ok()?.sha256))
+            .collect();
         let mut kept_files = job.spec.fields.files()?.clone();
         kept_files.retain(|file| !own.contains(&file.sha256));
         if kept_files.is_empty() {

@@ -1,8 +1,8 @@
 //! Finds the files that a run has waited for, was started for, or has written. Its copies know that those are complete.
 
-use crate::definition::params;
-use relais_copy_spec::{CopyTask, End, Mode, OwnFiles, Payload, QUIET_MS};
+use crate::definition::{params, scan_of};
 use relais_core::ledger::Ledger;
+use relais_formats::{CopyTask, End, Mode, OwnFiles, Payload, PayloadFields, QUIET_MS};
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::state::JobState;
@@ -32,25 +32,29 @@ pub fn own_files(ledger: &Ledger, job: &Job, from: &End, task: &CopyTask) -> Opt
 
 fn of_trigger(ledger: &Ledger, run: &Job, connection: &str) -> Option<OwnFiles> {
     let watch = ledger.workflow(run.schedule()?)?.definition().watch()?;
-    let watched = Json::parse(&watch.job).ok()?.get("payload").get("scan").get("connection");
+    let watched = scan_of(watch)?.connection.get().ok()?;
     let path = params::stored(&run.spec).get(&watch.param).as_str()?.into_owned();
 
-    let is_own = watched == connection.into() && !path.is_empty();
+    let is_own = watched == connection && !path.is_empty();
     is_own.then_some(OwnFiles { path, complete_at: run.created_at, is_single: true })
 }
 
 fn of_step(job: &Job, connection: &str, task: &CopyTask) -> Option<Vec<OwnFiles>> {
     let complete_at = job.finished_at?;
     // This is cheaper than to parse the payloads of many items with their patterns.
-    let payload = Json::parse(&job.spec.payload).ok()?;
-    if payload.given("wait").unwrap_or_else(|| payload.get("to")).get("connection") != connection.into() {
+    let used = match PayloadFields::of_text(&job.spec.payload) {
+        PayloadFields::Wait(wait) => wait.file.connection,
+        PayloadFields::Copy(copy) => copy.to.end.connection,
+        _ => return None,
+    };
+    if used.as_str()? != connection {
         return None;
     }
 
     match Payload::parse(&job.spec.payload).ok()? {
         Payload::Wait(wait) => {
             // A short `every` also shortens the quiet time, which says too little about the sender.
-            let is_proven = wait.quiet_ms >= QUIET_MS || payload.get("wait").given("quiet").is_some();
+            let is_proven = wait.quiet_ms >= QUIET_MS || wait.is_quiet_explicit;
             let complete_at = if is_proven { complete_at } else { UnixMs(0) };
             let found = Json::parse(job.result.as_deref()?).ok()?.get("files");
             let paths = found.items().filter_map(|path| Some(path.as_str()?.into_owned()));

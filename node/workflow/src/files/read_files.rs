@@ -4,7 +4,7 @@
 use crate::definition::{Step, StepKind, Workflow};
 use crate::run::state::{Source, each_job_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::{FilesSpec, LastSeen};
+use relais_formats::{FileAction, FilesSpec, LastSeen, PayloadFields};
 use relais_protocol::job::Job;
 use relais_protocol::state::JobState;
 use relais_spec::json::Json;
@@ -23,7 +23,7 @@ impl Place {
     fn steps_before(&self, kind: StepKind) -> impl Iterator<Item = (&Job, &Step)> {
         let steps = &self.workflow.steps;
         let earlier = self.workflow.order.iter().rev().filter(|at| steps[self.position].before[**at]);
-        earlier.map(|at| (&self.run, &steps[*at])).filter(move |(_, step)| step.kind == kind)
+        earlier.map(|at| (&self.run, &steps[*at])).filter(move |(_, step)| step.kind() == kind)
     }
 }
 
@@ -76,14 +76,15 @@ fn seen_by(job: &Job, connection: &str) -> Result<Vec<(String, LastSeen)>, Strin
     let (JobState::Succeeded, Some(finished_at)) = (&job.state, job.finished_at) else { return Ok(Vec::new()) };
     let parse = |json: &str| Json::parse(json).map_err(|error| format!("job {} can't be read: {error}", job.id));
     let text_of = |value: Json| Some(value.as_str()?.into_owned());
-    let payload = parse(&job.spec.payload)?;
 
-    if payload.get("from").get("connection") == connection.into() {
-        let path = text_of(payload.get("from").get("path"));
-        return Ok(path.map(|path| (path, LastSeen::ReadAt(finished_at))).into_iter().collect());
-    }
-    if payload.get("list").get("connection") != connection.into() {
-        return Ok(Vec::new());
+    match PayloadFields::of(parse(&job.spec.payload)?) {
+        PayloadFields::Copy(copy) if copy.from.end.connection.as_str().as_deref() == Some(connection) => {
+            let path = copy.from.end.path.get().ok();
+            return Ok(path.map(|path| (path, LastSeen::ReadAt(finished_at))).into_iter().collect());
+        }
+        PayloadFields::Files(FileAction::List, list)
+            if list.files.connection.as_str().as_deref() == Some(connection) => {}
+        _ => return Ok(Vec::new()),
     }
 
     let result = parse(job.result.as_deref().unwrap_or("null"))?;

@@ -13,7 +13,7 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
         let is_emptied = copy.write == Write::Replace || steps().any(|step| step.visibly_empties(copy));
         let is_used = users[0].steps.iter().any(|step| step.could_consume(copy));
         // A table that every run fills from the same source is a snapshot, and any run's rows will do.
-        let differs_by_run = copy.cursor.is_some() || copy.has_variable_source && is_used && !is_called;
+        let differs_by_run = copy.cursor.is_some() || copy.has_variable_source() && is_used && !is_called;
         copy.is_load() && differs_by_run && !load.has_consumers() && is_emptied
     })?;
 
@@ -33,10 +33,10 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
 /// Warns if two workflows give the same name to the cursors of different copies in one queue. Returns the place in `own`, and the warning.
 pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String, String)> {
     own.steps.iter().find_map(|step| {
-        let copy = step.copy.as_ref()?;
+        let copy = step.copy()?;
         let name = copy.cursor_name().filter(|name| !name.contains(OPEN))?;
         let mut theirs =
-            other.steps.iter().filter(|twin| twin.queue == step.queue).filter_map(|twin| twin.copy.as_ref());
+            other.steps.iter().filter(|twin| twin.queue == step.queue).filter_map(|twin| twin.copy());
         theirs.any(|twin| twin.cursor_name() == Some(name) && twin.ends != copy.ends).then(|| {
             let detail = format!(
                 "the workflow `{}` also has a cursor named `{name}`, so both workflows would miss rows; choose another name",

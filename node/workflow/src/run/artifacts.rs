@@ -4,7 +4,7 @@
 //! change of a later step wins. Two steps side by side must agree, but a file that one of them only passes on is no change.
 
 use crate::definition::Workflow;
-use relais_copy_spec::KeepPattern;
+use relais_formats::KeepPattern;
 use relais_protocol::file::{FILES_MAX, FileHash, JobFile};
 use relais_protocol::job::Job;
 use std::collections::{BTreeMap, BTreeSet};

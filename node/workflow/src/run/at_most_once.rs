@@ -46,7 +46,7 @@ impl<S: Source> Executions<'_, S> {
         let steps = &self.workflow.steps;
         let step = &steps[at];
         let has_started = !matches!(self.all[at], Progress::Pending | Progress::Skipped(_));
-        if !has_started || !step.comes_after(late) || step.kind.is_for_people() {
+        if !has_started || !step.comes_after(late) || step.kind().is_for_people() {
             return false;
         }
 

@@ -14,7 +14,7 @@ use crate::run::state::Progress;
 /// Says why it can't be marked, and what to do instead.
 pub fn check(step: &Step, progress: Progress, plan: &Plan) -> Result<(), String> {
     let name = &step.name;
-    if step.kind == StepKind::Approval {
+    if step.kind() == StepKind::Approval {
         return Err(format!(
             "`{name}` is an approval, so it can only be approved or rejected; retry the run to request \
             approval again"
@@ -62,8 +62,8 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
 }
 
 fn reads_result(reader: &Step, name: &str) -> bool {
-    let written = reader.condition.iter().chain(&reader.for_each);
-    let own: Vec<Template> = written.filter_map(|value| Template::of_json(value.clone()).ok()).collect();
+    let written = reader.own.r#if.given_json().into_iter().chain(reader.own.for_each.given_json());
+    let own: Vec<Template> = written.filter_map(|value| Template::of_json(value).ok()).collect();
     let job = reader.job_template().ok();
     let of_job = job.iter().flat_map(|job| job.expressions());
 

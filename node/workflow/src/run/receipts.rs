@@ -4,8 +4,8 @@
 //! cluster and the other side of a split find it, too. Only the repeat of a success begins a new receipt.
 
 use crate::run::state::item_of;
-use relais_copy_spec::ReceiptCheck;
 use relais_core::ledger::Ledger;
+use relais_formats::ReceiptCheck;
 use relais_protocol::file::JobFile;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;

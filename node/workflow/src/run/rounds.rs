@@ -150,9 +150,11 @@ impl Past<'_> {
     /// Returns whether what it has done counts in the new version.
     fn counts_for(&self, step: &Step, wish: Wish<'_>) -> bool {
         let can_be_kept = match self.progress {
-            _ if self.is_unfinished => self.old.has_same(step, "for_each"),
+            _ if self.is_unfinished => self.old.has_same(step, |step| &step.for_each),
             Progress::Skipped(_) => {
-                self.has_later_success && self.old.has_same(step, "needs") && self.old.has_same(step, "if")
+                self.has_later_success
+                    && self.old.has_same(step, |step| &step.needs)
+                    && self.old.has_same(step, |step| &step.r#if)
             }
             _ => self.old.has_items == step.has_items,
         };
@@ -263,7 +265,7 @@ fn plan_with<S: Source>(
         let progress = past.map_or(Progress::Pending, |past| past.progress);
         let succeeded_items = past.map_or(0, |past| past.succeeded_items);
         let has_nodes = || {
-            let is_same = step.has_items && past.is_some_and(|past| past.old.has_same(step, "array"));
+            let is_same = step.has_items && past.is_some_and(|past| past.old.has_same(step, |step| &step.job.array));
             is_same && groups_of(source, run, step).iter().any(|group| !group.spec.nodes.is_empty())
         };
         let can_keep_items = reason == Reason::Unfinished && (step.has_list() || has_nodes())

@@ -1,15 +1,15 @@
 //! Makes the job of a step a wait.
 
 use crate::definition::Step;
-use crate::definition::links::{Wait, duration_ms};
+use crate::definition::links::{Wait, WaitStepFields, duration_ms};
 use crate::expression::dates;
+use relais_formats::Record;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::link::WaitFor;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::spec::{JobSpec, StartTime};
 use relais_protocol::time::{UnixMs, duration_text};
-use relais_spec::json::Json;
 
 /// The default timeout of a wait for another workflow.
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -22,12 +22,12 @@ pub(crate) fn shape(spec: &mut JobSpec, step: &Step, run: &Job, now: UnixMs) -> 
     match wait {
         Wait::Child(_) => spec.make_wait(WaitFor::Child { first_round: run.rounds_of(&step.name)[0] }),
         Wait::Run(_) => {
-            spec.fields.set(field::Timeout(step.wait_timeout_ms.unwrap_or(DAY_MS)));
+            spec.fields.set(field::Timeout(step.wait_timeout_ms().unwrap_or(DAY_MS)));
             spec.make_wait(WaitFor::Run);
         }
         Wait::Time => {
             let (start, wait_ms) = start_of(spec, now)?;
-            if let Some(most) = step.wait_timeout_ms.filter(|most| wait_ms > *most) {
+            if let Some(most) = step.wait_timeout_ms().filter(|most| wait_ms > *most) {
                 return Err(format!("it would wait longer than its timeout of {}", duration_text(most)));
             }
             spec.options.get_or_insert_default().start = start;
@@ -39,14 +39,13 @@ pub(crate) fn shape(spec: &mut JobSpec, step: &Step, run: &Job, now: UnixMs) -> 
 
 /// Also returns how long that is from now.
 fn start_of(spec: &JobSpec, now: UnixMs) -> Result<(StartTime, u64), String> {
-    let payload = Json::parse(&spec.payload).unwrap_or_default();
-    if let Some(duration) = payload.given("duration") {
+    let payload = WaitStepFields::of_text(&spec.payload);
+    if let Some(duration) = payload.duration.given_json() {
         let ms = duration_ms(&duration).map_err(|why| format!("duration: {why}"))?;
         return Ok((StartTime::After(ms), ms));
     }
 
     let zone = spec.run().map_or("UTC", |run| &run.time_zone);
-    let until = payload.get("until");
-    let at = dates::parse(&until.as_str().unwrap_or_default(), zone).map_err(|why| format!("until: {why}"))?;
+    let at = dates::parse(&payload.until.as_str().unwrap_or_default(), zone).map_err(|why| format!("until: {why}"))?;
     Ok((StartTime::At(at), at.since(now)))
 }

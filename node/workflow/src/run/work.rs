@@ -11,8 +11,8 @@ use crate::run::state::{
     Progress, Source, each_job_of, each_success, error_of, groups_of, item_in_words, item_of, result_of, results_of,
 };
 use crate::run::{clock, failure, wait_job};
-use relais_copy_spec::KeepPattern;
 use relais_core::planted::is_planted;
+use relais_formats::{CopyFields, Input, KeepPattern, Record as _};
 use relais_protocol::codec;
 use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
@@ -127,7 +127,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Returns the rule of the step, so that its channels also hear of a step that ends without a job.
     fn own_alert(&self, queue: &QueueName) -> Option<field::Alert> {
-        let written: RawAlert = serde_json::from_str(self.step.alert.as_ref()?.text()).ok()?;
+        let written: RawAlert = serde_json::from_str(self.step.own.job.alert.given_json()?.text()).ok()?;
         let rule = written.check(&mut Vec::new())?;
         access::authorize_alert(&self.source.ledger(), &rule.0, queue, access::Hints::None).ok()?;
         Some(rule)
@@ -238,11 +238,11 @@ impl<S: Source> Decision<'_, S> {
 
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
         let step = self.step;
-        let parse = |field: &str, value: &Option<Json>| {
-            value.clone().map(Template::of_json).transpose().map_err(|why| format!("{field}: {why}"))
+        let parse = |field: &Input| {
+            field.given_json().map(Template::of_json).transpose().map_err(|why| format!("{}: {why}", field.name()))
         };
-        let condition = parse("if", &step.condition)?;
-        let for_each = parse("for_each", &step.for_each)?;
+        let condition = parse(&step.own.r#if)?;
+        let for_each = parse(&step.own.for_each)?;
         let template = step.job_template()?;
 
         let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
@@ -261,14 +261,14 @@ impl<S: Source> Decision<'_, S> {
             }
         }
 
-        if !step.kind.is_for_people() {
+        if !step.kind().is_for_people() {
             masked.check(template.expressions(), scope)?;
         }
         let mut job = template.render_without_payload(Some(scope))?;
 
         let Some(for_each) = for_each else {
             job.payload = template.payload.render(Some(scope))?;
-            self.check_names(job.payload.text())?;
+            self.check_values(job.payload.text())?;
             return self.work(job, None);
         };
 
@@ -278,12 +278,13 @@ impl<S: Source> Decision<'_, S> {
         if !list.is_list() {
             return Err(format!("for_each: its value is {}, but must be a list", Type::of(&list).words()));
         }
-        let items = self.items(&job.rest.get("kind"), &template.payload, &list, scope, &masked)?;
+        let items = self.items(job.fields().kind.json(), &template.payload, &list, scope, &masked)?;
         if items.lines.is_empty() {
             return Ok(self.no_work(StateName::Succeeded, None, None));
         }
         job.payload = Json::parse(&items.first_payload).map_err(|error| error.to_string())?;
-        job.rest = job.rest.with("array", Json::of(&json!({"count": 1, "max_failures": step.max_failures})));
+        job.rest =
+            job.rest.with("array", Json::of(&json!({"count": 1, "max_failures": step.own.max_failures.literal()})));
         self.work(job, Some(items))
     }
 
@@ -322,7 +323,7 @@ impl<S: Source> Decision<'_, S> {
                 spec.fields.set(field::DistinctItems(()));
             }
         }
-        if let Some(limit) = step.parallel
+        if let Some(limit) = step.own.parallel.literal()
             && spec.role().takes_slot()
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
@@ -348,8 +349,9 @@ impl<S: Source> Decision<'_, S> {
         true
     }
 
-    fn check_names(&self, payload: &str) -> Result<(), String> {
-        allowed_names::check(self.step.allowed_names.as_deref(), self.step.copy.as_deref(), payload)
+    fn check_values(&self, payload: &str) -> Result<(), String> {
+        self.step.copy().map_or(Ok(()), |copy| copy.check_window(payload))?;
+        allowed_names::check(self.step.own.allowed_names.get().ok().as_deref(), self.step.copy(), payload)
     }
 
     fn describe(&self, error: SpecError) -> String {
@@ -378,7 +380,7 @@ impl<S: Source> Decision<'_, S> {
         let are_distinct = list.items().all(|item| seen.insert(xxh3_64(item.sorted().text().as_bytes())));
 
         let mut cursors = BTreeSet::new();
-        let has_cursor = self.step.copy.as_ref().is_some_and(|copy| copy.cursor_name().is_some());
+        let has_cursor = self.step.copy().is_some_and(|copy| copy.cursor_name().is_some());
         let mut items = Items { pieces, lines: String::new(), first_payload: String::new(), are_distinct };
         for (index, item) in list.items().enumerate() {
             // The stored text identifies the item in receipts, cursors and retries, so it can't depend on the order of keys.
@@ -389,7 +391,7 @@ impl<S: Source> Decision<'_, S> {
 
             let of_item = |why: String| format!("{}: {why}", item_in_words(index, item.text()));
             let scope = Scope { item: Some((index, &item)), ..scope };
-            if !self.step.kind.is_for_people() {
+            if !self.step.kind().is_for_people() {
                 let expressions = texts.iter().flat_map(|text| text.expressions()).map(|(expression, _)| expression);
                 masked.check(expressions, scope).map_err(of_item)?;
             }
@@ -398,7 +400,7 @@ impl<S: Source> Decision<'_, S> {
             let (.., payload) =
                 fill(&items.pieces, &line).ok_or_else(|| of_item("it is nested too deeply".to_owned()))?;
             scope.fuel.burn(payload.len()).map_err(of_item)?;
-            self.check_names(&payload).map_err(of_item)?;
+            self.check_values(&payload).map_err(of_item)?;
             if has_cursor {
                 claim_cursor(&mut cursors, &payload).map_err(of_item)?;
             }
@@ -465,7 +467,7 @@ impl<S: Source> Decision<'_, S> {
 
 /// Refuses the cursor of an earlier item. That item would move it past the rows of this one.
 fn claim_cursor(taken: &mut BTreeSet<String>, payload: &str) -> Result<(), String> {
-    let name = Json::parse(payload).map_err(|error| error.to_string())?.get("cursor").get("name");
+    let name = CopyFields::of_text(payload).cursor.name.json().clone();
     if taken.insert(name.to_string()) {
         return Ok(());
     }

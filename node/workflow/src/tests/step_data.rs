@@ -5,7 +5,7 @@ use crate::check;
 use crate::definition::params;
 use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
-use relais_copy_spec::statement::{Dialect, parse};
+use relais_formats::statement::{Dialect, parse};
 use relais_spec::json::Json;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -6,8 +6,8 @@ use crate::definition::{Step, Workflow};
 use crate::run::rounds::Plan;
 use crate::run::state::{Source, last_jobs_of};
 use crate::run::versions::Versions;
-use relais_copy_spec::SqlResult;
 use relais_core::ledger::Ledger;
+use relais_formats::SqlResult;
 use relais_protocol::job::Job;
 use relais_protocol::state::JobState;
 
@@ -47,8 +47,7 @@ pub fn repeated_commit(
             }
 
             let is_merge = new.loads().any(|load| load.copy.defers_commit() && load.merges().contains(&at));
-            let writes =
-                step.sql.as_ref().is_some_and(|sql| sql.effects.may_write) || commits.iter().any(has_changed_rows);
+            let writes = step.sql().is_some_and(|sql| sql.effects.may_write) || commits.iter().any(has_changed_rows);
             found.push(RepeatedCommit {
                 message: format!(
                     "trial {} already committed `{}`, and this run would commit it again",
@@ -70,14 +69,14 @@ fn has_changed_rows(job: &Job) -> bool {
 /// # Errors
 /// If the real workflow visibly appends the same rows to the same table.
 pub fn check_merges(new: &Workflow, stored: Option<&Workflow>, plan: &mut TrialPlan) -> Result<(), String> {
-    for load in new.loads().filter(|load| load.copy.defers_commit() || load.copy.cursor.is_none()) {
+    for load in new.loads().filter(|load| load.copy.defers_commit() || load.copy.may_be_full()) {
         let real_loads =
             || stored.into_iter().flat_map(Workflow::loads).filter(|real| real.copy.target == load.copy.target);
         let merges: Vec<&Step> =
             load.merges().into_iter().map(|at| &new.steps[at]).filter(|step| plan.runs(step)).collect();
 
         let appending = merges.iter().find_map(|merge| Some((*merge, merge.visibly_appends_to()?)));
-        if load.copy.cursor.is_none() {
+        if load.copy.may_be_full() {
             let real_append = appending.filter(|_| real_loads().next().is_some());
             plan.warnings.extend(real_append.map(|(merge, table)| {
                 format!(
@@ -128,10 +127,7 @@ fn trials_after(ledger: &Ledger, run: &Job) -> Vec<Job> {
 
 /// Returns the connection to which a step could add rows twice, and the table if it is known.
 fn target_of(step: &Step) -> Option<(&str, &str)> {
-    let of_load = step
-        .copy
-        .as_ref()
-        .filter(|copy| copy.only_appends())
-        .map(|copy| (&*copy.target.connection, &*copy.target.table));
-    of_load.or_else(|| Some((&step.sql.as_ref()?.connection, "")))
+    let of_load =
+        step.copy().filter(|copy| copy.only_appends()).map(|copy| (&*copy.target.connection, &*copy.target.table));
+    of_load.or_else(|| Some((&step.sql()?.connection, "")))
 }

@@ -6,6 +6,7 @@ use crate::definition::{Step, Workflow};
 use crate::expression::template::{Place, Text, walk};
 use crate::expression::{Expr, Fuel, Scope, StepField};
 use crate::run::state::{Source, StepState, error_of, result_of, results_of};
+use relais_formats::{ProgramFields, Record as _};
 use relais_protocol::redaction::redacted;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
@@ -86,7 +87,7 @@ impl Known {
     pub fn show(&self, step: &Step, vars: &Json) -> (Json, Vec<String>) {
         let payload = step.written_job().payload;
         let mut written = if payload.is_map() { payload } else { Json::map([("payload", payload)]) };
-        for (field, value) in [("if", &step.condition), ("for_each", &step.for_each)] {
+        for (field, value) in [("if", &step.own.r#if.given_json()), ("for_each", &step.own.for_each.given_json())] {
             if let Some(value) = value {
                 written = written.with(field, value.clone());
             }
@@ -117,7 +118,7 @@ impl Known {
                 open.extend(child.steps.iter().map(|step| (child, step)));
             }
 
-            let Some(copy) = step.copy.as_ref().filter(|copy| copy.cursor.is_some()) else { continue };
+            let Some(copy) = step.copy().filter(|copy| copy.cursor.is_some()) else { continue };
             if plan.trial.leaves_cursors || copy.defers_commit() || step.delivers() {
                 continue;
             }
@@ -169,11 +170,13 @@ fn without_secrets(written: &Json, filled: &Json, vars: &Json) -> serde_json::Re
     };
 
     let shown = Json::parse(&redacted(filled.text()))?;
-    let (Some(mut env), Some(written_env)) = (shown.given("env"), written.given("env")) else { return Ok(shown) };
-    for (name, _) in written_env.members().filter(|(_, value)| is_public(value)) {
+    let [shown_env, written_env, filled_env] =
+        [&shown, written, filled].map(|payload| ProgramFields::of(payload.clone()).env);
+    let Some(mut env) = shown_env.given_json() else { return Ok(shown) };
+    for (name, _) in written_env.json().members().filter(|(_, value)| is_public(value)) {
         // This still hides the password of a URL.
-        let value = filled.get("env").get(&name);
+        let value = filled_env.json().get(&name);
         env = env.with(&name, Json::parse(&redacted(value.text()))?);
     }
-    Ok(shown.with("env", env))
+    Ok(shown_env.replaced_in(&shown, env))
 }

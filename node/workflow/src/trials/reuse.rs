@@ -189,7 +189,7 @@ impl TrialPlan {
             if is_whole {
                 reused[at] = progress;
             }
-            if is_whole || step.has_items || step.kind == StepKind::Child {
+            if is_whole || step.has_items || step.kind() == StepKind::Child {
                 self.trial.reused.extend([earlier.result_of(step, is_whole)]);
             }
         }
@@ -228,8 +228,9 @@ impl TrialPlan {
 
 fn steps_read_by(step: &Step) -> BTreeSet<String> {
     let job = step.written_job();
-    let written =
-        Json::list([job.payload, job.rest].into_iter().chain(step.condition.clone()).chain(step.for_each.clone()));
+    let written = Json::list(
+        [job.payload, job.rest].into_iter().chain(step.own.r#if.given_json()).chain(step.own.for_each.given_json()),
+    );
 
     let mut names = BTreeSet::new();
     each_expression(&written, &mut |expression| {

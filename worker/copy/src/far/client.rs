@@ -7,7 +7,7 @@ use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use relais_copy_spec::Service;
+use relais_formats::Service;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -8,7 +8,7 @@ use crate::throttle::Throttle;
 use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered};
 use futures::{Stream, StreamExt};
-use relais_copy_spec::{Filter, check_name};
+use relais_formats::{Filter, check_name};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 use std::cell::RefCell;

@@ -13,7 +13,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http::Method;
 use object_store::azure::{AzureAccessKey, AzureCredential, split_sas};
-use relais_copy_spec::{Azure, Verify};
+use relais_formats::{Azure, Verify};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -2,7 +2,7 @@
 
 use super::Settings;
 use crate::error::{Error, Kind, Result};
-use relais_copy_spec::ServicePrincipal;
+use relais_formats::ServicePrincipal;
 use relais_worker::http_client::error_text;
 use reqwest::Client;
 use serde_json::Value;

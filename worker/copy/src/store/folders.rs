@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use relais_copy_spec::Verify;
+use relais_formats::Verify;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ impl Source for Folders {
         while let Some(folder) = open.pop() {
             let each = |entry: Entry| {
                 // A folder with a bad name is reported as a whole.
-                if entry.kind != Type::Folder || relais_copy_spec::check_name(&entry.name).is_err() {
+                if entry.kind != Type::Folder || relais_formats::check_name(&entry.name).is_err() {
                     return visitor.visit(entry);
                 }
                 open.extend(visitor.enters(&entry.name).then(|| entry.name + "/"));

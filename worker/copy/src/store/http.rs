@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use parking_lot::Mutex;
-use relais_copy_spec::{Http, check_name};
+use relais_formats::{Http, check_name};
 use reqwest::Response;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -12,7 +12,7 @@ use http::Method;
 use object_store::aws::AwsCredential;
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use relais_copy_spec::{KeyId, S3, Verify};
+use relais_formats::{KeyId, S3, Verify};
 use relais_protocol::time::UnixMs;
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use open_files::OpenFiles;
-use relais_copy_spec::Sftp;
+use relais_formats::Sftp;
 use relais_protocol::time::UnixMs;
 use russh_sftp::client::error::Error as SftpError;
 use russh_sftp::protocol::{FileAttributes, FileType, OpenFlags, Packet, SftpHandle, StatusCode};

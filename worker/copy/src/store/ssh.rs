@@ -2,7 +2,7 @@
 
 use super::Settings;
 use crate::error::{Error, Kind, Result};
-use relais_copy_spec::Sftp;
+use relais_formats::Sftp;
 use russh_sftp::client::RawSftpSession;
 use rustix::fs::{MemfdFlags, Mode};
 use std::collections::HashMap;

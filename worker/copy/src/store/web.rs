@@ -17,7 +17,7 @@ use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::{AzureAuthorizer, AzureCredential};
 use object_store::client::HttpRequestBody;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use relais_copy_spec::Verify;
+use relais_formats::Verify;
 use relais_protocol::time::{UnixMs, duration_text};
 use relais_worker::http_client::{HttpClient, certificate_error, error_text};
 use reqwest::{Body, Client, Response, Url};

@@ -5,8 +5,8 @@ use super::{Attempt, export};
 use crate::error::{Error, Result};
 use crate::host;
 use crate::report::Stage;
-use relais_copy_spec::{CopyTask, Export};
 use relais_copy_tables::{self as tables, Between, Login, RowCursor, RowRange};
+use relais_formats::{CopyTask, Export};
 
 pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, export: &Export) -> Result<RowRange> {
     let of_target = |error: tables::Error| Error::from(error).of_target();

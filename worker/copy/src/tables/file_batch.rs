@@ -1,11 +1,11 @@
-//! Tracks the files of a load until later steps have processed their rows. See [`relais_copy_spec::Batch`].
+//! Tracks the files of a load until later steps have processed their rows. See [`relais_formats::Batch`].
 
 use super::Attempt;
 use super::transaction::Transaction;
 use crate::error::{Kind, Result};
 use crate::store::Entry;
-use relais_copy_spec::{CursorTask, Leftover, ambiguous_loss};
 use relais_copy_tables::Loader;
+use relais_formats::{CursorTask, Leftover, ambiguous_loss};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_128;

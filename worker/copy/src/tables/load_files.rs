@@ -5,7 +5,7 @@ use crate::error::{Kind, Result};
 use crate::listing::Listing;
 use crate::store::{Entry, Type, Visitor, as_folder, split};
 use percent_encoding::percent_decode_str;
-use relais_copy_spec::{FileType, Filter, check_name};
+use relais_formats::{FileType, Filter, check_name};
 
 /// The value in the name of a folder that stands for NULL.
 const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";

@@ -4,7 +4,7 @@ use super::Attempt;
 use crate::host;
 use crate::seen::{AHEAD_MS_MAX, hash};
 use crate::store::Entry;
-use relais_copy_spec::{CopyTask, FILES_REMEMBERED, Filter, Moment, QUIET_MS};
+use relais_formats::{CopyTask, FILES_REMEMBERED, Filter, Moment, QUIET_MS};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use std::io::Write;

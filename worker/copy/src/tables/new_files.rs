@@ -13,8 +13,8 @@ use crate::listing::{Key, Listing};
 use crate::report::Action;
 use crate::seen::{FULL, MovedFolder, Seen};
 use crate::store::Entry;
-use relais_copy_spec::{Commit, Load, SEEN_VARIABLE};
 use relais_copy_tables::{self as tables, Login};
+use relais_formats::{Commit, Load, SEEN_VARIABLE};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

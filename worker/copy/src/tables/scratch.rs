@@ -6,7 +6,7 @@ use crate::store::{Entry, Source};
 use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
-use relais_copy_spec::CopyTask;
+use relais_formats::CopyTask;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::Row;
-use relais_copy_spec::ResultRow;
+use relais_formats::ResultRow;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use crate::load::{LoadJob, Loader, Mark, NewTable};
 use crate::row::Column;
 use crate::tally::Tally;
 use parking_lot::Mutex;
-use relais_copy_spec::{Batch, Commit, Export, Leftover, Load, TableCopy, ambiguous_loss};
+use relais_formats::{Batch, Commit, Export, Leftover, Load, TableCopy, ambiguous_loss};
 use std::fs::File;
 use std::sync::Arc;
 

@@ -18,8 +18,8 @@ use crate::answer::Answer;
 use crate::error::Result;
 use crate::row::{Column, Row, Type};
 use crate::tally::Tally;
-use relais_copy_spec::statement::{Dialect, Statement};
-use relais_copy_spec::{Database, Export, Relation};
+use relais_formats::statement::{Dialect, Statement};
+use relais_formats::{Database, Export, Relation};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

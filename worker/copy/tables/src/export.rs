@@ -10,7 +10,7 @@ use crate::row::{Column, Row};
 use crate::tally::Tally;
 use crate::time::Moment;
 pub use boundary::position_name;
-use relais_copy_spec::{Database, Direction, Export, FileType, Relation, TableCopy};
+use relais_formats::{Database, Direction, Export, FileType, Relation, TableCopy};
 pub use selection::RowRange;
 use selection::{Overlap, Selection, Since, Slice};
 use std::fs::File;

@@ -13,7 +13,7 @@ mod xlsx;
 use crate::error::Result;
 use crate::row::{Column, Row};
 use packing::Packer;
-use relais_copy_spec::{FileType, Format, TableCopy};
+use relais_formats::{FileType, Format, TableCopy};
 use std::fs::File;
 
 /// The size from which a file is full.

@@ -9,8 +9,8 @@ use crate::database::{Interrupt, Login, Session};
 use crate::error::{Error, Result};
 use parking_lot::Mutex;
 use receipt::{Receipt, Written};
-use relais_copy_spec::statement::{Dialect, Statement};
-use relais_copy_spec::{SqlResult, SqlSpec, SqlTask};
+use relais_formats::statement::{Dialect, Statement};
+use relais_formats::{SqlResult, SqlSpec, SqlTask};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const READING: [&str; 8] = ["select", "with", "values", "table", "show", "explain", "describe", "desc"];

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::row::{Column, Row};
 use parking_lot::Mutex;
-use relais_copy_spec::TableCopy;
+use relais_formats::TableCopy;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::File;

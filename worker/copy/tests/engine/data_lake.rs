@@ -4,7 +4,7 @@ use crate::proxy::{answer, web_server};
 use crate::run::{Copy, End, Ended, Folder, MIB, Running};
 use crate::servers::databases::sqlite;
 use parking_lot::Mutex;
-use relais_copy_spec::{FilesTask, ScanTask, Task, TestTask, WaitTask};
+use relais_formats::{FilesTask, ScanTask, Task, TestTask, WaitTask};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Starts the engine as a node does, and makes and compares folders.
 
-use relais_copy_spec::{CopyTask, Secrets, Task, TestTask};
+use relais_formats::{CopyTask, Secrets, Task, TestTask};
 use relais_protocol::time::UnixMs;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
@@ -268,7 +268,7 @@ impl<'a> Running<'a> {
         for name in ["checkpoint", "progress", "result", "shares"] {
             command.env(format!("RELAIS_{}_FILE", name.to_uppercase()), files.join(name));
         }
-        command.env(relais_copy_spec::SEEN_VARIABLE, files.join("seen"));
+        command.env(relais_formats::SEEN_VARIABLE, files.join("seen"));
         command.env("RELAIS_PLANTED", files.read("planted"));
         let create = |name| File::create(files.join(name)).unwrap();
         command.stdin(File::open(files.join("task")).unwrap()).stdout(create("out")).stderr(create("err"));

@@ -5,7 +5,7 @@ mod sessions;
 use crate::run::{End, Ended, Folder, Running, wait_until};
 use crate::servers::KEY;
 use crate::servers::databases::{Database, all, is_babelfish, mssql_if_named, mysql, on_servers, postgres, sqlite};
-use relais_copy_spec::{ReceiptCheck, SqlTask, Task};
+use relais_formats::{ReceiptCheck, SqlTask, Task};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -14,9 +14,9 @@ pub(super) use arguments::Container;
 pub(super) use mounts::MountError;
 pub(super) use report::{NeverRan, ReportFile};
 
-use crate::executor::payload::ExecPayload;
 use crate::executor::{AttemptStatus, Task};
 use engine::Engine;
+use relais_formats::ExecPayload;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::mount::Mount;
 use std::sync::Arc;

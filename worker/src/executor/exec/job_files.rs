@@ -9,7 +9,7 @@ pub(super) use sets::Target;
 use super::kept::KeptFiles;
 use aws_lc_rs::digest::{Context, SHA256};
 use futures::future::BoxFuture;
-use relais_copy_spec::LargeFile;
+use relais_formats::LargeFile;
 use relais_protocol::file::{FileHash, JobFile, pieces_of};
 use relais_protocol::ids::{Fence, JobId};
 use std::fs::Permissions;

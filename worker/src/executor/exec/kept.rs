@@ -6,7 +6,7 @@ use crate::mask::Mask;
 use crate::mask::search::Search;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use relais_copy_spec::{KeepPattern, LargeFile};
+use relais_formats::{KeepPattern, LargeFile};
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, FileHash, JobFile};
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;

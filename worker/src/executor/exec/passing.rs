@@ -7,7 +7,7 @@ use super::kept::{self, KeptFiles};
 use crate::executor::{
     AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits, wait_for_stop, write_message,
 };
-use relais_copy_spec::KeepPattern;
+use relais_formats::KeepPattern;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
 use std::path::Path;

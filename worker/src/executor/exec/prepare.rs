@@ -1,7 +1,6 @@
 //! Prepares an attempt of an `exec` job: finds the program, creates files and pipes, and explains what is missing.
 
 use super::super::origin::{GPU_ORDER, VISIBLE_GPUS, field_vars, is_trace_var, unit_and_instance_vars};
-use super::super::payload::{Background, ExecPayload, string_bytes_max};
 use super::super::{Task, TaskInput};
 use super::container::{Container, MountError, ReportFile};
 use super::files::{AttemptFiles, MEMORY_FOLDER, SpareFolders};
@@ -11,6 +10,7 @@ use crate::control_groups::GroupSpec;
 use crate::lease::AttemptLease;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
 use nix::unistd::{AccessFlags, User, geteuid};
+use relais_formats::{Background, ExecPayload, string_bytes_max};
 use relais_protocol::confinement::UserRule;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};

@@ -1,6 +1,6 @@
 //! Makes the body of an answer the result of its job.
 
-use crate::executor::payload::ResultForm;
+use relais_formats::ResultForm;
 use relais_protocol::lease::RESULT_BYTES_MAX;
 use relais_protocol::text::{charset_of, decode_with_charset};
 use reqwest::Method;

@@ -3,7 +3,7 @@
 use super::spec::SpecView;
 use super::stored_json;
 use super::webhook::NotifyTemplateView;
-use relais_copy_spec::Payload;
+use relais_formats::Payload;
 use relais_protocol::kind::JobKind;
 use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::Schedule;

@@ -1,7 +1,7 @@
 //! Which jobs of a continued run share a receipt. That does not depend on their kind, so commands stand in for SQL.
 
 use super::*;
-use relais_copy_spec::ReceiptCheck;
+use relais_formats::ReceiptCheck;
 use relais_protocol::workflow::{RunChange, RunRecord, step_ids};
 
 fn payment(amount: &str) -> Value {

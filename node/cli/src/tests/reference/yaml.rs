@@ -1,7 +1,8 @@
 //! The page of all YAML fields, from their JSON schemas.
 
 use super::{api_schemas, table};
-use relais_spec::description::documents;
+use relais_formats::channel::ChannelFields;
+use relais_formats::{ConnectionFields, Record};
 use serde_json::{Map, Value};
 
 /// One table of the page.
@@ -121,8 +122,8 @@ impl Schemas {
         let mut schemas = api_schemas();
         schemas["Project"] = crate::project::schema::project_file();
         // The API describes only the fields that all types share.
-        schemas["Connection"] = documents::connection().definition(&mut Map::new());
-        schemas["Channel"] = documents::channel().definition(&mut Map::new());
+        schemas["Connection"] = ConnectionFields::describe().definition(&mut Map::new());
+        schemas["Channel"] = ChannelFields::describe().definition(&mut Map::new());
         Self(schemas)
     }
 

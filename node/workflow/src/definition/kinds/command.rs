@@ -1,25 +1,21 @@
 //! A step with `command`: a program and its arguments.
 
 use super::Kind;
-use crate::definition::job::{Draft, Expressions, Work};
+use crate::definition::job::{Expressions, Work};
 use crate::expression::template::Place;
+use relais_formats::{CommandFields, Record};
 use relais_protocol::kind::JobKind;
-use relais_spec::description::{Field, payload};
-use relais_spec::json::Json;
+use relais_spec::description::Field;
 
 pub(super) struct Command;
 
 impl Kind for Command {
     fn field(&self) -> Field {
-        payload::command()
+        CommandFields::fields()[0].clone()
     }
 
     fn work(&self) -> Work {
         Work::Worker(JobKind::Exec)
-    }
-
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        job.program(job.work.clone())
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {

@@ -1,36 +1,24 @@
 //! A step with `copy`. Unlike a plain copy, it can read and write the files that the steps of its run pass on.
 
 use super::Kind;
-use crate::definition::copy_step::{CommitPoint, End};
-use crate::definition::job::{Draft, Expressions, Work};
-use crate::expression::template::{OPEN, Place};
+use crate::definition::copy_step::{CommitPoint, CopyStep};
+use crate::definition::job::{Expressions, Work};
+use crate::expression::template::Place;
+use relais_formats::kind::payload_field;
+use relais_formats::{Commit, CopyFields, Input, Moment, PayloadFields};
 use relais_protocol::kind::JobKind;
-use relais_spec::description::{Field, payload};
+use relais_spec::description::Field;
 use relais_spec::json::Json;
 
 pub(super) struct Copy;
 
 impl Kind for Copy {
     fn field(&self) -> Field {
-        Field::new("copy", payload::field(JobKind::Copy).value, "Copies files or rows.")
+        Field::new("copy", payload_field(JobKind::Copy).value, "Copies files or rows.")
     }
 
     fn work(&self) -> Work {
         Work::Worker(JobKind::Copy)
-    }
-
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        // Outside of a workflow, a relative path stays a mistake.
-        let kept_ends = ["from", "to"].into_iter().filter(|end| End::read(&job.work.get(end)).is_artifact);
-        let payload = kept_ends
-            .fold(job.work.clone(), |payload, end| payload.with(end, job.work.get(end).with("kept", true.into())));
-
-        // The job only needs to know that its cursor moves later. The driver decides when.
-        let cursor = payload.get("cursor");
-        match CommitPoint::read(&cursor.get("commit")) {
-            CommitPoint::After(_) => payload.with("cursor", cursor.with("commit", "run".into())),
-            CommitPoint::Unset | CommitPoint::Step | CommitPoint::Run => payload,
-        }
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {
@@ -55,16 +43,36 @@ impl Kind for Copy {
     }
 }
 
-/// Gives the expressions in a window and in the key of an upsert values that pass the checks. `source` has the window.
-pub(crate) fn with_sample_values(source: &str, written: &Json, mut sample: Json) -> Json {
-    for (end, time) in [("since", "1970-01-02T00:00:00Z"), ("until", "2999-01-01T00:00:00Z")] {
-        if written.get(source).get("modified").get(end).text().contains(OPEN) {
-            let from = sample.get(source);
-            sample = sample.with(source, from.with("modified", from.get("modified").with(end, time.into())));
-        }
+pub(crate) fn payload(copy: &CopyStep) -> Json {
+    let CopyFields { from, to, cursor, .. } = &copy.fields;
+    let mut payload = copy.fields.json().clone();
+
+    // Outside of a workflow, a relative path stays a mistake.
+    for (fields, _) in
+        [(&from.end, &copy.source), (&to.end, &copy.target)].into_iter().filter(|(_, end)| end.is_artifact)
+    {
+        payload = fields.kept.replaced_in(&payload, true.into());
     }
-    if written.get("to").get("upsert").text().contains(OPEN) {
-        sample = sample.with("to", sample.get("to").with("upsert", Json::list(["id".into()])));
+    // The job only needs to know that its cursor moves later. The driver decides when.
+    if let CommitPoint::After(_) = CommitPoint::read(&cursor.commit) {
+        payload = cursor.commit.replaced_in(&payload, Commit::Run.as_str().into());
+    }
+    payload
+}
+
+/// Gives the expressions in a window and in the key of an upsert values that pass the checks.
+pub(crate) fn with_sample_values(copy: Option<&CopyStep>, written: Json, mut sample: Json) -> Json {
+    let since =
+        if copy.is_some_and(|copy| !copy.may_be_full()) { Moment::LAST_SUCCESS } else { "1970-01-02T00:00:00Z" };
+    let written = PayloadFields::of(written);
+
+    let mut samples: Vec<(&Input, Json)> = Vec::new();
+    if let Some(window) = written.window() {
+        samples.extend([(&*window.since, since.into()), (&*window.until, "2999-01-01T00:00:00Z".into())]);
+    }
+    samples.extend(copy.map(|copy| (&*copy.fields.to.upsert, Json::list(["id".into()]))));
+    for (field, value) in samples.into_iter().filter(|(field, _)| field.has_expression()) {
+        sample = field.replaced_in(&sample, value);
     }
     sample
 }

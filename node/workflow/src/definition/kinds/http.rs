@@ -1,27 +1,23 @@
 //! A step with `http`: a request.
 
 use super::Kind;
-use crate::definition::job::{Draft, Expressions, Work};
+use crate::definition::job::{Expressions, Work};
 use crate::expression::template::Place;
+use relais_formats::kind::payload_field;
 use relais_protocol::kind::JobKind;
+use relais_spec::description::Field;
 use relais_spec::description::types::{either, text};
-use relais_spec::description::{Field, payload};
-use relais_spec::json::Json;
 
 pub(super) struct Http;
 
 impl Kind for Http {
     fn field(&self) -> Field {
-        let request = either(vec![text(), payload::field(JobKind::Http).value]);
+        let request = either(vec![text(), payload_field(JobKind::Http).value]);
         Field::new("http", request, "Sends an HTTP request. A plain URL sends a GET request.")
     }
 
     fn work(&self) -> Work {
         Work::Worker(JobKind::Http)
-    }
-
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        job.work.clone()
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {

@@ -3,8 +3,10 @@
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work, merged};
 use crate::expression::template::Place;
+use relais_formats::MessageFields;
+use relais_formats::kind::payload_field;
 use relais_protocol::kind::JobKind;
-use relais_spec::description::{Field, payload};
+use relais_spec::description::Field;
 use relais_spec::json::Json;
 use serde_json::json;
 
@@ -15,20 +17,11 @@ pub(super) struct Message;
 
 impl Kind for Message {
     fn field(&self) -> Field {
-        Field::new("message", payload::field(JobKind::Message).value, "Sends a message to channels.")
+        Field::new("message", payload_field(JobKind::Message).value, "Sends a message to channels.")
     }
 
     fn work(&self) -> Work {
         Work::Worker(JobKind::Message)
-    }
-
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        let usual = Json::of(&json!({"max_attempts": ATTEMPTS, "jitter": "none"}));
-        job.fields.entry("retry").and_modify(|own| *own = merged(&usual, own)).or_insert(usual);
-
-        // A single file to attach needs no list.
-        let attach = job.work.get("attach");
-        if attach.is_string() { job.work.with("attach", Json::list([attach])) } else { job.work.clone() }
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {
@@ -43,5 +36,18 @@ impl Kind for Message {
 
     fn pointer(&self, _: &str) -> Option<String> {
         None
+    }
+}
+
+pub(crate) fn payload(message: &MessageFields, job: &mut Draft<'_>) -> Json {
+    let usual = Json::of(&json!({"max_attempts": ATTEMPTS, "jitter": "none"}));
+    job.fields.entry("retry").and_modify(|own| *own = merged(&usual, own)).or_insert(usual);
+
+    // A single file to attach needs no list.
+    let attach = message.attach.json().clone();
+    if attach.is_string() {
+        message.attach.replaced_in(message.json(), Json::list([attach]))
+    } else {
+        message.json().clone()
     }
 }

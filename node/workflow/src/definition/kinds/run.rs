@@ -2,12 +2,10 @@
 
 use super::Kind;
 use super::command::Command;
-use crate::definition::job::{Draft, Expressions, Work};
-use crate::definition::script::Script;
+use crate::definition::job::{Expressions, Work};
 use relais_protocol::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::description::types::text;
-use relais_spec::json::Json;
 
 pub(super) struct Run;
 
@@ -22,10 +20,6 @@ impl Kind for Run {
 
     fn work(&self) -> Work {
         Work::Worker(JobKind::Exec)
-    }
-
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        job.program(Script::read(job.own, job.defaults).command())
     }
 
     fn expressions(&self, path: &[&str]) -> Expressions {

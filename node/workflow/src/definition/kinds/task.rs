@@ -21,17 +21,6 @@ impl Kind for Task {
         Work::Worker(JobKind::External)
     }
 
-    fn payload(&self, job: &mut Draft<'_>) -> Json {
-        let Some(name) = called_task(&job.work) else { return job.work.clone() };
-
-        let requires = job.fields.entry("requires").or_default();
-        // Any other value stays, so that the checks of the job refuse it.
-        if requires.is_null() || requires.is_map() {
-            *requires = requires.with("task", name);
-        }
-        Json::map(job.work.members().filter(|(field, _)| field != "name"))
-    }
-
     fn expressions(&self, path: &[&str]) -> Expressions {
         match path {
             // A map in one of these places could be the reference to a secret.
@@ -44,6 +33,17 @@ impl Kind for Task {
     fn pointer(&self, in_job: &str) -> Option<String> {
         (in_job == "/requires/task").then(|| "/task".to_owned())
     }
+}
+
+pub(crate) fn payload(work: &Json, job: &mut Draft<'_>) -> Json {
+    let Some(name) = called_task(work) else { return work.clone() };
+
+    let requires = job.fields.entry("requires").or_default();
+    // Any other value stays, so that the checks of the job refuse it.
+    if requires.is_null() || requires.is_map() {
+        *requires = requires.with("task", name);
+    }
+    Json::map(work.members().filter(|(field, _)| field != "name"))
 }
 
 /// Returns the task that a step calls, as `task: NAME` or as `task: {name, args, kwargs}`. Any other map is a payload.

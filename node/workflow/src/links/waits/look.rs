@@ -1,6 +1,7 @@
 //! Decides what is next for one open wait, from the ledger alone.
 
 use crate::definition::links::Followed;
+use crate::definition::links::{ChildFields, WaitStepFields};
 use crate::definition::params;
 use crate::definition::{Step, Workflow, summary};
 use crate::expression::dates;
@@ -12,6 +13,7 @@ use crate::run::{children, clock, failure, outcome};
 use crate::trials;
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
+use relais_formats::Record as _;
 use relais_protocol::fields::field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
@@ -68,14 +70,10 @@ impl Look {
     }
 }
 
-fn payload_of(wait: &Job) -> Json {
-    Json::parse(&wait.spec.payload).unwrap_or_default()
-}
-
 /// Returns the name of the workflow that a wait calls or waits for.
 pub(crate) fn other_workflow(wait: &Job) -> String {
-    let payload = payload_of(wait);
-    payload.given("name").unwrap_or_else(|| payload.get("workflow")).as_str().unwrap_or_default().into_owned()
+    let name = ChildFields::of_text(&wait.spec.payload).name.get();
+    name.or_else(|_| WaitStepFields::of_text(&wait.spec.payload).workflow.get()).unwrap_or_default()
 }
 
 fn stored_workflow<'a>(ledger: &'a Ledger, wait: &Job) -> Result<&'a Schedule, String> {
@@ -87,17 +85,17 @@ fn stored_workflow<'a>(ledger: &'a Ledger, wait: &Job) -> Result<&'a Schedule, S
 fn standing(ledger: &Ledger, versions: &Versions, wait: &Job) -> Result<(Standing, String), String> {
     let own = wait.spec.run().ok_or("it doesn't belong to a run")?;
     let zone = &own.time_zone;
-    let payload = payload_of(wait);
+    let payload = WaitStepFields::of_text(&wait.spec.payload);
 
     let mut time = own.time;
-    if let Some(text) = payload.get("time").as_str() {
+    if let Some(text) = payload.time.as_str() {
         time = dates::parse(&text, zone).map_err(|why| format!("time: {why}"))?;
     }
-    if let Some(text) = payload.get("shift").as_str() {
+    if let Some(text) = payload.shift.as_str() {
         time = dates::shift(time, &text, zone).map_err(|why| format!("shift: {why}"))?;
     }
 
-    let link = Followed { name: other_workflow(wait), shift: None, params: payload.get("params") };
+    let link = Followed { name: other_workflow(wait), shift: None, params: payload.params.json().clone() };
     same_work::check_choice(&link.params)?;
     let other = Upstream::new(Catalog { ledger, versions }, stored_workflow(ledger, wait)?, link);
     let runs = RunsInPeriod::read(&other, other.cadence.window(time, zone), time, zone);
@@ -275,7 +273,7 @@ impl<S: Source> OpenWait<'_, S> {
             Some(child) => child.is_exclusive,
             None => stored_workflow(&ledger, self.wait).is_ok_and(|child| child.overlap != Overlap::Allow),
         };
-        let limit = if is_exclusive { Some(1) } else { self.step.parallel };
+        let limit = if is_exclusive { Some(1) } else { self.step.own.parallel.literal() };
 
         let mut items = ledger.open_waits_of(self.run.id, Some(GroupId::of(self.wait.id)));
         let first_held = limit.and_then(|limit| items.nth(limit as usize));
@@ -325,7 +323,7 @@ impl<S: Source> OpenWait<'_, S> {
         let child = self.versions.of(self.source, &spec)?;
         self.refuse_cycle_and_depth(&child.name)?;
 
-        let given = payload_of(self.wait).get("params");
+        let given = ChildFields::of_text(&self.wait.spec.payload).params.json().clone();
         if !given.is_null() && !given.is_map() {
             return Err(format!("`params` is {given:.80}, but must be a map"));
         }
@@ -339,7 +337,7 @@ impl<S: Source> OpenWait<'_, S> {
             time: clock::time(self.run),
             time_zone: clock::time_zone(self.run, self.workflow),
             is_backfill: clock::is_backfill(self.run),
-            timeout_ms: self.step.wait_timeout_ms,
+            timeout_ms: self.step.wait_timeout_ms(),
             started_by: self.origin(),
         };
         if self.run.is_trial() {
@@ -357,7 +355,7 @@ impl<S: Source> OpenWait<'_, S> {
 
         let spec = child.spec_in(&fields);
         self.authorize(&spec)?;
-        let timeout_ms = spec.fields.timeout().copied().into_iter().chain(self.step.wait_timeout_ms).min();
+        let timeout_ms = spec.fields.timeout().copied().into_iter().chain(self.step.wait_timeout_ms()).min();
         fields.extend(timeout_ms.map(field::Timeout));
         fields.set(field::StartedBy(Box::new(self.origin())));
         Ok(Look::change(self.wait, WaitChange::ContinueChild(child.rerun, fields)))

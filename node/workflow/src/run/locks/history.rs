@@ -39,21 +39,27 @@ fn legacy_ids(locks: &Locks) -> impl Iterator<Item = DocumentId> {
     locks.legacy_names.iter().map(id)
 }
 
+impl Use {
+    fn read(id: DocumentId, wanted: Mode, stored: Option<Stored>) -> Self {
+        let known = stored.and_then(|(run, round, was_interrupted)| Some((run.parse().ok()?, round, was_interrupted)));
+        // An unreadable record says nothing about the state of the data, so no run may rely on that data.
+        let (run, round, was_interrupted) = known.unwrap_or((JobId(0), 0, true));
+        Self { id, wanted, run, round, was_interrupted }
+    }
+}
+
 pub(super) fn last_uses(ledger: &Ledger, locks: &Locks) -> Vec<Use> {
     let records = ledger.documents(DocumentKind::CopyMark).filter(|(row, _)| row.id.name.starts_with(PREFIX));
-    let current = records.filter_map(|(row, document)| {
-        let (resource, stored): (Resource, Stored) = serde_json::from_str(&document.text).ok()?;
-        Some((row.id.clone(), locks.mode_of(&resource)?, stored))
-    });
+    let current =
+        records.filter_map(|(row, document)| match serde_json::from_str::<(Resource, Stored)>(&document.text) {
+            Ok((resource, stored)) => Some(Use::read(row.id.clone(), locks.mode_of(&resource)?, Some(stored))),
+            Err(_) => (!locks.modes.is_empty()).then(|| Use::read(row.id.clone(), Mode::Exclusive, None)),
+        });
     let legacy = legacy_ids(locks).filter_map(|id| {
-        let stored: Stored = serde_json::from_str(ledger.own_document(&id)?).ok()?;
-        Some((id, Mode::Exclusive, stored))
+        let stored = serde_json::from_str(ledger.own_document(&id)?).ok();
+        Some(Use::read(id, Mode::Exclusive, stored))
     });
-
-    let parse = |(id, wanted, (run, round, was_interrupted)): (DocumentId, Mode, Stored)| {
-        Some(Use { id, wanted, run: run.parse().ok()?, round, was_interrupted })
-    };
-    current.chain(legacy).filter_map(parse).collect()
+    current.chain(legacy).collect()
 }
 
 /// Returns whether no other run has used these resources since `run` locked them.

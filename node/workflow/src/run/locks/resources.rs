@@ -134,8 +134,8 @@ impl Locks {
     /// Returns the locks of a run that has this version of its workflow.
     pub(crate) fn of(source: &impl Source, versions: &Versions, workflow: &Workflow, run: &Job) -> Self {
         let mut locks = Self::default();
-        let calls_children = workflow.steps.iter().any(|step| matches!(step.wait, Some(Wait::Child(_))));
-        let deletes = workflow.steps.iter().flat_map(|step| &step.sql).any(|sql| !sql.effects.deletes_from.is_empty());
+        let calls_children = workflow.steps.iter().any(|step| matches!(step.wait(), Some(Wait::Child(_))));
+        let deletes = workflow.steps.iter().filter_map(Step::sql).any(|sql| !sql.effects.deletes_from.is_empty());
         if workflow.loads().next().is_none() && !deletes && !calls_children {
             return locks;
         }
@@ -146,12 +146,12 @@ impl Locks {
         locks.add_loads(source, workflow, run, &known, weakest);
 
         for (at, step) in workflow.steps.iter().enumerate() {
-            if let Some(sql) = &step.sql {
+            if let Some(sql) = step.sql() {
                 for table in &sql.effects.deletes_from {
                     locks.add_table(source, &known, step, [&sql.connection, table], weakest);
                 }
             }
-            if let Some(Wait::Child(child)) = &step.wait
+            if let Some(Wait::Child(child)) = &step.wait()
                 && workflow.has_steps_after(at)
             {
                 locks.add_loads_of_child(source, versions, child);
@@ -318,7 +318,7 @@ impl Known {
             texts.map(|text| Self::fill(&self.names, text, Place::Text, item).as_str().unwrap_or_default().into_owned())
         };
 
-        let written = step.for_each.clone().unwrap_or_default();
+        let written = step.own.for_each.given_json().unwrap_or_default();
         let list = written.as_str().map_or(written.clone(), |text| Self::fill(&self.names, &text, Place::Json, None));
         if list.is_list() && list.count() <= ITEMS_MAX {
             list.items().enumerate().map(|(index, item)| fill_all(Some((index, &item)))).collect()

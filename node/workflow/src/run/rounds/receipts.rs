@@ -5,7 +5,7 @@
 use super::{Reason, Repetition, Wish};
 use crate::definition::{Step, StepKind, Workflow};
 use crate::run::state::{JOBS_PER_READ, Progress, Source, unfinished_children};
-use relais_copy_spec::SQL_RECEIPT_DAYS;
+use relais_formats::SQL_RECEIPT_DAYS;
 use relais_protocol::job::Job;
 use relais_protocol::kind::JobKind;
 use relais_protocol::state::StateName;
@@ -49,7 +49,7 @@ impl<'a> NextReceipts<'a> {
         let starts_over = !is_for_merge && !matches!(repetition.reason, Reason::Unfinished | Reason::Marked);
         let has_failed = matches!(progress, Progress::Failed | Progress::Cancelled);
         // Other work runs again before its commit: the first steps of a new child, or the step that it cleans up after.
-        let follows_other_work = step.kind == StepKind::Child || matches!(repetition.reason, Reason::After(_));
+        let follows_other_work = step.kind() == StepKind::Child || matches!(repetition.reason, Reason::After(_));
 
         let round = self.run.rerun.saturating_add(1);
         let mut receipt = self.run.receipt_of(&step.name);
@@ -67,7 +67,8 @@ impl<'a> NextReceipts<'a> {
         }
         self.receipts.insert(step.name.clone(), receipt);
 
-        let needs_receipt = step.kind == StepKind::Sql && receipt.first < round && repetition.reason != Reason::Marked;
+        let needs_receipt =
+            step.kind() == StepKind::Sql && receipt.first < round && repetition.reason != Reason::Marked;
         let is_old = source.ledger().now().since(self.run.created_at) > SQL_RECEIPT_DAYS * DAY_MS;
         (needs_receipt && is_old).then(|| {
             format!(

@@ -136,7 +136,7 @@ impl<'a, S: Source> Restart<'a, S> {
         let is_stale = |at: usize| {
             let step = &workflow.steps[at];
             let runs_after = |other: &Step| other.before[at] && other.needs_locks() && plan.runs(other);
-            match (workflow.load_at(at), &step.wait) {
+            match (workflow.load_at(at), &step.wait()) {
                 _ if self.voids(at) => true,
                 (Some(load), _) => self.is_needed(load, plan),
                 (_, Some(Wait::Child(child))) => {
@@ -161,7 +161,7 @@ impl<'a, S: Source> Restart<'a, S> {
             let step = &workflow.steps[at];
             let mut inputs =
                 workflow.loads().filter(|load| step.before[load.at] && step.could_consume(load.copy)).peekable();
-            match &step.copy {
+            match step.copy() {
                 Some(copy) if copy.is_load() => copy.only_appends(),
                 _ if inputs.peek().is_some() => !inputs.all(|load| is_guarded(load, at)),
                 _ => step.is_opaque() && !step.handles_failure && !self.voids(at),
@@ -184,8 +184,8 @@ impl<'a, S: Source> Restart<'a, S> {
                 (true, true) => copy.write == Write::Upsert,
                 (true, false) => copy.write != Write::Append,
             };
-            let is_for_this_run = copy.has_variable_source || copy.source.is_artifact;
-            copy.cursor.is_none() && is_for_this_run && is_outdated && plan.runs(load.step)
+            let is_for_this_run = copy.has_variable_source() || copy.source.is_artifact;
+            copy.may_be_full() && is_for_this_run && is_outdated && plan.runs(load.step)
         })?;
 
         let newer = self.newer_runs().into_iter().find(|id| self.has_loaded(*id, load.step))?;

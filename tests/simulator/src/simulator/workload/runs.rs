@@ -103,7 +103,7 @@ impl PlannedRun {
         if run.rerun == 0 && run.cancel.is_none() && self.cancel_at.is_some_and(|at| at <= now) {
             return vec![Record::Cancel { job: run.id, reason: "enough".into() }];
         }
-        let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind == StepKind::Approval);
+        let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind() == StepKind::Approval);
         let asking = approvals.map(|step| StepState::read(ledger, &run, step)).filter(|s| s.progress == Progress::Open);
         let answer = |job: Job| {
             let is_approved = !(now / 1_000).is_multiple_of(4);

@@ -13,8 +13,8 @@ use jiff::tz::TimeZone;
 use mysql_async::consts::{ColumnFlags, ColumnType};
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts, Value};
-use relais_copy_spec::statement::Dialect;
-use relais_copy_spec::{DatabaseServer, Relation, Tls};
+use relais_formats::statement::Dialect;
+use relais_formats::{DatabaseServer, Relation, Tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! The parts that the clients of the database servers share.
 
 use crate::error::{Error, Result};
-use relais_copy_spec::DatabaseServer;
+use relais_formats::DatabaseServer;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -1,7 +1,7 @@
 //! The TLS settings for PostgreSQL and SQL Server. The client of MySQL makes its own.
 
 use super::network::authorities;
-use relais_copy_spec::{DatabaseServer, Tls};
+use relais_formats::{DatabaseServer, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};

@@ -11,8 +11,8 @@ use crate::tally::Tally;
 use crate::time::{Moment, in_utc};
 pub(super) use overlap::{Overlap, Slice};
 use overlap::{Window, rows_in_words};
-use relais_copy_spec::statement::{Dialect, split_with_clause};
-use relais_copy_spec::{Lookback, Relation};
+use relais_formats::statement::{Dialect, split_with_clause};
+use relais_formats::{Lookback, Relation};
 
 /// By so many seconds, the clocks of the easternmost zone are ahead of UTC, and those of the westernmost are behind.
 const AHEAD_MAX: i64 = 14 * 3_600;

@@ -4,7 +4,7 @@ use super::lines::{Lines, ROW_MAX};
 use super::{LineWriter, Reader, Writer};
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Row};
-use relais_copy_spec::Format;
+use relais_formats::Format;
 use std::fs::File;
 
 const LINE_END: [char; 2] = ['\r', '\n'];

@@ -5,7 +5,7 @@ use crate::error::Result;
 use crate::number::Number;
 use crate::row::{Column, Row, Type};
 use crate::time::{Moment, to_iso};
-use relais_copy_spec::{FileType, Format};
+use relais_formats::{FileType, Format};
 
 const DATE_LENGTH: usize = "2026-12-31".len();
 

@@ -3,7 +3,7 @@
 use super::packing::unpack;
 use crate::error::{Error, Result};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
-use relais_copy_spec::Format;
+use relais_formats::Format;
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 

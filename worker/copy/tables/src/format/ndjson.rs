@@ -4,7 +4,7 @@ use super::lines::Lines;
 use super::{LineWriter, Reader, Writer};
 use crate::error::Result;
 use crate::row::{self, Column, Guard, Row, Type};
-use relais_copy_spec::Format;
+use relais_formats::Format;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! Compresses and unpacks text files as a whole.
 
-use relais_copy_spec::Compression;
+use relais_formats::Compression;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 

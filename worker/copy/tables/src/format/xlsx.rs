@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::row::{self, Column, Row, Type};
 use cell::{Cell, Padding};
 use formulas::Formula;
-use relais_copy_spec::Format;
+use relais_formats::Format;
 use sheet::{Line, Sheet};
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::{Clock, Column, Guard, Row, Type, bytes};
 use crate::time::{DAY, Moment, to_iso};
-use relais_copy_spec::TableCopy;
+use relais_formats::TableCopy;
 use serde_json::value::RawValue;
 use std::fmt::LowerExp;
 use std::ops::Range;

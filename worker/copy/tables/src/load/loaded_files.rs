@@ -3,7 +3,7 @@
 use super::own_table::{self, literal};
 use crate::database::{Login, Session};
 use crate::error::Result;
-use relais_copy_spec::Load;
+use relais_formats::Load;
 use std::collections::BTreeSet;
 
 const NAME: &str = "relais_loaded_files";

@@ -3,7 +3,7 @@
 use crate::database::{Session, Target};
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Row, Type};
-use relais_copy_spec::Load;
+use relais_formats::Load;
 use std::collections::BTreeMap;
 
 pub(super) struct Mapping {

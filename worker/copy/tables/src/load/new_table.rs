@@ -5,7 +5,7 @@ use crate::database::{Login, Session};
 use crate::error::{Error, Result};
 use crate::format;
 use crate::row::{self, Column, Type};
-use relais_copy_spec::{FileType, Format, Load};
+use relais_formats::{FileType, Format, Load};
 use std::fs::File;
 
 /// The table of a load, which does not exist yet.

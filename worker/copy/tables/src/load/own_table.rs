@@ -2,7 +2,7 @@
 
 use crate::database::Session;
 use crate::error::{Error, Result};
-use relais_copy_spec::statement::Dialect;
+use relais_formats::statement::Dialect;
 
 /// Creates such a table if it is missing, and returns its quoted name. In MySQL, that would commit a transaction.
 pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, columns: &str) -> Result<String> {

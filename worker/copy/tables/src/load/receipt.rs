@@ -7,7 +7,7 @@
 use super::own_table::{self, literal};
 use crate::database::Session;
 use crate::error::{Error, Result};
-use relais_copy_spec::ReceiptCheck;
+use relais_formats::ReceiptCheck;
 
 const COLUMNS: &str = "job varchar(255) PRIMARY KEY, good_rows bigint, bad_rows bigint, \
     loaded_at timestamp DEFAULT CURRENT_TIMESTAMP";

@@ -7,7 +7,7 @@ use super::LoadJob;
 use super::own_table::literal;
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
-use relais_copy_spec::{Commit, Database, Stamp};
+use relais_formats::{Commit, Database, Stamp};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The stamp that a load expects in its destination, and the one that it leaves there.

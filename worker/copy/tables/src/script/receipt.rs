@@ -4,8 +4,8 @@
 
 use crate::database::{Savepoint, Session};
 use crate::error::{Error, Result};
-use relais_copy_spec::statement::Dialect;
-use relais_copy_spec::{ReceiptCheck, SQL_RECEIPT_DAYS, SqlResult, SqlTask};
+use relais_formats::statement::Dialect;
+use relais_formats::{ReceiptCheck, SQL_RECEIPT_DAYS, SqlResult, SqlTask};
 use serde_json::{Value, json};
 
 const KEPT_MS: u64 = SQL_RECEIPT_DAYS * 86_400_000;

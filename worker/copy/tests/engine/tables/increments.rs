@@ -4,7 +4,7 @@ use super::ids;
 use crate::random_trees::Dice;
 use crate::run::{Copy, Ended, Folder, THEN};
 use crate::servers::databases::{Database, all, sqlite};
-use relais_copy_spec::{Commit, CursorTask};
+use relais_formats::{Commit, CursorTask};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 

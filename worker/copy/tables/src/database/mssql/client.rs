@@ -9,7 +9,7 @@ use crate::row::Row;
 use futures::TryStreamExt;
 use futures::executor::block_on;
 use futures::io::AllowStdIo;
-use relais_copy_spec::DatabaseServer;
+use relais_formats::DatabaseServer;
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use tiberius::error::Error as DriverError;

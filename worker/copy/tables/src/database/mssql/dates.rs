@@ -8,7 +8,7 @@ use super::client::Client;
 use super::decode::DAYS_FROM_YEAR_1;
 use crate::error::Result;
 use crate::time::{DAY, Moment};
-use relais_copy_spec::statement::cast_text_literals;
+use relais_formats::statement::cast_text_literals;
 use serde_json::{Map, Value};
 use tiberius::ColumnData;
 use tiberius::time::{Date, DateTime2, Time};

@@ -6,7 +6,7 @@ use crate::answer::{self, Answer};
 use crate::database::messages::tell;
 use crate::database::{Interrupt, Login, Session, Statements};
 use crate::error::{Error, Result};
-use relais_copy_spec::statement::{Dialect, Statement, is_sent_as_text, text_of};
+use relais_formats::statement::{Dialect, Statement, is_sent_as_text, text_of};
 use serde_json::Value;
 use std::ops::RangeBounds;
 use tiberius::{ColumnData, ColumnType, QueryItem, ToSql};
@@ -158,7 +158,7 @@ fn shown(data: &ColumnData<'_>, sent_as: ColumnType) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_copy_spec::statement::parse;
+    use relais_formats::statement::parse;
     use serde_json::json;
 
     #[test]

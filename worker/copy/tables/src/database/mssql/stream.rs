@@ -8,7 +8,7 @@
 use super::counts::ChangedRows;
 use crate::database::tls;
 use crate::error::{Error, Result};
-use relais_copy_spec::{DatabaseServer, Tls};
+use relais_formats::{DatabaseServer, Tls};
 use rustix::net::sockopt;
 use rustls::{ClientConnection, StreamOwned};
 use std::collections::VecDeque;

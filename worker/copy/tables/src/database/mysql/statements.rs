@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::{Protocol, Queryable};
 use mysql_async::{QueryResult, Value as Sent};
-use relais_copy_spec::statement::{Statement, text_of};
+use relais_formats::statement::{Statement, text_of};
 use serde_json::Value;
 
 impl Statements for Mysql {

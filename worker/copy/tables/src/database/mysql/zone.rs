@@ -10,7 +10,7 @@ use crate::row::Column;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use mysql_async::prelude::Queryable;
-use relais_copy_spec::Relation;
+use relais_formats::Relation;
 
 const UNKNOWN_TIME_ZONE: u16 = 1_298;
 

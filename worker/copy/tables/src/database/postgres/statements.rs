@@ -11,8 +11,8 @@ use crate::database::{Interrupt, Login, SILENCE_MAX_SECONDS, Session, Statements
 use crate::error::{Error, Result};
 use bytes::BytesMut;
 use futures::TryStreamExt;
-use relais_copy_spec::Database;
-use relais_copy_spec::statement::{Statement, text_of};
+use relais_formats::Database;
+use relais_formats::statement::{Statement, text_of};
 use serde_json::Value;
 use std::pin::pin;
 use tokio_postgres::error::SqlState;

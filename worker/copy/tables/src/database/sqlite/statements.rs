@@ -4,7 +4,7 @@ use super::Sqlite;
 use crate::answer::{self, Answer};
 use crate::database::{Interrupt, Login, Statements, messages};
 use crate::error::{Error, Result};
-use relais_copy_spec::statement::{Statement, text_of};
+use relais_formats::statement::{Statement, text_of};
 use rusqlite::types::{Value as Stored, ValueRef};
 use serde_json::Value;
 

@@ -17,7 +17,7 @@ use crate::export::boundary::{
 use crate::row::{self, Row};
 use crate::time::Moment;
 use parking_lot::Mutex;
-use relais_copy_spec::statement::Dialect;
+use relais_formats::statement::Dialect;
 
 /// How far below the mark rows are counted if there are too many to remember: in time, and in whole numbers.
 const RECENT_SECONDS: u32 = 600;

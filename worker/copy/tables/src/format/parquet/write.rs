@@ -13,7 +13,7 @@ use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type as Schema;
-use relais_copy_spec::{Compression, TableCopy};
+use relais_formats::{Compression, TableCopy};
 use std::fs::File;
 use std::sync::Arc;
 

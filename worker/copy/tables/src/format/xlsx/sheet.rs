@@ -6,7 +6,7 @@ use super::totals::{self, TotalsRow};
 use crate::error::{Error, Result};
 use crate::format::lines::ROW_MAX;
 use calamine::{Reader, SheetType, SheetVisible, Xlsx, XlsxError};
-use relais_copy_spec::Format;
+use relais_formats::Format;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
