@@ -5,8 +5,8 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use relais_benches::single_journal::SingleJournal;
 use relais_benches::single_ledger::{BATCH, SingleLedger};
 use relais_protocol::codec;
+use relais_protocol::jobs::spec::{Labels, Requires};
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch};
-use relais_protocol::spec::{Labels, Requires};
 use std::hint::black_box;
 use std::time::Duration;
 

@@ -8,10 +8,10 @@ use relais_protocol::codec;
 use relais_protocol::feature::RULES;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{JobOptions, JobSpec, QueueName, Requires};
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{Batch, Finish, Record, Submit};
-use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires};
 use relais_protocol::time::UnixMs;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use relais_core::dispatcher::{DispatcherCounters, Input, Rejection};
 use relais_core::ledger::Event;
 use relais_mailbox::Mailbox;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use relais_protocol::message::{Report, ReportAnswer};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::UnixMs;

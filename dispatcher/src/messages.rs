@@ -8,7 +8,7 @@ use actix::prelude::*;
 use relais_core::dispatcher::{Input, Rejection, Ticket};
 use relais_mailbox::{Deferred, Responder, defer};
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId};
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use relais_protocol::message::{Report, ReportAnswer};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::UnixMs;

@@ -1,6 +1,9 @@
 //! What jobs need from their node beyond the worker: files, secrets, checkpoints, output, progress, and webhooks.
 //! Copies, SQL, messages and waits for files have modules of their own.
 
+pub(crate) mod artifact_secrets;
+pub(crate) mod artifact_stores;
+pub(crate) mod artifact_transfers;
 pub(crate) mod channels;
 pub(crate) mod checkpoints;
 pub(crate) mod copy_executor;
@@ -13,9 +16,6 @@ pub(crate) mod file_wait;
 pub(crate) mod files;
 pub(crate) mod inputs;
 pub(crate) mod instances;
-pub(crate) mod kept_secrets;
-pub(crate) mod kept_stores;
-pub(crate) mod kept_transfers;
 pub(crate) mod message;
 pub(crate) mod output;
 pub(crate) mod progress;

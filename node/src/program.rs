@@ -18,7 +18,7 @@
 
 pub use relais_worker::executor::handler::{Call, Handled, HandlerError};
 
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::job::is_valid_kind;
 use relais_worker::executor::handler::Handlers;
 use std::process::ExitCode;

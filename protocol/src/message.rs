@@ -1,21 +1,21 @@
 //! Messages between nodes: heartbeats, elections, orders, reports and forwarded calls. New variants go at the end of an
 //! enum. Each message carries the dispatcher term that it belongs to.
 
-use crate::cluster::ClusterMetadata;
+use crate::access::secret::{Plaintext, SealedFor};
+use crate::cluster::history::Lineage;
+use crate::cluster::metadata::ClusterMetadata;
 use crate::fields::{Fields, of};
-use crate::file::FileHash;
-use crate::history::Lineage;
 use crate::ids::{DispatcherTerm, Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
-use crate::job_checkpoint::JobCheckpoint;
-use crate::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
-use crate::network::{Link, NodeAddress};
-use crate::node::NodeFacts;
-use crate::patience::Patience;
+use crate::jobs::file::FileHash;
+use crate::jobs::job_checkpoint::JobCheckpoint;
+use crate::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
+use crate::jobs::patience::Patience;
+use crate::jobs::spec::{OnDisconnect, Origin};
+use crate::jobs::webhook::DeliveryProgress;
+use crate::nodes::network::{Link, NodeAddress};
+use crate::nodes::node::NodeFacts;
 use crate::record::{Finish, GrownLease, Outcomes, Record};
-use crate::secret::{Plaintext, SealedFor};
-use crate::spec::{OnDisconnect, Origin};
 use crate::time::{Mono, UnixMs};
-use crate::webhook::DeliveryProgress;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -321,7 +321,7 @@ pub enum ReportAnswer {
         /// The grown leases, which count from `sent_at`, too.
         grown: Vec<GrownLease>,
     },
-    /// Like `Taken`, but attempts get [leases of their own](crate::patience).
+    /// Like `Taken`, but attempts get [leases of their own](crate::jobs::patience).
     Renewed {
         /// As in `Taken`.
         dispatcher_term: DispatcherTerm,
@@ -438,9 +438,9 @@ pub enum Call {
     /// Asks the dispatcher for the values that the output of an external attempt must not have. The reply is `AttemptInput`.
     SecretsOf(JobId, Fence),
     /// Passes output of an external attempt to the node that stores it.
-    StoreOutput(Box<crate::lease::OutputReport>),
+    StoreOutput(Box<crate::jobs::lease::OutputReport>),
     /// Asks the dispatcher for the stores of large kept files, with their secrets. The reply is `AttemptInput`.
-    KeptStore(crate::kept::StoreUse),
+    KeptStore(crate::workflows::artifacts::StoreUse),
 }
 
 /// A fault that a failover drill injects into a node.
@@ -548,7 +548,7 @@ pub enum Reply {
     /// Nothing was changed, for this reason, and the same call would be refused again.
     Refused(String),
     /// To `Workers`.
-    Workers(Vec<crate::lease::WorkerGroup>),
+    Workers(Vec<crate::jobs::lease::WorkerGroup>),
     /// To `StoreOutput`: the end of the output, once it has ended.
     OutputStored(Vec<u8>),
 }

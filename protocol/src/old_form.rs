@@ -15,13 +15,13 @@ mod records;
 
 pub use records::{copy_mark_name, document_in_setting, scan_list, service_fence_mark};
 
+use crate::access::redaction::{private_values, replaced};
+use crate::access::secret::{SEALED_PREFIX, SEALED_VALUE};
 use crate::fields::{Fields, field, of};
-use crate::file::{JobFile, list_bytes};
-use crate::kind::JobKind;
-use crate::redaction::{private_values, replaced};
-use crate::secret::{SEALED_PREFIX, SEALED_VALUE};
-use crate::spec::JobSpec;
-use crate::webhook::Webhook;
+use crate::jobs::file::{JobFile, list_bytes};
+use crate::jobs::kind::JobKind;
+use crate::jobs::spec::JobSpec;
+use crate::jobs::webhook::Webhook;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -2,34 +2,34 @@
 //!
 //! A journal entry is one [`Batch`]. New variants go at the end of an enum.
 
-use crate::audit::AuditRecord;
+use crate::access::audit::AuditRecord;
+use crate::access::document::{DocumentChange, DocumentId, DocumentKind};
+use crate::access::guard::Guard;
+use crate::access::token::{LimitedToken, Token};
+use crate::cluster::failover::{Failover, FailoverReport};
+use crate::cluster::history::Takeover;
+use crate::cluster::merge::{Merge, MergeRow, Merged};
 use crate::codec;
-use crate::document::{DocumentChange, DocumentId, DocumentKind};
-use crate::failover::{Failover, FailoverReport};
 use crate::feature::Feature;
 use crate::fields::{Fields, of};
-use crate::file::{FilePiece, JobFile};
-use crate::group::{GroupId, GroupSubmit};
-use crate::guard::Guard;
-use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
-use crate::job::{AttemptOutcome, JobError};
-use crate::job_checkpoint::JobCheckpoint;
-use crate::lease::{LeaseEnd, LeaseRequest};
-use crate::merge::{Merge, MergeRow, Merged};
-use crate::node::{NodeChange, NodeFacts, NodeState};
-use crate::queue::{Purged, QueueChange};
+use crate::jobs::file::{FilePiece, JobFile};
+use crate::jobs::group::{GroupId, GroupSubmit};
+use crate::jobs::job::{AttemptOutcome, JobError};
+use crate::jobs::job_checkpoint::JobCheckpoint;
+use crate::jobs::lease::{LeaseEnd, LeaseRequest};
+use crate::jobs::spec::JobSpec;
+use crate::jobs::state::StateName;
+use crate::jobs::webhook::DeliveryResult;
+use crate::nodes::node::{NodeChange, NodeFacts, NodeState};
+use crate::queues::queue::{Purged, QueueChange};
 use crate::reason::StoredReason;
-use crate::schedule::{DueSchedule, ScheduleName, ScheduleSet};
-use crate::spec::JobSpec;
-use crate::state::StateName;
+use crate::schedules::schedule::{DueSchedule, ScheduleName, ScheduleSet};
 use crate::time::UnixMs;
-use crate::token::{LimitedToken, Token};
-use crate::webhook::DeliveryResult;
-use crate::workflow::{Answer, RunRecord};
+use crate::workflows::workflow::{Answer, RunRecord};
 use serde::{Deserialize, Serialize};
 
-pub use crate::submit::Submit;
+pub use crate::jobs::submit::Submit;
 
 /// The most records in a batch.
 pub const BATCH_RECORDS_MAX: usize = 1_024;
@@ -269,7 +269,7 @@ pub enum Record {
     /// Notes the node that stores the output of an external attempt.
     LeaseOutputAt(JobId, Fence, NodeId),
     /// Like `LeaseEnd`, with output or a delay.
-    LeaseEndWith(Box<LeaseEnd>, Box<crate::lease::EndDetails>),
+    LeaseEndWith(Box<LeaseEnd>, Box<crate::jobs::lease::EndDetails>),
     /// Like `Join`, for a worker-only node.
     JoinWorkerOnly(Box<Join>),
     /// Notes that the attempt of an instance has stayed healthy for its `healthy_for`.
@@ -286,13 +286,13 @@ pub enum Record {
         note: String,
     },
     /// Sets the silence of a target. One that has ended lifts an earlier one.
-    Silenced(Box<crate::silence::Silence>),
+    Silenced(Box<crate::alerts::silence::Silence>),
     /// Reports trouble that only a node can see, such as a queue without a worker. `None` says that it has ended.
-    AlertCondition(Box<crate::alert::Subject>, crate::alert_state::WorkKind, Option<String>),
+    AlertCondition(Box<crate::alerts::alert::Subject>, crate::alerts::alert_state::WorkKind, Option<String>),
     /// Deletes ended jobs and summaries of runs. It replaces `Forget`.
-    Cleanup(Box<crate::retention::Cleanup>),
+    Cleanup(Box<crate::jobs::retention::Cleanup>),
     /// Changes the wait with this id.
-    Wait(JobId, Box<crate::workflow::WaitChange>),
+    Wait(JobId, Box<crate::workflows::workflow::WaitChange>),
     /// Starts the runs that follow from the end of a run. There may be none.
     RunFollowed {
         /// The run that has ended.
@@ -300,7 +300,7 @@ pub enum Record {
         /// The round in which it has ended.
         round: u16,
         /// The runs of its followers.
-        starts: Vec<crate::link::LinkedRun>,
+        starts: Vec<crate::workflows::link::LinkedRun>,
     },
     /// Like a `LeaseEnd` for each of them.
     LeaseEnds(Vec<LeaseEnd>),
@@ -669,7 +669,7 @@ pub enum Refusal {
     PartOfService(String),
     /// The join token admits only worker-only nodes, and the node is not one.
     WorkerOnlyToken,
-    /// Its [guard](crate::guard) has found that the request has no valid token.
+    /// Its [guard](crate::access::guard) has found that the request has no valid token.
     AccessEnded,
     /// Another premise of its guard is false. The same request may succeed when it is decided again.
     PremiseChanged,
@@ -695,7 +695,7 @@ pub struct Committed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::{AuditEntry, AuditResult};
+    use crate::access::audit::{AuditEntry, AuditResult};
     use crate::ids::AuditId;
 
     #[test]

@@ -2,18 +2,18 @@
 
 use relais_core::ledger::Ledger;
 use relais_core::rows::MemoryRows;
+use relais_protocol::cluster::history::{Side, Takeover, TakeoverCause, common_point};
+use relais_protocol::cluster::merge::Merge;
 use relais_protocol::feature::RULES;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::file::{JobFile, cut};
-use relais_protocol::history::{Side, Takeover, TakeoverCause, common_point};
 use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::merge::Merge;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::jobs::file::{JobFile, cut};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{Batch, Finish, Record, Submit};
-use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::workflow::{Version, WORKFLOW};
+use relais_protocol::workflows::workflow::{Version, WORKFLOW};
 use relais_spec::job::hash;
 use relais_workflow::Driver;
 use std::sync::Arc;

@@ -5,10 +5,10 @@ mod merges;
 
 use relais_protocol::codec::encoded_len;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{BATCH_BYTES_MAX, Record};
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, step_ids};
+use relais_protocol::workflows::workflow::{RunChange, step_ids};
 use relais_tests::runs_in_memory::RunsInMemory;
 use relais_workflow::{Driver, Workflow, check, failure_in_place_of, sample_job};
 use serde_json::{Value, json};

@@ -194,6 +194,7 @@ fn modules_have_no_import_cycles() {
         let files: BTreeMap<Module, String> = files
             .iter()
             .map(|path| (module_of(path, package), fs::read_to_string(path).unwrap()))
+            .map(|file| if package == "protocol/src" { without_subject(file) } else { file })
             .filter(|(module, _)| !module.iter().any(|name| name.ends_with("tests")))
             .collect();
         for (level, imports) in imports_by_level(&files) {
@@ -205,6 +206,21 @@ fn modules_have_no_import_cycles() {
         }
     }
     assert_none("modules that import each other", &found);
+}
+
+/// Treats the modules in the protocol's subject folders as if they were at the top. The subjects refer to each other, as jobs and
+/// queues do, but their modules must not form a cycle.
+fn without_subject((mut module, mut text): (Module, String)) -> (Module, String) {
+    const SUBJECTS: [&str; 9] =
+        ["access", "alerts", "cluster", "jobs", "nodes", "queues", "schedules", "services", "workflows"];
+
+    if module.len() > 1 && SUBJECTS.contains(&module[0].as_str()) {
+        module.remove(0);
+    }
+    for subject in SUBJECTS {
+        text = text.replace(&format!("crate::{subject}::"), "crate::").replace(&format!(" {subject}::"), " ");
+    }
+    (module, text)
 }
 
 fn module_of(path: &Path, package: &str) -> Module {

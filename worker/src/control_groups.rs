@@ -17,7 +17,7 @@ mod shortage;
 pub use attempt::{AttemptGroup, MemoryShortage, remove_all};
 pub(crate) use shortage::{MemoryKills, OomScore, Shortages};
 
-use relais_protocol::limits::Limits;
+use relais_protocol::jobs::limits::Limits;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;

@@ -18,12 +18,12 @@ use flights::{Flights, InFlight};
 use leases::lost_result;
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
+use relais_protocol::jobs::patience::{LeaseKind, Patience};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::OnDisconnect;
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
-use relais_protocol::node::NodeFacts;
-use relais_protocol::patience::{LeaseKind, Patience};
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{BATCH_BYTES_MAX, Finish};
-use relais_protocol::role::JobRole;
-use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

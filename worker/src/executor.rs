@@ -13,8 +13,8 @@ mod noop;
 pub mod origin;
 
 pub use exec::{
-    ContainerSettings, Containers, DiskSpace, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers,
-    KeptFiles, NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
+    Artifacts, ContainerSettings, Containers, DiskSpace, Exec, FileStore, Grace, HealthyInstance, HealthyInstances,
+    JobUsers, NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
@@ -26,11 +26,11 @@ use crate::output::{Capture, OutputSummary, Stream};
 use futures::future::BoxFuture;
 use relais_protocol::fields::{Fields, of};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::usage::Usage;
 use relais_protocol::json_text::Json;
-use relais_protocol::kind::JobKind;
 use relais_protocol::time::{UnixMs, duration_text};
-use relais_protocol::usage::Usage;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The leases on a node. The worker's core and the spawner both enforce them, so attempts also end if the node hangs.
 
-use relais_protocol::patience::{LeaseKind, Patience};
+use relais_protocol::jobs::patience::{LeaseKind, Patience};
 use relais_protocol::time::Mono;
 use serde::{Deserialize, Serialize};
 

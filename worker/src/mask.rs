@@ -11,8 +11,8 @@ mod starts;
 pub mod traces;
 
 use parking_lot::Mutex;
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::json_text::{self, Replacement, Token};
-use relais_protocol::secret::Plaintext;
 use serde::de::IgnoredAny;
 use starts::Starts;
 use std::collections::{BTreeSet, VecDeque};

@@ -30,7 +30,7 @@ use description::Fields;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, ZonedDateTime};
-use relais_protocol::schedule::CRON_CHARS_MAX;
+use relais_protocol::schedules::schedule::CRON_CHARS_MAX;
 use relais_protocol::time::UnixMs;
 
 /// A cron expression and its time zone.

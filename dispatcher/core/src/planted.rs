@@ -3,8 +3,8 @@
 pub use relais_planted::is_planted;
 
 use relais_protocol::ids::Index;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Committed, Outcome, Outcomes, Record};
-use relais_protocol::state::StateName;
 
 /// Returns the outcomes that the dispatcher reports early with the bug `early-acknowledgement`.
 pub(crate) fn assumed_outcomes(records: &[Record]) -> Committed {

@@ -12,7 +12,7 @@ use crate::ledger::{Ledger, NodeRow};
 use crate::planted::is_planted;
 use crate::voters::{Facts, Reconciler, VoteNeeded};
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::time::{Mono, UnixMs};
 
 /// Time to take a node out of the journal, in ms.

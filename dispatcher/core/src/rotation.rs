@@ -4,7 +4,7 @@
 //! nodes have done their part. So two nodes are at most one step apart, and each trusts the certificate of the other.
 
 use crate::planted::is_planted;
-use relais_protocol::authority::{CaRotation, RotationStep};
+use relais_protocol::cluster::authority::{CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::NodeCertificates;
 use std::collections::BTreeSet;

@@ -23,10 +23,10 @@
 //! A peer that runs but has lost its journal no longer votes. It counts as lost, since it can never vote again. This
 //! module opens no sockets and runs no commands; the node does that for [`Effect::Check`].
 
-use relais_protocol::history::Side;
+use relais_protocol::cluster::history::Side;
+use relais_protocol::cluster::settings::TakeoverPolicy;
 use relais_protocol::ids::{Generation, NodeId};
 use relais_protocol::message::Heartbeat;
-use relais_protocol::settings::TakeoverPolicy;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

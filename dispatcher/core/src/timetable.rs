@@ -5,9 +5,9 @@ mod holidays;
 use crate::cron::{Cron, CronError};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use relais_protocol::date_move::DateMove;
 use relais_protocol::fields::{Fields, of};
-use relais_protocol::schedule::{DefinitionKind, Schedule};
+use relais_protocol::schedules::date_move::DateMove;
+use relais_protocol::schedules::schedule::{DefinitionKind, Schedule};
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// After so many skipped days in a row, a schedule counts as one that never runs.

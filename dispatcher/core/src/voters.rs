@@ -10,7 +10,7 @@ use crate::ledger::{Ledger, NodeRow};
 use crate::network::Links;
 use crate::planted::is_planted;
 use relais_protocol::ids::{Incarnation, NodeId, RaftId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::time::Mono;
 use selection::{Absences, Candidate, Members, Selection};
 use std::collections::{BTreeMap, BTreeSet};

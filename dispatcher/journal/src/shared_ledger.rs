@@ -7,7 +7,7 @@ use crate::{Applied, LoadError, StateMachine};
 use parking_lot::{RecursiveRwLock, RecursiveRwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::{Changes, MemoryRows, Rows};
-use relais_protocol::cluster::ClusterMetadata;
+use relais_protocol::cluster::metadata::ClusterMetadata;
 use relais_protocol::ids::Index;
 use relais_protocol::time::UnixMs;
 use std::sync::Arc;

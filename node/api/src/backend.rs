@@ -13,17 +13,17 @@ use parking_lot::RecursiveRwLockReadGuard;
 use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
-use relais_protocol::authority::RotationStep;
-use relais_protocol::file::JobFile;
-use relais_protocol::guard::Guard;
+use relais_protocol::access::guard::Guard;
+use relais_protocol::access::secret::{Plaintext, SealedFor};
+use relais_protocol::access::token::TokenRole;
+use relais_protocol::cluster::authority::RotationStep;
 use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
+use relais_protocol::jobs::webhook::DeliveryProgress;
 use relais_protocol::message::{Call, DrillFault, JournalSummary, NodeCertificates, Reply};
 use relais_protocol::record::{Committed, Record};
-use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::TokenRole;
-use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::output::{Chunk, Search, Searched, Start, View};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -391,7 +391,7 @@ pub trait Backend: Send + Sync + 'static {
     fn store_output(
         &self,
         _at: Option<NodeId>,
-        _report: relais_protocol::lease::OutputReport,
+        _report: relais_protocol::jobs::lease::OutputReport,
     ) -> BoxFuture<'static, Result<(NodeId, Vec<u8>), String>> {
         async { Err("this node doesn't store output".to_owned()) }.boxed()
     }

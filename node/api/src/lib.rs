@@ -10,11 +10,11 @@
 //! | `http` | requests, routes, responses and problem documents |
 //! | `server` | the listening socket, and the steps above before the handler |
 //! | `auth`, `queue_access` | API tokens, their limits, and the checks of `Host` and `Origin` |
-//! | `sign_on` | logins of people through OpenID Connect |
+//! | `resources::sign_on` | logins of people through OpenID Connect |
 //! | `audit` | who changed what |
 //! | `read`, `commit` | access to the ledger for all handlers |
 //! | `premises` | what must still be true when a request is committed |
-//! | `jobs`, `queues`, `schedules`, … | the handlers, by the first part of the path |
+//! | `resources` | the handlers, by the first part of the path |
 //! | `large_work` | the threads for large bodies and answers |
 //! | `forwarding` | requests to nodes without a ledger |
 //! | `routes`, `schema` | the table of all routes with their handlers, and the description of the API |
@@ -24,49 +24,29 @@
 pub mod backend;
 pub mod exposition;
 pub mod large_work;
+mod resources;
 pub mod samples;
 
-mod alerts;
-mod apply;
 mod audit;
 mod auth;
-mod cluster;
 mod commit;
-mod cursors;
-mod definitions;
-mod events;
 mod forwarding;
-mod history;
 mod http;
-mod isolation;
-mod jobs;
-mod leases;
-mod metrics;
-mod nodes;
 mod page;
 mod premises;
-mod probes;
 mod queue_access;
-mod queues;
 mod read;
 pub mod reason;
 mod routes;
-mod runs;
-mod schedules;
 mod schema;
 mod server;
-mod services;
-mod sign_on;
-mod tokens;
 mod type_schema;
 mod waiters;
-mod workers;
-mod workflows;
 
-pub use apply::offline::check_documents;
-pub use jobs::batch::{parse_job_spec, parse_job_specs};
-pub use jobs::webhook::message as webhook_message;
-pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
+pub use resources::apply::offline::check_documents;
+pub use resources::jobs::batch::{parse_job_spec, parse_job_specs};
+pub use resources::jobs::webhook::message as webhook_message;
+pub use resources::nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
 pub use server::CertificateFiles;
 
 use crate::backend::Backend;
@@ -113,7 +93,7 @@ pub struct Api {
     tokens: auth::TokenCache,
     catch_up: auth::CatchUp,
     policy: auth::logins::PolicyCache,
-    provider: sign_on::ProviderAccess,
+    provider: resources::sign_on::ProviderAccess,
     local_access: parking_lot::Mutex<Option<auth::LocalAccess>>,
     invalid_tokens: parking_lot::Mutex<auth::InvalidTokens>,
     plain_clients: parking_lot::Mutex<auth::PlainClients>,
@@ -121,9 +101,9 @@ pub struct Api {
     has_proxy: AtomicBool,
     waiters: waiters::Waiters,
     versions: Arc<relais_workflow::Versions>,
-    uses: Arc<definitions::uses::Uses>,
-    events: events::EventFeed,
-    request_metrics: metrics::RequestMetrics,
+    uses: Arc<resources::definitions::uses::Uses>,
+    events: resources::events::EventFeed,
+    request_metrics: resources::metrics::RequestMetrics,
     body_memory: http::body::BodyMemory,
     response_memory: http::response_memory::ResponseMemory,
     refusals: audit::Refusals,
@@ -158,13 +138,13 @@ impl Api {
         let waiters = waiters::Waiters::default();
         waiters.follow(&*backend);
         Arc::new(Self {
-            events: events::EventFeed::of(&backend),
+            events: resources::events::EventFeed::of(&backend),
             backend,
             config,
             tokens: auth::TokenCache::default(),
             catch_up: auth::CatchUp::new(),
             policy: auth::logins::PolicyCache::default(),
-            provider: sign_on::ProviderAccess::default(),
+            provider: resources::sign_on::ProviderAccess::default(),
             local_access: parking_lot::Mutex::default(),
             invalid_tokens: parking_lot::Mutex::default(),
             plain_clients: parking_lot::Mutex::default(),
@@ -172,7 +152,7 @@ impl Api {
             waiters,
             versions: Arc::default(),
             uses: Arc::default(),
-            request_metrics: metrics::RequestMetrics::new(routes::operations().len()),
+            request_metrics: resources::metrics::RequestMetrics::new(routes::operations().len()),
             body_memory: http::body::BodyMemory::default(),
             response_memory: http::response_memory::ResponseMemory::default(),
             refusals: audit::Refusals::default(),
@@ -184,7 +164,7 @@ impl Api {
     /// out. Give it only to the owner of the node's data directory.
     #[must_use]
     pub fn create_local_access(&self, data_dir: &Path) -> String {
-        let secret = tokens::new_secret(&*self.backend);
+        let secret = resources::tokens::new_secret(&*self.backend);
         let data_dir = std::path::absolute(data_dir).as_deref().unwrap_or(data_dir).display().to_string();
         *self.local_access.lock() = Some(auth::LocalAccess { hash: auth::hash_of(&secret), data_dir });
         secret
@@ -221,13 +201,13 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
         return match forwarding::forward(api, &request).await {
             // This node can still show its own view of the cluster.
             Err(_) if request.route.path == "/v1/cluster" => {
-                cluster::show(api, &request).map(|own| read::outdated::mark(api, own))
+                resources::cluster::show(api, &request).map(|own| read::outdated::mark(api, own))
             }
             result => result,
         };
     }
-    if jobs::short_id::is_in(&request) {
-        request.object = Box::pin(jobs::short_id::resolve(api, &request)).await?;
+    if resources::jobs::short_id::is_in(&request) {
+        request.object = Box::pin(resources::jobs::short_id::resolve(api, &request)).await?;
     }
     let allowed = queue_access::check(api, &mut request).await;
     let action = || audit::Action::of(request.route, &request.object);

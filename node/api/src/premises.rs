@@ -1,4 +1,4 @@
-//! Collects the premises of a request for the [guard](relais_protocol::guard) of its records.
+//! Collects the premises of a request for the [guard](relais_protocol::access::guard) of its records.
 //!
 //! Each handler runs with the premises of its caller's access, and the functions that commit find them here. So no route can
 //! forget them. A handler that decides by other data of the ledger adds premises with [`with`].
@@ -8,7 +8,7 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::route::Permission;
 use relais_host::failure::OperationFailed;
-use relais_protocol::guard::{Guard, Premise};
+use relais_protocol::access::guard::{Guard, Premise};
 use std::time::Duration;
 use tokio::task::futures::TaskLocalFuture;
 use tokio::time::{Instant, sleep};

@@ -22,13 +22,13 @@ use crate::http::request::{Caller, Request};
 use crate::http::route::{Permission, QueueAccess};
 use crate::{Api, auth, read};
 use relais_core::ledger::Ledger;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::lease::LeaseRequest;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::lease::LeaseRequest;
+use relais_protocol::jobs::spec::{JobSpec, OnConflict};
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::Refusal;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::spec::{JobSpec, OnConflict};
+use relais_protocol::schedules::schedule::ScheduleName;
 
 /// Refuses a request that is not about the queues of the caller's token.
 pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Problem> {

@@ -9,7 +9,7 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::response::HandlerResult;
 use relais_core::ledger::{Ledger, RemovedNodes};
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,12 +4,12 @@
 pub(crate) use relais_spec::schema::*;
 
 use relais_core::ledger::ScheduleStatus as Fares;
-use relais_protocol::authority::RotationStep as RotationStepName;
-use relais_protocol::failover::FailoverOutcome as Moved;
-use relais_protocol::job::{AttemptOutcome, ErrorKind};
-use relais_protocol::kind::JobKind;
-use relais_protocol::settings::{OUTPUT_COPIES_MAX, Settings as All};
-use relais_protocol::state::StateName;
+use relais_protocol::cluster::authority::RotationStep as RotationStepName;
+use relais_protocol::cluster::failover::FailoverOutcome as Moved;
+use relais_protocol::cluster::settings::{OUTPUT_COPIES_MAX, Settings as All};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::StateName;
 use relais_spec::description::{documents, job};
 use relais_spec::{described, schemas};
 use relais_workflow::definition::description::WORKFLOW;
@@ -45,7 +45,7 @@ schemas! {
     AlertEvent = one_of("The event that an alert reports.", &["failed", "late", "recovered", "test", "waiting", "closed"]);
     AlertTarget = json!({"type": "string", "pattern": "^(workflow|schedule|service|queue|node)/", "example": "queue/etl",
         "description": "The type and name of an object that can have alerts."});
-    AlertWork = one_of("The kind of work that triggered an alert.", &relais_protocol::alert_state::WorkKind::NAMES);
+    AlertWork = one_of("The kind of work that triggered an alert.", &relais_protocol::alerts::alert_state::WorkKind::NAMES);
     Durability = one_of("Where acknowledged data is stored: on the disks of a `majority` of voters, or on a `single` disk.",
         &["majority", "single"]);
     PublicKey = text("An X25519 public key: 32 bytes in hex.", "^[0-9a-fA-F]{64}$",

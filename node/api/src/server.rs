@@ -18,16 +18,16 @@ use crate::http::request::{Request, Signed};
 use crate::http::response::{HandlerResult, Response};
 use crate::http::route::{Permission, Route, RouteError};
 use crate::http::{body, encoding};
-use crate::jobs::trace;
-use crate::workflows::hooks;
+use crate::resources::jobs::trace;
+use crate::resources::workflows::hooks;
 use crate::{Api, audit, auth, call_handler, call_large_handler, forwarding, large_work, page, routes};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method, Version};
 use actix_web::{HttpRequest, HttpResponse, web};
 use connection::{IsEncrypted, RequestTracker};
-use relais_protocol::network::GATEWAY_PATH;
-use relais_protocol::secret::Plaintext;
+use relais_protocol::access::secret::Plaintext;
+use relais_protocol::nodes::network::GATEWAY_PATH;
 use relais_spec::job::check_key;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ async fn handle(
     }
     let (route, object) = found.map_err(|error| error.problem(http.method().as_str(), http.path()))?;
     if route.path == "/" {
-        return crate::sign_on::terminal::redirect(http.query_string())
+        return crate::resources::sign_on::terminal::redirect(http.query_string())
             .map_or_else(|| page::serve(&object, headers), Ok);
     }
     // A proxy may pass its own login on.

@@ -6,79 +6,29 @@
 //! other commands ──► client ──HTTP──► any node      (see docs/reference/api.md)
 //! ```
 //!
-//! Each command has a module with its options and its code. `relais_client` sends requests to the API, [`output`] prints the
-//! results, and [`failure`] has the error messages and exit codes.
+//! Each command has a module with its options and its code, in the folder of its subject. `relais_client` sends requests to the API, [`shared::output`] prints the
+//! results, and [`shared::failure`] has the error messages and exit codes.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 #[macro_use]
 mod terminal;
 
-mod args;
-mod definitions;
-mod failure;
-mod grep;
-mod help;
-mod output;
-mod peers;
-mod piped_input;
-mod signals;
-mod typed;
-mod unknown_names;
-mod verbs;
-
-mod alerts;
-mod audit;
-mod backup;
-mod bench;
-mod channels;
-mod cluster;
-mod completions;
-mod config;
-mod connections;
-mod context;
-mod contexts;
-mod copy;
-mod cursors;
-mod dev;
-mod doctor;
-mod drill;
-mod event_stream;
-mod events;
-mod job_actions;
-mod job_commands;
-mod job_files;
-mod jobs;
-mod journal;
-mod leave;
-mod login;
-mod logout;
-mod logs;
-mod nodes;
-mod project;
-mod queues;
-mod restore;
-mod schedules;
-mod secrets;
-mod services;
-mod sign_on;
-mod start;
-mod submit;
-mod token;
-mod top;
-mod unset;
-mod whoami;
-mod workers;
-mod workflows;
-
-pub use project::readers;
+mod access;
+mod alerting;
+mod automation;
+mod data;
+mod operations;
+mod shared;
+mod work;
+pub use automation::project::readers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use failure::Failure;
-use jobs::{explain, result, show, wait};
 use relais_host::config::StartConfig;
 use relais_spec::project::CheckDocuments;
+use shared::failure::Failure;
 use std::process::ExitCode;
+use work::jobs::{explain, result, show, wait};
 
 /// Run workflows, cron jobs and services on a cluster with automatic failover
 #[derive(Parser)]
@@ -90,74 +40,74 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    Dev(dev::Dev),
-    Start(Box<start::Start>),
-    Submit(Box<submit::Submit>),
-    Jobs(Box<job_commands::Jobs>),
+    Dev(operations::dev::Dev),
+    Start(Box<operations::start::Start>),
+    Submit(Box<work::submit::Submit>),
+    Jobs(Box<work::job_commands::Jobs>),
     Job(show::Job),
-    Logs(logs::Logs),
-    Grep(grep::Grep),
+    Logs(work::logs::Logs),
+    Grep(work::grep::Grep),
     Result(result::JobResult),
     Explain(explain::Explain),
-    Events(events::Events),
-    Cancel(job_actions::Cancel),
-    Retry(job_actions::Retry),
-    Failures(jobs::failures::Failures),
-    Delete(job_actions::Delete),
+    Events(operations::events::Events),
+    Cancel(work::job_actions::Cancel),
+    Retry(work::job_actions::Retry),
+    Failures(work::jobs::failures::Failures),
+    Delete(work::job_actions::Delete),
     Wait(wait::Wait),
-    Schedules(schedules::Schedules),
-    Services(services::Services),
-    Workers(workers::Workers),
-    Init(project::init::Init),
-    Check(project::check::Check),
-    Apply(project::apply::Apply),
-    Diff(project::apply::Diff),
-    Export(project::export::Export),
-    Import(project::import::Import),
-    Schema(project::schema::Schema),
-    Workflows(Box<workflows::Workflows>),
-    Run(workflows::run::Run),
-    Runs(Box<workflows::runs::Runs>),
-    Files(workflows::kept_files::Files),
-    Backfill(workflows::backfill::Backfill),
+    Schedules(automation::schedules::Schedules),
+    Services(automation::services::Services),
+    Workers(work::workers::Workers),
+    Init(automation::project::init::Init),
+    Check(automation::project::check::Check),
+    Apply(automation::project::apply::Apply),
+    Diff(automation::project::apply::Diff),
+    Export(automation::project::export::Export),
+    Import(automation::project::import::Import),
+    Schema(automation::project::schema::Schema),
+    Workflows(Box<automation::workflows::Workflows>),
+    Run(automation::workflows::run::Run),
+    Runs(Box<automation::workflows::runs::Runs>),
+    Files(automation::workflows::artifacts::Files),
+    Backfill(automation::workflows::backfill::Backfill),
     /// Approve a step so that its run can continue
     #[command(after_help = "Example:\n  relais approve 01963a0c..456789ab --comment 'the totals are right'")]
-    Approve(workflows::approve::Answer),
+    Approve(automation::workflows::approve::Answer),
     /// Reject a step, which makes it fail
     #[command(after_help = "Example:\n  relais reject 01963a0c..456789ab check --comment 'two files are missing'")]
-    Reject(workflows::approve::Answer),
-    Alerts(alerts::Alerts),
-    Channels(channels::Channels),
-    Copy(Box<copy::CopyData>),
-    Cursors(cursors::Cursors),
-    Connections(connections::Connections),
-    Secrets(secrets::Secrets),
-    Nodes(nodes::Nodes),
-    Leave(leave::Leave),
-    Queues(queues::Queues),
-    Cluster(cluster::Cluster),
-    Backup(backup::Backup),
-    Restore(restore::Restore),
-    Journal(journal::Journal),
-    Tokens(token::Token),
-    Login(login::Login),
-    Logout(logout::Logout),
-    Whoami(whoami::Whoami),
-    SignOn(sign_on::SignOn),
-    Contexts(context::Context),
-    Audit(audit::Audit),
-    Drill(drill::Drill),
-    Bench(bench::Bench),
-    Doctor(doctor::Doctor),
-    Top(top::Top),
-    Config(config::Config),
-    Completion(completions::Completion),
-    Man(completions::Man),
+    Reject(automation::workflows::approve::Answer),
+    Alerts(alerting::alerts::Alerts),
+    Channels(alerting::channels::Channels),
+    Copy(Box<data::copy::CopyData>),
+    Cursors(data::cursors::Cursors),
+    Connections(data::connections::Connections),
+    Secrets(access::secrets::Secrets),
+    Nodes(operations::nodes::Nodes),
+    Leave(operations::leave::Leave),
+    Queues(work::queues::Queues),
+    Cluster(operations::cluster::Cluster),
+    Backup(operations::backup::Backup),
+    Restore(operations::restore::Restore),
+    Journal(operations::journal::Journal),
+    Tokens(access::token::Token),
+    Login(access::login::Login),
+    Logout(access::logout::Logout),
+    Whoami(access::whoami::Whoami),
+    SignOn(access::sign_on::SignOn),
+    Contexts(access::context::Context),
+    Audit(access::audit::Audit),
+    Drill(operations::drill::Drill),
+    Bench(operations::bench::Bench),
+    Doctor(operations::doctor::Doctor),
+    Top(operations::top::Top),
+    Config(operations::config::Config),
+    Completion(shared::completions::Completion),
+    Man(shared::completions::Man),
 }
 
 /// Returns all commands with all their names.
 fn tree() -> clap::Command {
-    verbs::with_aliases(Cli::command())
+    shared::verbs::with_aliases(Cli::command())
 }
 
 /// Runs the command in the process's arguments and returns its exit code, as in `docs/reference/command-line.md#exit-codes`.
@@ -167,11 +117,11 @@ fn tree() -> clap::Command {
 ///
 /// Must be called outside of any async runtime, because commands start their own.
 pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode, check_documents: CheckDocuments) -> ExitCode {
-    let tree = help::with_overview(tree());
-    let command = typed::translate(&tree, std::env::args_os().collect()).map(|words| {
-        let verbs = words.get(1).and_then(|word| tree.find_subcommand(word)).map(help::verbs_of);
+    let tree = shared::help::with_overview(tree());
+    let command = shared::typed::translate(&tree, std::env::args_os().collect()).map(|words| {
+        let verbs = words.get(1).and_then(|word| tree.find_subcommand(word)).map(shared::help::verbs_of);
         let parsed = tree.try_get_matches_from(words).and_then(|matches| Cli::from_arg_matches(&matches));
-        parsed.unwrap_or_else(|error| help::exit(&error, verbs)).command
+        parsed.unwrap_or_else(|error| shared::help::exit(&error, verbs)).command
     });
     let result = match command {
         Ok(Command::Start(start)) => return start.run(run_node),

@@ -1,7 +1,7 @@
 //! Keeps text from controlling the terminal. Everything that commands print passes [`escaped`], apart from the output
 //! of jobs, which has a filter of its own.
 
-use crate::failure::is_unsafe;
+use crate::shared::failure::is_unsafe;
 use std::borrow::Cow;
 use std::io::{self, Write};
 

@@ -18,7 +18,7 @@ fn collect_commands(command: &clap::Command, path: &str, commands: &mut Vec<(Str
 fn all_help_texts_have_an_example() {
     tree().debug_assert();
     let mut commands = Vec::new();
-    collect_commands(&crate::help::with_overview(tree()), "", &mut commands);
+    collect_commands(&crate::shared::help::with_overview(tree()), "", &mut commands);
     assert!(commands.len() > 15, "{}", commands.len());
     for (path, mut command) in commands {
         let help = command.render_long_help().to_string();

@@ -27,7 +27,7 @@ pub use effective::{DEFAULT_ORIGIN, EffectiveSetting};
 pub use environment::is_variable;
 pub use names::{InvalidLabel, InvalidNodeName, LABELS_MAX, NodeName, check_label, parse_label};
 
-use relais_protocol::units::Units;
+use relais_protocol::nodes::units::Units;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ pub struct StartConfig {
     /// More arguments for its command `run`.
     pub container_options: Vec<String>,
     /// The folders from which jobs may mount into their containers.
-    pub container_mounts: Vec<relais_protocol::mount::Mount>,
+    pub container_mounts: Vec<relais_protocol::jobs::mount::Mount>,
     /// The time limit for the pull of an image.
     pub pull_timeout_ms: u64,
     /// The most processes and threads of a job; 0 is no limit. `None` means a share of what the machine can have.

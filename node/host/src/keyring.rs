@@ -13,8 +13,8 @@ use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use aws_lc_rs::{aead, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use relais_protocol::access::secret::{Plaintext, SEALED_PREFIX, SealedFor};
 use relais_protocol::ids::ClusterId;
-use relais_protocol::secret::{Plaintext, SEALED_PREFIX, SealedFor};
 use std::collections::BTreeMap;
 use std::io;
 

@@ -7,15 +7,15 @@ use relais_core::ledger::Ledger;
 use relais_formats::MessagePayload;
 use relais_formats::channel::Channel;
 use relais_formats::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
-use relais_protocol::alert_rule::AlertRule;
-use relais_protocol::confinement::named_user;
-use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
+use relais_protocol::access::document::{Document, DocumentId, DocumentKind, check_name};
+use relais_protocol::access::secret::references;
+use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::fields::field;
-use relais_protocol::kept::KeepIn;
-use relais_protocol::kind::JobKind;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::secret::references;
-use relais_protocol::spec::{JobSpec, QueueName};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
+use relais_protocol::queues::confinement::named_user;
+use relais_protocol::queues::queue::QueuePattern;
+use relais_protocol::workflows::artifacts::KeepIn;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].

@@ -3,9 +3,9 @@
 //! The queue is written into the JSON text before that is checked, so a stored definition always says where it runs. All other
 //! bytes stay as they are, because the order of steps matters. Malformed text is left for the checks to report.
 
+use relais_protocol::access::redaction::replaced;
+use relais_protocol::jobs::spec::QueueName;
 use relais_protocol::json_text::members::{self, find};
-use relais_protocol::redaction::replaced;
-use relais_protocol::spec::QueueName;
 use std::borrow::Cow;
 
 /// Fills in the queue of a text, and returns `None` if there was nothing to fill in.

@@ -2,7 +2,7 @@
 
 use crate::error::FieldError;
 use crate::json::escaped;
-use relais_protocol::spec::{LABELS_MAX, Labels};
+use relais_protocol::jobs::spec::{LABELS_MAX, Labels};
 
 /// The errors that the validation of a body has found so far.
 pub type FieldErrors = Vec<FieldError>;

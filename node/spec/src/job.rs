@@ -30,10 +30,10 @@ use crate::warning::Warning;
 use relais_formats::{CommandFields, ProgramFields, Record};
 use relais_protocol::codec;
 use relais_protocol::fields::field;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{JobSpec, PAYLOAD_BYTES_MAX};
 use relais_protocol::json_text::may_have_key;
-use relais_protocol::kind::JobKind;
-use relais_protocol::run::GroupSize;
-use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
+use relais_protocol::schedules::run::GroupSize;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
@@ -254,7 +254,7 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         return None;
     }
     let mut value = outline.map(|outline| outline.tree).unwrap_or_default();
-    for named in relais_protocol::secret::references(kind.name(), text) {
+    for named in relais_protocol::access::secret::references(kind.name(), text) {
         let pointer = named.pointer();
         if named.reference.file && !(kind.runs_program() && named.field == "env") {
             push(errors, &format!("{pointer}/file"), "is only valid in the `env` of an `exec` job; remove it");

@@ -1,9 +1,9 @@
 //! The parts of a project's check that the command line and the API share.
 
 use crate::{FieldError, Warning};
-use relais_protocol::document::DocumentId;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::spec::QueueName;
+use relais_protocol::access::document::DocumentId;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

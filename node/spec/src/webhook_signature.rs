@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
-use relais_protocol::file::FileHash;
+use relais_protocol::jobs::file::FileHash;
 
 /// So many signatures of a message are tried.
 const TAGS_MAX: usize = 8;

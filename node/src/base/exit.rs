@@ -3,7 +3,7 @@
 use crate::base::logging::print_error;
 use crate::base::restart;
 use relais_host::data_dir;
-use relais_protocol::node::EXIT_REMOVED;
+use relais_protocol::nodes::node::EXIT_REMOVED;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;

@@ -28,7 +28,7 @@ use relais_journal::{Journal, RaftJournal, SharedLedger};
 use relais_protocol::codec;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, Reply};
-use relais_protocol::node::{NodeFacts, NodeRow};
+use relais_protocol::nodes::node::{NodeFacts, NodeRow};
 use relais_protocol::record::{Record, split};
 use relais_protocol::time::Mono;
 use relais_transport::identity::Identity;

@@ -15,7 +15,7 @@ use crate::base::vital;
 use parking_lot::{Condvar, Mutex};
 use relais_host::data_dir::{DataDir, DataDirError, Folders, NodeFile, write_atomically};
 use relais_protocol::ids::DispatcherTerm;
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

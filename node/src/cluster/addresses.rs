@@ -13,7 +13,7 @@ use peers::Situation;
 use relais_core::network::AddressBook;
 use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::message::Control;
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use relais_protocol::time::Mono;
 use relais_transport::{ANY_GATEWAY, Net, Peer, address_behind_gateway};
 use resolver::Resolver;

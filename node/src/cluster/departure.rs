@@ -8,7 +8,7 @@ use relais_journal::Journal;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_worker::core::Input;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use relais_core::network::{LastingProblems, LeaseExtension, Meter, Sample, is_re
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::Datagram;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::time::Mono;
 use relais_transport::{LinkStats, Net};
 use std::sync::Arc;

@@ -24,7 +24,7 @@ use relais_host::failure::OperationFailed;
 use relais_journal::Journal;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::record::{Outcome, Record};
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@ use crate::base::node::Node;
 use parking_lot::Mutex;
 use relais_protocol::codec;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job_checkpoint::JobCheckpoint;
+use relais_protocol::jobs::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Record};
 use relais_protocol::time::Mono;

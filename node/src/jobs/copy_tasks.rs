@@ -11,16 +11,16 @@ use relais_formats::{CopyFields, Record as _};
 use relais_formats::{
     CopyTask, End, FarEnd, FileAction, FilesTask, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
 };
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::Origin;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
-use relais_protocol::secret::Plaintext;
-use relais_protocol::spec::Origin;
 use relais_protocol::time::UnixMs;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
@@ -98,7 +98,7 @@ pub(crate) async fn input(
     let job = access.job;
     let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
     if let Payload::Copy(copy) = &payload {
-        if (copy.reads_kept_files() || copy.delivers()) && job.role().step().is_none() {
+        if (copy.reads_artifacts() || copy.delivers()) && job.role().step().is_none() {
             return Err(refused("only workflow steps can use artifacts; specify a connection or an absolute path"));
         }
         if side == Side::Near

@@ -3,8 +3,8 @@
 use crate::base::node::Node;
 use relais_formats::{CopySpec, Payload};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
 use relais_workflow::{Versions, cursors};
 use std::sync::Arc;
 use std::time::Duration;

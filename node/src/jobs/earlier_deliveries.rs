@@ -3,14 +3,14 @@
 
 use relais_core::ledger::Ledger;
 use relais_formats::{CopyFields, CopySpec, Record as _, increments_identity};
-use relais_protocol::file::JobFile;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::role::WorkflowRun;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::json_text::Json;
-use relais_protocol::kind::JobKind;
-use relais_protocol::role::WorkflowRun;
-use relais_protocol::state::StateName;
 use std::collections::BTreeMap;
 
 /// Returns the files of earlier attempts, of earlier rounds under any step's name, and of the children that this run replaces.

@@ -2,9 +2,9 @@
 
 use crate::jobs::secrets::Access;
 use relais_formats::{Payload, Task, WaitTask};
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::message::AttemptInput;
-use relais_protocol::secret::Plaintext;
 use relais_worker::executor::InputError;
 
 fn refused(error: impl ToString) -> InputError {

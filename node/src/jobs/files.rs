@@ -3,17 +3,17 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
+use crate::jobs::artifact_transfers;
 use crate::jobs::inputs::JobInputs;
-use crate::jobs::kept_transfers;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_formats::LargeFile;
-use relais_protocol::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::jobs::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Outcome, Record, Refusal};
-use relais_worker::executor::{FileStore, KeptFiles};
+use relais_worker::executor::{Artifacts, FileStore};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl FileStore for JobFiles {
 
     fn check_store(&self, attempt: (JobId, Fence)) -> BoxFuture<'static, Result<(), String>> {
         let inputs = self.inputs.clone();
-        async move { kept_transfers::check_store(&inputs, attempt).await }.boxed()
+        async move { artifact_transfers::check_store(&inputs, attempt).await }.boxed()
     }
 
     fn put(
@@ -87,7 +87,7 @@ impl FileStore for JobFiles {
         folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
         let own = self.clone();
-        async move { kept_transfers::put(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
+        async move { artifact_transfers::put(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
     fn fetch(
@@ -97,10 +97,10 @@ impl FileStore for JobFiles {
         folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
         let own = self.clone();
-        async move { kept_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
+        async move { artifact_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
-    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
+    fn keep(&self, job: JobId, fence: Fence, files: Artifacts) -> BoxFuture<'static, Result<(), String>> {
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));

@@ -6,22 +6,22 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
+use crate::jobs::artifact_secrets::ArtifactSecrets;
+use crate::jobs::artifact_stores::ArtifactStores;
 use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
-use crate::jobs::kept_secrets::KeptSecrets;
-use crate::jobs::kept_stores::KeptStores;
 use crate::jobs::secrets::Secrets;
 use crate::jobs::{file_wait, message, sql};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use relais_protocol::access::secret::{Plaintext, SealedFor, references};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::kept::StoreUse;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
-use relais_protocol::secret::{Plaintext, SealedFor, references};
+use relais_protocol::workflows::artifacts::StoreUse;
 use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
 use relais_workflow::Versions;
 use std::collections::BTreeMap;
@@ -47,9 +47,9 @@ pub(crate) struct JobInputs {
     client: Arc<DispatcherClient>,
     /// The secrets.
     pub(crate) secrets: Arc<Secrets>,
-    kept_secrets: KeptSecrets,
+    artifact_secrets: ArtifactSecrets,
     /// The stores of large kept files.
-    pub(crate) kept_stores: KeptStores,
+    pub(crate) artifact_stores: ArtifactStores,
     pub(crate) versions: Versions,
     /// The checkpoints.
     pub(crate) checkpoints: Arc<JobCheckpoints>,
@@ -64,14 +64,14 @@ impl JobInputs {
     pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, secrets: Arc<Secrets>) -> Arc<Self> {
         let (checkpoints, unsealed, has_unsealed) =
             (JobCheckpoints::new(node.clone()), Mutex::default(), Notify::new());
-        let kept_secrets = KeptSecrets::new(node.clone(), secrets.keys.clone());
-        let kept_stores = KeptStores::new(node.clone(), secrets.clone());
+        let artifact_secrets = ArtifactSecrets::new(node.clone(), secrets.keys.clone());
+        let artifact_stores = ArtifactStores::new(node.clone(), secrets.clone());
         Arc::new(Self {
             node,
             client,
             secrets,
-            kept_secrets,
-            kept_stores,
+            artifact_secrets,
+            artifact_stores,
             versions: Versions::default(),
             checkpoints,
             unsealed,
@@ -152,7 +152,7 @@ impl JobInputs {
             Call::Seal(place, values) => keys.seal(&place, &values).await.map(Reply::Sealed),
             Call::RotateKey => keys.rotate().await.map(Reply::KeyRotated),
             Call::AttemptInput(job, fence) => reply_with(self.input_here(from, job, fence).await),
-            Call::KeptStore(purpose) => reply_with(self.kept_stores.answer(from, purpose, &self.versions).await),
+            Call::KeptStore(purpose) => reply_with(self.artifact_stores.answer(from, purpose, &self.versions).await),
             Call::ConnectionUsers => Ok(Reply::ConnectionUsers(copy_tasks::connection_users(&self.node.ledger.read()))),
             Call::Workers => Ok(Reply::Workers(self.client.live_workers())),
             Call::SecretsOf(job, fence) => self.secrets_of(job, fence).await.map(Reply::AttemptInput),
@@ -215,7 +215,7 @@ impl JobInputs {
             return Ok(input);
         }
 
-        self.kept_secrets.add_to(&mut input.secrets, &mut access).await?;
+        self.artifact_secrets.add_to(&mut input.secrets, &mut access).await?;
 
         self.seal_checkpoints().await;
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();

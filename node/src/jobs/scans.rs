@@ -1,4 +1,4 @@
-//! Starts a run for each file that arrives in the folder of a workflow. See [`relais_protocol::watch`].
+//! Starts a run for each file that arrives in the folder of a workflow. See [`relais_protocol::workflows::watch`].
 //!
 //! A file counts as taken only after its run exists. If a node dies in between, the next scan finds the file again, and the
 //! idempotency key of its run prevents a second one.
@@ -9,14 +9,14 @@ use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
 use relais_formats::{NewFile, Payload, ScanResult, ScanSpec, ScanTask};
 use relais_host::entropy::new_job_id;
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
-use relais_protocol::schedule::{Schedule, ScheduleName};
+use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::watch::Watch;
+use relais_protocol::workflows::watch::Watch;
 use relais_spec::access::{Hints, authorize};
 use relais_spec::job::{ValidSpec, check_single, hash};
 use serde_json::Value;

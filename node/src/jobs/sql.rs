@@ -3,11 +3,11 @@
 use crate::base::node::Node;
 use crate::jobs::secrets::Access;
 use relais_formats::{SqlSpec, SqlTask, Task, TestTask};
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_protocol::message::AttemptInput;
-use relais_protocol::secret::Plaintext;
 use relais_worker::executor::InputError;
 use relais_workflow::run::receipts;
 

@@ -3,9 +3,9 @@
 use crate::jobs::earlier_deliveries;
 use relais_core::ledger::Ledger;
 use relais_formats::{Commit, CopySpec, CopyTask, End, pin_window};
-use relais_protocol::file::JobFile;
-use relais_protocol::job::Job;
-use relais_protocol::role::WorkflowRun;
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::WorkflowRun;
 
 /// A run that begins so long after its time is one for the past, in ms.
 const PAST_MS: u64 = 600_000;

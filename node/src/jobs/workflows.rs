@@ -149,7 +149,7 @@ mod tests {
     use futures::FutureExt;
     use relais_protocol::ids::{Epoch, JobId};
     use relais_protocol::record::{Outcomes, Submit};
-    use relais_protocol::workflow::{RunChange, RunRecord};
+    use relais_protocol::workflows::workflow::{RunChange, RunRecord};
     use relais_spec::job::check_single;
     use std::cell::RefCell;
 

@@ -25,7 +25,7 @@ use relais_core::ledger::NodeRow;
 use relais_core::network::{Links, SurvivalNode};
 use relais_host::config::FAILURE_DOMAIN_LABEL;
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::time::{Mono, UnixMs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

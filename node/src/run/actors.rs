@@ -13,7 +13,7 @@ use relais_host::data_dir::Folders;
 use relais_protocol::codec;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
 use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Orders, OrdersAnswer, Report, ReportAnswer};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::record::Finish;
 use relais_protocol::time::Mono;
 use relais_transport::Purpose;

@@ -3,7 +3,7 @@
 
 use crate::run::StartFailed;
 use relais_host::config::{HostPort, JoinAddress, StartConfig};
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 

@@ -1,7 +1,7 @@
 //! The HTTP API's access to its node.
 
 use crate::base::vital;
-use crate::jobs::kept_transfers;
+use crate::jobs::artifact_transfers;
 use crate::operations::drill;
 use crate::run::services::Services;
 use bytes::Bytes;
@@ -20,15 +20,15 @@ use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::entropy;
 use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_journal::Journal;
-use relais_protocol::file::JobFile;
-use relais_protocol::guard::Guard;
+use relais_protocol::access::guard::Guard;
+use relais_protocol::access::secret::{Plaintext, SealedFor};
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest, OutputReport};
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest, OutputReport};
+use relais_protocol::jobs::webhook::DeliveryProgress;
 use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
 use relais_protocol::record::{Committed, Record};
-use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
-use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::executor::InputError;
 use relais_worker::output::{Chunk, Search, Searched};
 use std::collections::BTreeSet;
@@ -184,7 +184,7 @@ impl Backend for ApiBackend {
         file: JobFile,
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, String>> {
         let services = self.0.clone();
-        let download = async move { kept_transfers::download(&services.node, &services.inputs, run, file).await };
+        let download = async move { artifact_transfers::download(&services.node, &services.inputs, run, file).await };
         let mut task = AbortOnDrop(self.0.node.runtime.spawn(download));
         async move { (&mut task.0).await.unwrap_or_else(|_| Err(STOPPING.to_owned())) }.boxed()
     }

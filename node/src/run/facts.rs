@@ -5,7 +5,7 @@ use relais_host::config::{SLOTS_MAX, StartConfig};
 use relais_host::data_dir::user_name;
 use relais_host::metrics::{machine_id, memory_total};
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::node::{ISOLATED_LABEL, NodeFacts};
+use relais_protocol::nodes::node::{ISOLATED_LABEL, NodeFacts};
 use relais_worker::executor::{JobUsers, check_isolation};
 use relais_worker::spawner::Spawner;
 

@@ -1,6 +1,6 @@
 //! Keeps the GPUs that a node offers within those that `CUDA_VISIBLE_DEVICES` has given it, as Slurm does for its jobs.
 
-use relais_protocol::units::{GPU, Units};
+use relais_protocol::nodes::units::{GPU, Units};
 use relais_worker::executor::origin::VISIBLE_GPUS;
 
 /// Returns the resources without the GPUs that this process may not use.
@@ -51,7 +51,7 @@ mod tests {
             ("gpu=2", "3,-1,4", "3"),
             ("gpu=2", "", ""),
         ] {
-            let wanted = relais_protocol::units::parse(resource).unwrap();
+            let wanted = relais_protocol::nodes::units::parse(resource).unwrap();
             assert_eq!(within(&wanted[GPU], visible).join(","), expected, "{resource} within {visible}");
         }
     }

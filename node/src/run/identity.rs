@@ -12,7 +12,7 @@ use relais_host::data_dir::{DataDir, NodeFile, write_atomically};
 use relais_host::entropy;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{ClusterId, Incarnation, NodeId};
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use relais_transport::identity::{ClusterCa, Identity, JoinToken, NodeCert, NodeKey};
 use relais_transport::{JoinServer, address_behind_gateway};
 

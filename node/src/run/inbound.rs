@@ -20,7 +20,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, OrdersAnswer, Reply,
 };
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use relais_transport::{
     DisconnectReason, FrameReceiver, FrameSender, Inbound, JoinOutcome, JournalRequest, PeerInfo, Purpose, Refusal,
     Tunnel,

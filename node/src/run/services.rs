@@ -32,7 +32,7 @@ use crate::jobs::inputs::JobInputs;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
-use crate::jobs::{instances, kept_transfers};
+use crate::jobs::{artifact_transfers, instances};
 use crate::operations::alerts;
 use crate::operations::backup::Backups;
 use crate::operations::status::Status;
@@ -188,7 +188,7 @@ impl Services {
         vital::spawn(
             runtime,
             "kept files",
-            kept_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()),
+            artifact_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()),
         );
         vital::spawn(runtime, "instances", instances::report_health(self.node.clone(), self.client.clone()));
         vital::spawn(runtime, "rules", upgrade::follow_rules(self.node.clone()));

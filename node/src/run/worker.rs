@@ -11,7 +11,7 @@ use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
 use relais_host::config::StartConfig;
-use relais_protocol::units::GPU;
+use relais_protocol::nodes::units::GPU;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::core::{Worker, WorkerConfig};

@@ -10,9 +10,9 @@ mod records;
 
 use crate::base::node::Node;
 use relais_core::ledger::Ledger;
+use relais_protocol::access::secret::SealedFor;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Control, Report};
-use relais_protocol::secret::SealedFor;
 use relais_workflow::Versions;
 
 /// The answer to everything that is rejected.

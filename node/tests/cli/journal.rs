@@ -5,13 +5,13 @@ use relais_host::data_dir::DataDir;
 use relais_journal::SharedLedger;
 use relais_journal::memory::InMemoryNetwork;
 use relais_journal::{Journal, Opened, RaftJournal, Role, StoreOptions, open};
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, NodeId, RaftId};
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_protocol::record::{Batch, Record, Submit};
-use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 use serde_json::Value;
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@
 //! | [`files`] | the files that a run reads, writes and stores |
 //! | `driver` | follows the ledger's events, and returns the records that advance each run |
 //!
-//! [`relais_protocol::workflow`] describes how the ledger stores runs.
+//! [`relais_protocol::workflows::workflow`] describes how the ledger stores runs.
 
 pub mod cursors;
 pub mod definition;

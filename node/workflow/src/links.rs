@@ -16,7 +16,7 @@ use crate::definition::links::{After, Followed, Wait};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::OPEN;
 use crate::names::unknown;
-use relais_protocol::link::{DEPTH_MAX, Links};
+use relais_protocol::workflows::link::{DEPTH_MAX, Links};
 use relais_spec::json::Json;
 use relais_spec::spelling::nearest;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,4 +1,4 @@
-//! Plans a [trial](relais_protocol::trial): which work it reuses from another run, and which steps it runs itself.
+//! Plans a [trial](relais_protocol::workflows::trial): which work it reuses from another run, and which steps it runs itself.
 
 pub mod children;
 pub mod preview;

@@ -7,7 +7,7 @@ use crate::written::syntax::{Syntax, custom, unchecked};
 use crate::written::{Input, Invalid, Parsed, Record, Templated};
 use lettre::message::Mailbox;
 use lettre::transport::smtp::client::Certificate;
-use relais_protocol::document::SecretRef;
+use relais_protocol::access::document::SecretRef;
 use relais_protocol::json_text::Json;
 use serde_json::{Map, Value};
 

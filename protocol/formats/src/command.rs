@@ -9,9 +9,9 @@ use crate::job_payload::{fields_of, string, string_map};
 use crate::written::syntax::{Syntax, custom, flattened};
 use crate::written::{Input, Invalid, Parsed, Templated};
 use crate::{record, schema};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::mount::{MOUNTS_MAX, Mount};
 use relais_protocol::json_text::Json;
-use relais_protocol::kind::JobKind;
-use relais_protocol::mount::{MOUNTS_MAX, Mount};
 use relais_protocol::size::parse_bytes;
 
 /// The variable with the input of an array's member.

@@ -191,7 +191,7 @@ impl CopySpec {
             ));
         }
         spec.check_cursor()?;
-        spec.check_kept_ends()?;
+        spec.check_artifact_ends()?;
         spec.check_connections(None, None)?;
         Ok(spec)
     }
@@ -255,19 +255,19 @@ impl CopySpec {
         self.export().is_some_and(|export| export.lookback.is_some())
     }
 
-    fn check_kept_ends(&self) -> Parsed<()> {
-        if !self.reads_kept_files() && !self.delivers() {
+    fn check_artifact_ends(&self) -> Parsed<()> {
+        if !self.reads_artifacts() && !self.delivers() {
             return Ok(());
         }
 
-        let (pointer, why) = if self.reads_kept_files() && self.delivers() {
+        let (pointer, why) = if self.reads_artifacts() && self.delivers() {
             (
                 "/to",
                 "the source and destination are both artifacts; specify a `connection` or an absolute path for one of them",
             )
         } else if self.mode == Mode::Move {
             ("/mode", "artifacts are deleted along with their run, so they can't be moved; use copy mode")
-        } else if self.reads_kept_files() && self.filter.since.or(self.filter.until).is_some() {
+        } else if self.reads_artifacts() && self.filter.since.or(self.filter.until).is_some() {
             ("/from/modified", "artifacts have no modification times; remove this field")
         } else if self.delivers() && self.is_incremental() && self.layout == Layout::Merge {
             (
@@ -282,7 +282,7 @@ impl CopySpec {
 
     /// Returns whether its source is what earlier steps have kept.
     #[must_use]
-    pub fn reads_kept_files(&self) -> bool {
+    pub fn reads_artifacts(&self) -> bool {
         matches!(self.from, End::Artifacts(_))
     }
 

@@ -5,7 +5,7 @@ use crate::record;
 use crate::unconsumed::Batch;
 use crate::written::syntax::{choice, parsed, text};
 use crate::written::{Parsed, Record, Templated};
-use relais_protocol::document::check_name;
+use relais_protocol::access::document::check_name;
 use relais_protocol::time::parse_duration_ms;
 use serde::{Deserialize, Serialize};
 

@@ -11,9 +11,9 @@ use crate::request::{HttpPayload, RequestFields};
 use crate::schema;
 use crate::sql::SqlFields;
 use crate::written::{Invalid, Record};
+use relais_protocol::access::redaction::without_passwords;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::json_text::Json;
-use relais_protocol::kind::JobKind;
-use relais_protocol::redaction::without_passwords;
 use serde_json::Value;
 
 /// Returns the field `payload` of a job of this kind.

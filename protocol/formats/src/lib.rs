@@ -11,6 +11,7 @@ pub mod statement;
 pub mod written;
 
 mod approval;
+mod artifacts;
 mod bandwidth;
 mod command;
 mod complete;
@@ -22,7 +23,6 @@ mod filter;
 mod format;
 mod increments;
 mod job_payload;
-mod kept;
 mod message;
 mod noop;
 mod path;
@@ -38,6 +38,7 @@ mod unconsumed;
 mod wait;
 
 pub use approval::ApprovalFields;
+pub use artifacts::{ArtifactAction, ArtifactStore, ArtifactTask, KeepPattern, LargeFile};
 pub use bandwidth::{BandwidthFields, Timetable};
 pub use command::{
     ARRAY_INPUT, Background, CommandFields, ContainerOptions, ExecPayload, ProgramFields, array_input_text,
@@ -56,7 +57,6 @@ pub use files::{FileAction, FilesFields, FilesSpec};
 pub use filter::{Filter, FilterFields, Moment, WindowFields};
 pub use format::{Compression, FileType, Format};
 pub use increments::{FILES_REMEMBERED, increments_identity, increments_identity_with};
-pub use kept::{KeepPattern, KeptAction, KeptStore, KeptTask, LargeFile};
 pub use message::{MessageFields, MessagePayload};
 pub use noop::NoopPayload;
 pub use path::check_name;

@@ -4,7 +4,7 @@
 #![warn(missing_docs)]
 
 use relais_protocol::ids::JobId;
-use relais_protocol::schedule::{Missed as MissedName, Overlap as OverlapName};
+use relais_protocol::schedules::schedule::{Missed as MissedName, Overlap as OverlapName};
 use relais_protocol::time::{UnixMs, duration_text};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};

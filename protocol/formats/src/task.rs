@@ -1,14 +1,14 @@
 //! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
 
+use crate::artifacts::ArtifactTask;
 use crate::complete::OwnFiles;
 use crate::cursor::{Commit, CursorTask};
-use crate::kept::KeptTask;
 use crate::receipt::ReceiptCheck;
 use crate::sql::SqlTask;
 use relais_protocol::ids::NodeId;
-use relais_protocol::run::Run;
+use relais_protocol::schedules::run::Run;
 use relais_protocol::time::UnixMs;
-use relais_protocol::watch::Watch;
+use relais_protocol::workflows::watch::Watch;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub enum Task {
     /// Runs one attempt of a job with SQL.
     Sql(SqlTask),
     /// Moves or deletes large kept files.
-    Kept(KeptTask),
+    Kept(ArtifactTask),
 
     /// Tests whether this node can read a connection.
     Test(TestTask),

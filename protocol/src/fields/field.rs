@@ -4,27 +4,28 @@
 //! `since FEATURE`, which holds it back until an upgrade is finished. The rest of the line lists the field's structs:
 //!
 //! - `of`: any code can read and set the field there.
-//! - `hidden in`: the field is stored there, but only this package can touch it. Such fields say [what a job is](crate::role) or
-//!   [what a schedule defines](crate::definition), or they are [notes of the ledger](crate::job_notes).
+//! - `hidden in`: the field is stored there, but only this package can touch it. Such fields say [what a job is](crate::jobs::role) or
+//!   [what a schedule defines](crate::schedules::definition), or they are [notes of the ledger](crate::jobs::job_notes).
 //!
 //! The position of a line is the stored tag of its field, so new lines go at the end.
 
 use super::{Field, FieldOf, Fields, Holder, StoredField, of, owner};
-use crate::alert_rule::AlertRule;
-use crate::confinement::Confinement;
-use crate::date_move::DateMove;
+use crate::alerts::alert_rule::AlertRule;
+use crate::cluster::history::Stamp;
 use crate::feature::Feature;
-use crate::file::JobFile;
-use crate::fitness::Unfitness;
-use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
-use crate::inline_output::OutputPart;
-use crate::queue_name::QueuePattern;
+use crate::jobs::file::JobFile;
+use crate::jobs::inline_output::OutputPart;
+use crate::nodes::fitness::Unfitness;
+use crate::queues::confinement::Confinement;
+use crate::queues::queue_name::QueuePattern;
 use crate::reason::StoredReason;
+use crate::schedules::date_move::DateMove;
 use crate::time::UnixMs;
 use crate::{
-    deploy, failure_streak, grant, limits, link, pace, probation, run, service, step, trial, units, usage, watch,
-    worker_limits,
+    access::grant, jobs::limits, jobs::usage, nodes::failure_streak, nodes::probation, nodes::units,
+    nodes::worker_limits, queues::pace, schedules::run, services::deploy, services::service, workflows::link,
+    workflows::step, workflows::trial, workflows::watch,
 };
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
@@ -168,7 +169,7 @@ fields! {
     pub(crate) Aborted(()) as aborted, hidden in [JobSpec];
     /// Of a job, a group or an order: the step that it is.
     pub(crate) Step(Box<step::Step>) as step, hidden in [JobSpec StartOrder];
-    /// Of a group: the pieces of its members' payloads. See [`crate::workflow::fill`].
+    /// Of a group: the pieces of its members' payloads. See [`crate::workflows::workflow::fill`].
     pub Pieces(Vec<String>) as pieces, of [JobSpec];
     /// Of a step's job: the files that its last attempt has kept.
     pub(crate) Kept(Vec<JobFile>) as kept, hidden in [JobSpec];

@@ -8,10 +8,10 @@
 //!
 //! Version 0.6.0 keeps the fence of services and the list of scans in marks of copies.
 
-use crate::document::{BACKUP_STATE, CA_ROTATION, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
+use crate::access::document::{BACKUP_STATE, CA_ROTATION, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
+use crate::access::token::{LimitedToken, LimitedTokenRow, Token, TokenRow};
 use crate::fields::field;
-use crate::schedule::{ScheduleName, ScheduleRow};
-use crate::token::{LimitedToken, LimitedTokenRow, Token, TokenRow};
+use crate::schedules::schedule::{ScheduleName, ScheduleRow};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -34,7 +34,7 @@ pub fn document_in_setting(key: &str) -> Option<DocumentId> {
     }
 }
 
-/// Returns the mark that version 0.6.0 has in place of [`SERVICE_FENCE`](crate::document::SERVICE_FENCE).
+/// Returns the mark that version 0.6.0 has in place of [`SERVICE_FENCE`](crate::access::document::SERVICE_FENCE).
 #[must_use]
 pub fn service_fence_mark() -> DocumentId {
     DocumentKind::CopyMark.named("service_fence")

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::codec::{FORMAT, decode, encode};
-use crate::file::FileHash;
-use crate::spec::{JobOptions, QueueName};
+use crate::jobs::file::FileHash;
+use crate::jobs::spec::{JobOptions, QueueName};
 
 const PAYLOAD: &str = r#"{ "command" : ["]}"], "env": {"TZ": "UTC", "A": 0, "B": 0}}"#;
 const OLD_FILES: &str = r#"{"files":[{"path":"a ],\"b","mode":"0755","size":3,"sha256":"HASH"}],"#;
@@ -67,7 +67,7 @@ fn the_secret_of_a_webhook_has_both_forms_also_in_a_follow_up_job() {
 
 #[test]
 fn a_run_with_files_has_no_old_form() {
-    let mut run = spec(crate::workflow::WORKFLOW, "{}", fields());
+    let mut run = spec(crate::workflows::workflow::WORKFLOW, "{}", fields());
     run.fields.remove::<field::Sealed>();
     let mut sent = run.clone();
     sent.use_old_form();

@@ -2,9 +2,14 @@
 
 use crate::sampler::Sampler;
 use relais_protocol::codec::{self, CodecError};
-use relais_protocol::{alert, audit, document, failover, group, history, job, job_checkpoint, merge, message, node};
-use relais_protocol::{alert_message, alert_state, idempotency};
-use relais_protocol::{queue, record, retention, schedule, settings, spec, token};
+use relais_protocol::{
+    access::audit, access::document, alerts::alert, cluster::failover, cluster::history, cluster::merge, jobs::group,
+    jobs::job, jobs::job_checkpoint, message, nodes::node,
+};
+use relais_protocol::{
+    access::token, cluster::settings, jobs::retention, jobs::spec, queues::queue, record, schedules::schedule,
+};
+use relais_protocol::{alerts::alert_message, alerts::alert_state, jobs::idempotency};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

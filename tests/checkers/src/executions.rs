@@ -2,7 +2,7 @@
 
 use crate::history::{Execution, FinalJob, History};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::AttemptOutcome::{self, *};
+use relais_protocol::jobs::job::AttemptOutcome::{self, *};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A job's row keeps at least this many attempts; older ones can be missing.
@@ -75,7 +75,7 @@ fn policy(job: &FinalJob, reopened: usize, seen: &mut Vec<String>) {
         seen.push(format!("{} was tried again after attempt {fence}, whose end is not to be retried", job.id));
     }
     let is_final = last.is_some_and(|fence| job.fatal.contains(&fence));
-    let early = job.state == relais_protocol::state::StateName::Failed && reopened == 0 && !is_final;
+    let early = job.state == relais_protocol::jobs::state::StateName::Failed && reopened == 0 && !is_final;
     if early && failed < usize::from(job.failures_max) && lost <= usize::from(job.losses_max) {
         seen.push(format!("{} was given up after {failed} failures and {lost} losses", job.id));
     }

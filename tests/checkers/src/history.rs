@@ -6,12 +6,12 @@
 //! empty that it can't observe.
 
 use relais_core::ledger::ClockError;
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, Index, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::queue::Rate;
-use relais_protocol::spec::{Concurrency, Labels, QueueName, Requires};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{Concurrency, Labels, QueueName, Requires};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::nodes::failure_streak::Verdict;
+use relais_protocol::queues::queue::Rate;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -2,7 +2,7 @@
 
 use crate::history::{FinalJob, History};
 use relais_protocol::ids::JobId;
-use relais_protocol::state::{StateName, StateName::*};
+use relais_protocol::jobs::state::{StateName, StateName::*};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every acknowledged job is in the final record unless it was deleted, each key has one job, and every job was

@@ -2,8 +2,8 @@
 
 use crate::history::{EachNodeGroup, History, NodeCapacity};
 use relais_protocol::ids::{Index, JobId, NodeId};
-use relais_protocol::spec::Requires;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::jobs::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A group for each node has exactly one member on each matching node, and a member runs only on its node, even if

@@ -2,9 +2,9 @@
 
 use crate::history::{History, JobFacts, JobLimits, StateChange};
 use relais_protocol::ids::{Index, JobId};
-use relais_protocol::queue::Rate;
-use relais_protocol::spec::QueueName;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::Rate;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

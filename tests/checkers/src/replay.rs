@@ -3,10 +3,10 @@
 use crate::history::{History, JobRequirements, NodeCapacity, RetentionEventKind, StateChange};
 use crate::placement::room_at;
 use relais_protocol::ids::{Index, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::probation::RETRY_ALLOWANCE_MS;
-use relais_protocol::spec::Requires;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::nodes::probation::RETRY_ALLOWANCE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Slots, thousandths of a core, and bytes of memory.

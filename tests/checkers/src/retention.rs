@@ -9,10 +9,10 @@
 
 use crate::history::{At, History, JobFacts, RetentionEvent, RetentionEventKind};
 use relais_core::ledger::ClockError;
+use relais_protocol::cluster::settings::Settings;
 use relais_protocol::ids::{Index, JobId};
-use relais_protocol::settings::Settings;
-use relais_protocol::spec::QueueName;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,9 @@
 
 use crate::history::{At, Ended, History, Troubles};
 use crate::replay::Replay;
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::nodes::failure_streak::Verdict;
 use std::ops::Range;
 
 /// The lease of an attempt is at least its age divided by this: it follows a twentieth of the age in steps of an eighth.

@@ -7,7 +7,7 @@
 use crate::history::{History, JobRequirements, NodeCapacity};
 use crate::replay::{Amounts, Replay, needs_of, size_of_node};
 use relais_protocol::ids::{Index, JobId};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
 use std::collections::BTreeMap;
 
 const ONE_SLOT: Amounts = [1, 0, 0];

@@ -9,9 +9,9 @@ use crate::history::{
     StateChange, SubmittedJob, TermAction, TermActionKind, TermStart,
 };
 use relais_protocol::ids::{DispatcherTerm, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::spec::{Concurrency, Labels, QueueName, Requires};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{Concurrency, Labels, QueueName, Requires};
+use relais_protocol::jobs::state::StateName;
 use std::collections::BTreeSet;
 
 const JOB: JobId = JobId(1);

@@ -63,7 +63,7 @@ use relais_checkers::Violation;
 use relais_checkers::history::{History, Troubles};
 use relais_core::dispatcher::Ticket;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
-use relais_protocol::schedule::ScheduleSet;
+use relais_protocol::schedules::schedule::ScheduleSet;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 use trace::Trace;

@@ -12,13 +12,13 @@ use relais_node::membership::{Identity, Input, Membership};
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index, NodeId};
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Orders,
     OrdersAnswer, Reply, Report, ReportAnswer,
 };
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcomes, Record};
-use relais_protocol::spec::JobSpec;
 use relais_protocol::time::{Mono, UnixMs};
 use relais_transport::frames_in;
 use serde::Serialize;

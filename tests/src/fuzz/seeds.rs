@@ -7,19 +7,19 @@ use super::Seeds;
 use relais_node::membership::{Effect, Identity, Input, Membership};
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
-use relais_protocol::group::{GroupId, GroupSize, GroupSubmit};
 use relais_protocol::ids::{
     ClusterId, DispatcherTerm, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId, RaftId,
 };
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::group::{GroupId, GroupSize, GroupSubmit};
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{JobOptions, JobSpec, OnDisconnect, Origin, QueueName};
 use relais_protocol::message::{
     Call, Control, ControlAnswer, Datagram, Heartbeat, LogPosition, Order, Orders, OrdersAnswer, PreVoteReply,
     PreVoteRequest, Reply, Report, ReportAnswer, StartOrder, Verdict,
 };
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{Batch, Finish, Outcome, Outcomes, Record, Submit};
-use relais_protocol::schedule::{DueSchedule, Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
-use relais_protocol::spec::{JobOptions, JobSpec, OnDisconnect, Origin, QueueName};
+use relais_protocol::schedules::schedule::{DueSchedule, Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::time::{Mono, UnixMs};
 use serde::Serialize;
 

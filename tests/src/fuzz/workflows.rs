@@ -4,7 +4,7 @@ use super::{Outcome, Seeds};
 use crate::runs_in_memory::RunsInMemory;
 use relais_protocol::codec::encoded_len;
 use relais_protocol::record::Record;
-use relais_protocol::workflow::RunChange;
+use relais_protocol::workflows::workflow::RunChange;
 use relais_spec::json::Json;
 use relais_workflow::{Workflow, check, sample_job};
 use serde_json::{Value, json};

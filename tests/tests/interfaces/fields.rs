@@ -4,7 +4,7 @@ mod samples;
 
 use crate::jobs::workflows::{get, send};
 use relais_cli::readers::{YamlDocument, read_yaml};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::{Context, Type, job};
 use relais_tests::cluster::{Cluster, Options};
 use relais_workflow::StepKind;

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use relais_protocol::secret::VALUE_BYTES_MAX;
+use relais_protocol::access::secret::VALUE_BYTES_MAX;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::json;

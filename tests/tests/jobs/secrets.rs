@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use relais_host::encryption::decrypt_file;
 use relais_host::keyring::{KEYS_FILE, Keyring};
-use relais_protocol::secret::{SEALED_PREFIX, SealedFor};
+use relais_protocol::access::secret::{SEALED_PREFIX, SealedFor};
 use relais_spec::webhook_signature::SigningKey;
 use relais_tests::cluster::program::own_kind;
 use relais_tests::cluster::{Cluster, Node, Options};

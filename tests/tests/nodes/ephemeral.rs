@@ -115,6 +115,6 @@ fn a_node_joins_again_from_its_old_directory_unless_somebody_removes_it() {
 
     let removal = cluster.nodes[0].relais(&["node", "remove", "unknown", "spot", "--force"]);
     assert!(!removal.status.success(), "one of the names is wrong");
-    assert_eq!(worker.reap(EXIT_LIMIT).code(), Some(i32::from(relais_protocol::node::EXIT_REMOVED)));
+    assert_eq!(worker.reap(EXIT_LIMIT).code(), Some(i32::from(relais_protocol::nodes::node::EXIT_REMOVED)));
     assert_eq!(names(&cluster), before);
 }

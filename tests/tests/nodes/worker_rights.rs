@@ -5,13 +5,13 @@
 
 use super::worker_only::{add, plan_worker};
 use relais_api::backend::{ForwardedHead, ForwardedRequest, OutputQuery};
+use relais_protocol::access::secret::SealedFor;
+use relais_protocol::access::token::TokenRole;
 use relais_protocol::codec::{self, FORMAT};
 use relais_protocol::ids::{Epoch, Fence, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use relais_protocol::message::{Call, Control, ControlAnswer, Datagram, Orders, Reply, Report, ReportAnswer};
 use relais_protocol::record::Record;
-use relais_protocol::secret::SealedFor;
-use relais_protocol::token::TokenRole;
 use relais_tests::cluster::program::{LAST_RELEASE, released};
 use relais_tests::cluster::{Cluster, Gate, Impostor, Options};
 use relais_transport::Purpose;
@@ -68,7 +68,7 @@ const CALLS: [(&str, Outcome); 34] = [
     ("Workers", Rejected),
     ("SecretsOf", Rejected),
     ("StoreOutput", Rejected),
-    ("KeptStore", Answered),
+    ("ArtifactStore", Answered),
 ];
 
 const CONTROLS: [(&str, Outcome); 10] = [

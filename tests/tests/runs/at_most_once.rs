@@ -3,10 +3,10 @@
 use super::{job, start, step};
 use relais_protocol::fields::Fields;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, RunRecord};
+use relais_protocol::workflows::workflow::{RunChange, RunRecord};
 use relais_tests::runs_in_memory::RunsInMemory;
 use relais_workflow::run::rounds::{self, Wish};
 use relais_workflow::{Versions, remaining_at_most_once_steps};

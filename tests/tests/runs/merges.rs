@@ -1,11 +1,11 @@
 //! A run follows its merged steps, although one side of a split has failed it.
 
 use super::{job, start, step};
-use relais_protocol::history::Side;
+use relais_protocol::cluster::history::Side;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
 use relais_tests::runs_in_memory::RunsInMemory;
 use serde_json::{Value, json};
 

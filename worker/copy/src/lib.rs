@@ -3,6 +3,7 @@
 //! An [`attempt`] opens its two [`ends`], each a [`store`]. The [`plan`] pairs their files, and the [`survey`] checks
 //! it, also for an [`overlap`]. The [`job`] decides for each file, and a [`transfer`] moves its bytes. One end may be [`far`].
 
+mod artifacts;
 mod attempt;
 mod checkpoint;
 mod ends;
@@ -11,7 +12,6 @@ mod far;
 mod files;
 mod host;
 mod job;
-mod kept;
 mod listing;
 mod matches;
 mod merge;
@@ -70,7 +70,7 @@ fn run() -> Result<()> {
     let result = match task {
         Task::Copy(task) => runtime.block_on(Box::pin(attempt::run(task))),
         Task::Sql(task) => runtime.block_on(Box::pin(sql::run(task))),
-        Task::Kept(task) => runtime.block_on(Box::pin(kept::run(task))),
+        Task::Kept(task) => runtime.block_on(Box::pin(artifacts::run(task))),
         Task::Serve { copy, .. } => runtime.block_on(Box::pin(ends::serve(copy))),
         Task::Wait(task) => runtime.block_on(Box::pin(wait::run(task))),
         Task::Files(task) => runtime.block_on(Box::pin(files::run(task))),

@@ -4,7 +4,7 @@ use super::progress;
 use crate::executor::{AttemptResult, Outcome};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, JobError};
+use relais_protocol::jobs::job::{AttemptOutcome, JobError};
 use relais_protocol::record::Finish;
 
 pub(super) fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResult) -> Finish {

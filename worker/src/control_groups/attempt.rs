@@ -1,7 +1,7 @@
 //! The control group of one attempt: its limits, what it used, and its end.
 
 use super::{GroupSpec, create, enable};
-use relais_protocol::usage::Usage;
+use relais_protocol::jobs::usage::Usage;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write};
@@ -193,7 +193,7 @@ pub(super) fn value(file: &Path, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::limits::Limits;
+    use relais_protocol::jobs::limits::Limits;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]

@@ -3,8 +3,8 @@
 
 use super::Worker;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::StartOrder;
-use relais_protocol::role::JobRole;
 use std::collections::BTreeSet;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

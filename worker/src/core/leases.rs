@@ -3,7 +3,7 @@
 use super::{Effect, Worker};
 use crate::lease::{AttemptLease, NodeLease};
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::record::Finish;
 use relais_protocol::time::Mono;
 

@@ -5,7 +5,7 @@ use super::{Effect, GOODBYE_MS, InFlight, Worker};
 use relais_protocol::codec;
 use relais_protocol::fields::field;
 use relais_protocol::message::Report;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::Finish;
 use relais_protocol::time::Mono;
 

@@ -4,7 +4,7 @@ mod leases;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Generation};
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use relais_protocol::message::StartOrder;
 
 const ME: NodeId = NodeId(2);

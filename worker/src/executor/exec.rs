@@ -8,6 +8,7 @@
 //! It starts no shell; a job that needs one names it. Of the node's environment, the process gets only PATH, HOME, LANG
 //! and TZ, and the variables that choose GPUs.
 
+mod artifacts;
 mod blocking;
 mod container;
 mod diagnosis;
@@ -16,7 +17,6 @@ mod full_disk;
 mod health;
 mod isolation;
 mod job_files;
-mod kept;
 mod passing;
 mod prepare;
 mod program;
@@ -25,13 +25,13 @@ mod results;
 mod status;
 mod users;
 
+pub use artifacts::{Artifacts, hash_of};
 pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
 pub use full_disk::DiskSpace;
 pub use health::{HealthyInstance, HealthyInstances};
 pub use isolation::{NotIsolated, check_isolation};
 pub use job_files::FileStore;
-pub use kept::{KeptFiles, hash_of};
 pub use users::{JobUsers, UserError};
 
 use super::wait_for_timeout;
@@ -51,9 +51,9 @@ use job_files::{FileCache, PlaceError, Target};
 use nix::sys::signal::Signal;
 use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_formats::{Background, ExecPayload};
-use relais_protocol::file::JobFile;
-use relais_protocol::job::ErrorKind;
-use relais_protocol::role::JobRole;
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::role::JobRole;
 use results::{add_diagnosis, clean_up, watch_files};
 use status::{Cause, TOO_MANY_PROCESSES, ended_by_stop_signal, killed_processes, not_prepared, status_of};
 use std::os::fd::OwnedFd;

@@ -10,9 +10,9 @@ use super::{
 };
 use futures::future::{BoxFuture, FutureExt};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::ErrorKind;
-use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
-use relais_protocol::lease::{PROGRESS_BYTES_MAX, RESULT_BYTES_MAX};
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::job_checkpoint::CHECKPOINT_BYTES_MAX;
+use relais_protocol::jobs::lease::{PROGRESS_BYTES_MAX, RESULT_BYTES_MAX};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

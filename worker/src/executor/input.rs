@@ -5,14 +5,14 @@ use super::{AttemptResult, AttemptStatus, Clock, Executor, ProgressSink, StopSig
 use crate::mask::{Mask, Masks};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use relais_protocol::access::secret::{Plaintext, references};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::ErrorKind;
-use relais_protocol::job_checkpoint::JobCheckpoint;
-use relais_protocol::kind::JobKind;
-use relais_protocol::lease::PROGRESS_BYTES_MAX;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::job_checkpoint::JobCheckpoint;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::lease::PROGRESS_BYTES_MAX;
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::AttemptInput;
-use relais_protocol::role::JobRole;
-use relais_protocol::secret::{Plaintext, references};
 use std::sync::Arc;
 
 /// The parts of a task that are not in its order.
@@ -73,8 +73,8 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
         kind.names_documents() || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
     let may_resume = task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && kind.has_checkpoints();
     // An earlier step may have written a secret into them.
-    let may_have_kept_files = JobRole::of_order(&task.fields).step().is_some() && task.fields.files().is_some();
-    if !is_sealed && !may_resume && !may_have_kept_files {
+    let may_have_artifacts = JobRole::of_order(&task.fields).step().is_some() && task.fields.files().is_some();
+    if !is_sealed && !may_resume && !may_have_artifacts {
         return Ok(AttemptInput::default());
     }
     tokio::select! {

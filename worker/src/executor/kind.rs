@@ -1,7 +1,7 @@
 //! Chooses the executor for each kind of job.
 
 use super::{Clock, Exec, Executor, Http, Noop};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use std::sync::Arc;
 
 /// The parts of a node that executors are made of.

@@ -5,7 +5,7 @@ use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run
 use crate::output::OutputSummary;
 use futures::future::{BoxFuture, FutureExt};
 use relais_formats::NoopPayload;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,12 +3,12 @@
 
 use relais_formats::{ARRAY_INPUT, array_input_text};
 use relais_protocol::fields::{Fields, of};
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::role::JobRole;
-use relais_protocol::spec::Origin;
-use relais_protocol::trace::Trace;
-use relais_protocol::units::GPU;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::trace::Trace;
+use relais_protocol::nodes::units::GPU;
 use serde::Deserialize;
 
 /// The variable with the id of the group.
@@ -109,7 +109,7 @@ pub(super) fn is_trace_var(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::state::StateName;
+    use relais_protocol::jobs::state::StateName;
 
     #[test]
     fn array_members_get_their_index_and_input() {

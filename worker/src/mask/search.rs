@@ -37,7 +37,7 @@ impl<R: Read> Read for Search<'_, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::secret::Plaintext;
+    use relais_protocol::access::secret::Plaintext;
 
     #[test]
     fn a_secret_is_found_wherever_the_reads_split_it() {

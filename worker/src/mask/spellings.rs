@@ -5,7 +5,7 @@ use crate::http_client::url_text;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use percent_encoding::percent_decode_str;
-use relais_protocol::redaction::url_passwords;
+use relais_protocol::access::redaction::url_passwords;
 use reqwest::Url;
 use serde_json::Value;
 use std::fmt::Write;

@@ -2,7 +2,7 @@
 //! can mask them even if it may not have the secret.
 
 use super::{HEAD_BYTES, Mask, spellings};
-use relais_protocol::secret::Plaintext;
+use relais_protocol::access::secret::Plaintext;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the secret if one of the files has it in any spelling. Otherwise returns the parts of it that they have.

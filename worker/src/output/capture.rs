@@ -9,8 +9,8 @@ use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View,
 use crate::mask::Mask;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
-use relais_protocol::inline_output::OutputPart;
-use relais_protocol::role::JobRole;
+use relais_protocol::jobs::inline_output::OutputPart;
+use relais_protocol::jobs::role::JobRole;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;

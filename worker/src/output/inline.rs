@@ -1,10 +1,10 @@
-//! Reads and searches [short output](relais_protocol::inline_output) from a job's row, exactly as if it were in files.
+//! Reads and searches [short output](relais_protocol::jobs::inline_output) from a job's row, exactly as if it were in files.
 
 use super::segments::{Segments, header, push_frame, push_time, start_of};
 use super::{Chunk, OutputLengths, Position, Start, Stream, View, read};
 use bytes::Bytes;
-use relais_protocol::inline_output::OutputPart;
-use relais_protocol::job::Attempt;
+use relais_protocol::jobs::inline_output::OutputPart;
+use relais_protocol::jobs::job::Attempt;
 use std::io;
 
 /// The whole output of a finished attempt, as one segment for each stream.

@@ -4,7 +4,7 @@
 
 use super::{Stream, WallClock};
 use relais_protocol::ids::JobId;
-use relais_protocol::role::JobRole;
+use relais_protocol::jobs::role::JobRole;
 use serde::Serialize;
 use std::fs::{self, File};
 use std::io::{self, Write};

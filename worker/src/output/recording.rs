@@ -4,7 +4,7 @@ use super::quota::SegmentStore;
 use super::segments::Attempt;
 use super::writer::StreamWriter;
 use super::{OutputLengths, OutputSummary, Stream, StreamLimits, TAIL_BYTES};
-use relais_protocol::inline_output::OutputPart;
+use relais_protocol::jobs::inline_output::OutputPart;
 use relais_protocol::time::UnixMs;
 use std::path::Path;
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use super::processes::{self, Children, EndedChild};
 use super::usage;
 use crate::control_groups::{OomScore, Shortages};
 use nix::sys::stat::{Mode, umask};
-use relais_protocol::usage::Usage;
+use relais_protocol::jobs::usage::Usage;
 use rustix::process::{Signal, WaitStatus};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;

@@ -5,7 +5,7 @@
 
 use crate::control_groups::{GroupSpec, MemoryShortage};
 use crate::lease::{AttemptLease, NodeLease};
-use relais_protocol::usage::Usage;
+use relais_protocol::jobs::usage::Usage;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -2,7 +2,7 @@
 
 use nix::libc;
 use nix::sys::resource::{UsageWho, getrusage};
-use relais_protocol::usage::Usage;
+use relais_protocol::jobs::usage::Usage;
 
 /// Returns the usage of an ended child, with that of the descendants that it has waited for. The child stays a zombie.
 #[expect(unsafe_code, reason = "no wrapper of `waitid` has its fifth argument")]

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_protocol::fields::field;
-use relais_protocol::file::FileHash;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::file::FileHash;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_worker::executor::{AttemptResult, Exec, FileStore, Outcome, clear_work_folder};
 use relais_worker::output::{Position, Start, Stream, View};
 use serde_json::json;
@@ -287,7 +287,7 @@ impl FileStore for OneFile {
         &self,
         _: relais_protocol::ids::JobId,
         _: relais_protocol::ids::Fence,
-        _: relais_worker::executor::KeptFiles,
+        _: relais_worker::executor::Artifacts,
     ) -> futures::future::BoxFuture<'static, Result<(), String>> {
         Box::pin(async { Err("it has only one file".to_owned()) })
     }

@@ -3,7 +3,7 @@
 use super::node::{Node, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 use serde_json::json;

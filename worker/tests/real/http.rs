@@ -1,8 +1,8 @@
 //! Tests of `http` with a small server on loopback.
 
 use super::node::{Node, until};
-use relais_protocol::job::ErrorKind;
-use relais_protocol::spec::Origin;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::spec::Origin;
 use relais_worker::executor::origin::env_vars;
 use relais_worker::executor::{Outcome, StopReason};
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! Short output stays in memory for a moment, and needs no file if the job's row stores it in time.
 
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::ids::JobId;
-use relais_protocol::secret::Plaintext;
 use relais_protocol::time::UnixMs;
 use relais_worker::mask::Masks;
 use relais_worker::output::{Capture, InlineOutput, Output, Start, Stream, TAIL_BYTES, View};

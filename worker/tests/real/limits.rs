@@ -2,8 +2,8 @@
 
 use super::node::{Node, clock, is_alive, pids, until};
 use relais_protocol::fields::field;
-use relais_protocol::job::ErrorKind;
-use relais_protocol::limits::Limits;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::limits::Limits;
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::executor::{AttemptResult, Exec, JobUsers, Outcome, Task, clear_work_folder};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Shared by the tests: a stand-in for a node, with a spawner, an output store and a work folder.
 
 use relais_protocol::ids::{Epoch, Fence, JobId};
-use relais_protocol::patience::{LeaseKind, Patience};
+use relais_protocol::jobs::patience::{LeaseKind, Patience};
 use relais_protocol::time::Mono;
 use relais_protocol::time::UnixMs;
 use relais_worker::lease::{AttemptLease, NodeLease};

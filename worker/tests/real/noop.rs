@@ -1,7 +1,7 @@
 //! Tests of `noop`: it takes as long, and fails as often, as the payload says.
 
 use super::node::Node;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_worker::executor::{Outcome, StopReason};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use super::node::{Node, PROBE, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_worker::executor::{Outcome, StopReason};
 use std::process::Command;
 

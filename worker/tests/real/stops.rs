@@ -4,7 +4,7 @@ use super::node::{Node, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_protocol::fields::field;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use serde_json::json;
 use std::time::Duration;

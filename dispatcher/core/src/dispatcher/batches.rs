@@ -388,8 +388,8 @@ impl DispatcherCore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use relais_protocol::cluster::merge::Merge;
     use relais_protocol::ids::{Incarnation, NodeId};
-    use relais_protocol::merge::Merge;
 
     const OVERLAP: usize = 8;
 

@@ -18,14 +18,14 @@ use super::batches::{Batches, is_stale};
 use super::{DispatcherCore, Effect, Now, Rejection, Ticket};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
-use relais_protocol::kind::JobKind;
-use relais_protocol::lease::{
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::lease::{
     HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
 };
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::spec::{Labels, StartTime};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Committed, Outcome, Outcomes, Record};
-use relais_protocol::spec::{Labels, StartTime};
-use relais_protocol::state::StateName;
 use relais_protocol::time::Mono;
 use std::collections::BTreeMap;
 

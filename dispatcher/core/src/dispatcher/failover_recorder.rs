@@ -3,7 +3,7 @@
 
 use super::Now;
 use crate::ledger::{Event, Ledger};
-use relais_protocol::failover::{FAILOVER_JOBS_MAX, Failover, FailoverJob, FailoverOutcome, FailoverReport};
+use relais_protocol::cluster::failover::{FAILOVER_JOBS_MAX, Failover, FailoverJob, FailoverOutcome, FailoverReport};
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::record::Record;
 use relais_protocol::time::{Mono, UnixMs};

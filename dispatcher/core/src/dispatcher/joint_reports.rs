@@ -44,8 +44,8 @@ impl JointReports {
 mod tests {
     use super::*;
     use relais_protocol::ids::{Fence, JobId};
-    use relais_protocol::lease::{LeaseEnd, LeaseOutcome};
-    use relais_protocol::state::StateName;
+    use relais_protocol::jobs::lease::{LeaseEnd, LeaseOutcome};
+    use relais_protocol::jobs::state::StateName;
 
     fn after_submits(count: usize) -> JointReports {
         let submitted = Outcome::Submitted { id: JobId(1), deduplicated: false, state: StateName::Queued };

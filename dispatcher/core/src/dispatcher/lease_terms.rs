@@ -8,7 +8,7 @@
 
 use super::{DispatcherCore, Now};
 use crate::ledger::{LeasedAttempt, Ledger};
-use relais_protocol::patience::Patience;
+use relais_protocol::jobs::patience::Patience;
 use relais_protocol::time::Mono;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@
 use super::DispatcherCore;
 use crate::ledger::{Ledger, NodeRow};
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::record::Record;
 
 impl DispatcherCore {

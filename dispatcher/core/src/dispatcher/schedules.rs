@@ -14,11 +14,13 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
-use relais_protocol::run::MissedRuns;
-use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow};
+use relais_protocol::schedules::run::MissedRuns;
+use relais_protocol::schedules::schedule::{
+    CATCH_UP_MAX, DueSchedule, FiringLog, Missed, Overlap, ScheduleName, ScheduleRow,
+};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

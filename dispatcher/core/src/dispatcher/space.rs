@@ -1,7 +1,7 @@
 //! Which records the dispatcher accepts when disk space runs out.
 
 use relais_protocol::record::Record;
-use relais_protocol::workflow::RunChange;
+use relais_protocol::workflows::workflow::RunChange;
 
 /// The disk space of a majority of the voters. New jobs are rejected first, so that there is space for the records that
 /// end jobs and delete them.

@@ -16,13 +16,13 @@ mod silent_nodes;
 
 use super::*;
 use crate::rows::MemoryRows;
-use relais_protocol::failover::FailoverOutcome;
+use relais_protocol::cluster::failover::FailoverOutcome;
 use relais_protocol::ids::{ClusterId, Epoch, Fence, Generation, Index, JobId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::node::{NodeFacts, NodeState};
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{JobOptions, JobSpec, QueueName};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::nodes::node::{NodeFacts, NodeState};
 use relais_protocol::record::{Finish, Outcome, Submit};
-use relais_protocol::spec::{JobOptions, JobSpec, QueueName};
-use relais_protocol::state::StateName;
 use std::sync::Arc;
 mod schedules;
 
@@ -462,7 +462,7 @@ fn with_low_disk_space_only_new_jobs_are_rejected() {
 
 #[test]
 fn a_takeover_starts_a_term_with_a_new_generation() {
-    use relais_protocol::history::{Side, TakeoverCause};
+    use relais_protocol::cluster::history::{Side, TakeoverCause};
     let mut fixture = Fixture::new();
     let before = fixture.ledger.dispatcher_term();
     let takeover = Takeover {
@@ -482,7 +482,7 @@ fn a_takeover_starts_a_term_with_a_new_generation() {
 
 #[test]
 fn a_merge_with_higher_epochs_starts_a_new_term() {
-    use relais_protocol::merge::Merge;
+    use relais_protocol::cluster::merge::Merge;
     let mut fixture = Fixture::new();
     let before = fixture.ledger.dispatcher_term();
     let from = DispatcherTerm { generation: Generation(0), epoch: Epoch(40) };

@@ -10,9 +10,9 @@ use crate::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
-use relais_protocol::node::{NodeFacts, NodeState};
+use relais_protocol::nodes::node::{NodeFacts, NodeState};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -374,7 +374,7 @@ fn reassigned_attempts(ledger: &Ledger, report: &Report) -> Vec<(JobId, Fence)> 
     report.running.iter().flatten().copied().filter(|attempt| !belongs(attempt)).collect()
 }
 
-/// Returns whether a worker may get [leases for its attempts](relais_protocol::patience). A dispatcher of 0.9.0 expects all
+/// Returns whether a worker may get [leases for its attempts](relais_protocol::jobs::patience). A dispatcher of 0.9.0 expects all
 /// attempts to stop with the node's lease, and any node of that version that isn't worker-only could be the next one.
 fn may_outlast_node_lease(ledger: &Ledger, row: &NodeRow, report: &Report) -> bool {
     let knows_leases = |facts: &NodeFacts| Feature::UndisturbedAttempts.is_in(rules_of(&facts.version));

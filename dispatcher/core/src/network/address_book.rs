@@ -5,7 +5,7 @@
 
 use crate::planted::is_planted;
 use relais_protocol::ids::NodeId;
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -118,7 +118,7 @@ impl AddressBook {
 mod tests {
     use super::*;
     use relais_protocol::ids::Incarnation;
-    use relais_protocol::network::AddressVersion;
+    use relais_protocol::nodes::network::AddressVersion;
 
     fn address(node: u32, port: u16, run: u64, change: u32) -> NodeAddress {
         NodeAddress {

@@ -6,7 +6,7 @@
 use super::{Links, RoundTrip};
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::document::LEASE_EXTENSION;
+use relais_protocol::access::document::LEASE_EXTENSION;
 use relais_protocol::ids::NodeId;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;

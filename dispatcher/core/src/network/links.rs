@@ -2,7 +2,7 @@
 
 use super::RoundTrip;
 use relais_protocol::ids::NodeId;
-use relais_protocol::network::Link;
+use relais_protocol::nodes::network::Link;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@
 //! about the network. So a link has the shortest recent round trip, and only the loss that has lasted.
 
 use relais_protocol::ids::NodeId;
-use relais_protocol::network::Link;
+use relais_protocol::nodes::network::Link;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,7 +2,7 @@
 
 use super::{LOSS_PERCENT_MAX, Links, Reach, RoundTrip};
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::NodeRow;
+use relais_protocol::nodes::node::NodeRow;
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,8 +172,8 @@ mod tests {
     use crate::network::links::tests::{connected, link};
     use relais_protocol::fields::field;
     use relais_protocol::ids::Incarnation;
-    use relais_protocol::network::Link;
-    use relais_protocol::node::NodeState;
+    use relais_protocol::nodes::network::Link;
+    use relais_protocol::nodes::node::NodeState;
     use relais_protocol::time::UnixMs;
 
     fn rows(count: u32) -> Vec<NodeRow> {

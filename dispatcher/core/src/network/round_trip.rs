@@ -1,6 +1,6 @@
 //! The time of a round trip between nodes, and the time limits that follow from it.
 
-use relais_protocol::network::Link;
+use relais_protocol::nodes::network::Link;
 
 /// The round trips from the last report of a worker, through a failover, to the answer of the next dispatcher. About ten
 /// are needed. The others are for lost packets and a second election.

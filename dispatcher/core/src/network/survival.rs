@@ -6,8 +6,8 @@
 
 use super::{Links, Reach};
 use crate::planted::is_planted;
+use relais_protocol::cluster::settings::{Settings, TakeoverPolicy};
 use relais_protocol::ids::NodeId;
-use relais_protocol::settings::{Settings, TakeoverPolicy};
 use relais_protocol::time::duration_text;
 use std::collections::{BTreeMap, BTreeSet};
 

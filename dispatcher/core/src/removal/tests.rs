@@ -3,13 +3,13 @@
 use super::*;
 use crate::rows::MemoryRows;
 use crate::voters::tests::cluster;
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId};
-use relais_protocol::node::NodeFacts;
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{Batch, Join, Outcome, Record, Submit};
-use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 use std::sync::Arc;
 
 const N3: NodeId = NodeId(3);

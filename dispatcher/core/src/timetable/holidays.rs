@@ -5,7 +5,7 @@
 use super::{SKIPPED_DAYS_MAX, Timetable};
 use jiff::civil::{Date, Weekday};
 use jiff::{Span, Timestamp, ToSpan};
-use relais_protocol::date_move::DateMove;
+use relais_protocol::schedules::date_move::DateMove;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@
 use super::{Facts, NodeView};
 use crate::network::{Links, Reach, RoundTrip};
 use crate::planted::is_planted;
-use relais_protocol::fitness::Unfitness;
 use relais_protocol::ids::NodeId;
+use relais_protocol::nodes::fitness::Unfitness;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the nodes without a vote that must not get one now.
@@ -63,7 +63,7 @@ mod tests {
     use crate::voters::tests::cluster;
     use crate::voters::{Change, Reconciler};
     use relais_protocol::ids::RaftId;
-    use relais_protocol::network::Link;
+    use relais_protocol::nodes::network::Link;
     use relais_protocol::time::Mono;
 
     fn unfit_ids(facts: &Facts, links: &Links) -> Vec<u32> {

@@ -7,8 +7,8 @@ use crate::*;
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Incarnation, JobId, NodeId};
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_protocol::record::{Batch, Record, Submit};
-use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use std::path::Path;
 

@@ -1,14 +1,14 @@
 //! Says which queues an entry of the audit trail is about. An admin who has all of them can read it.
 
 use relais_core::ledger::Ledger;
-use relais_protocol::alert::Subject;
+use relais_protocol::access::token::{Grant, Token};
+use relais_protocol::alerts::alert::Subject;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::JobId;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::spec::JobSpec;
-use relais_protocol::token::{Grant, Token};
+use relais_protocol::schedules::schedule::ScheduleName;
 use std::collections::BTreeSet;
 
 /// An entry must fit beside its records. With more queues, it counts as one about the whole cluster.

@@ -5,9 +5,9 @@
 
 use parking_lot::Mutex;
 use relais_core::ledger::Ledger;
-use relais_protocol::document::{DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentId, DocumentKind};
+use relais_protocol::access::token::{Grant, Person, SIGN_ON, Token};
 use relais_protocol::fields::field;
-use relais_protocol::token::{Grant, Person, SIGN_ON, Token};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use crate::{Api, read};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::access::token::{Token, TokenRole};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

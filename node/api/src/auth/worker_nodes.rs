@@ -8,8 +8,8 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, CallerDetails, Request};
 use crate::http::route::Permission;
 use crate::{Api, audit};
+use relais_protocol::access::token::TokenRole;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::token::TokenRole;
 use std::sync::Arc;
 
 const CREATE_TOKEN: &str =

@@ -1,7 +1,7 @@
 //! What the steps before a handler need to know of its route. [`crate::routes`] has the table of all routes.
 
 use crate::http::problem::{Problem, ProblemKind};
-use relais_protocol::token::TokenRole;
+use relais_protocol::access::token::TokenRole;
 
 /// A method and a path, and the rules for their requests.
 #[derive(Debug)]

@@ -8,11 +8,11 @@ use super::{is_foreign, refused};
 use crate::http::problem::{FOREIGN_JOB, Problem};
 use crate::http::request::Caller;
 use crate::{Api, read};
-use relais_protocol::guard::Premise;
+use relais_protocol::access::guard::Premise;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::workflow::RunChange;
+use relais_protocol::schedules::schedule::ScheduleName;
+use relais_protocol::workflows::workflow::RunChange;
 use std::collections::BTreeSet;
 
 tokio::task_local! {

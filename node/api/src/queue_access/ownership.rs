@@ -5,8 +5,8 @@
 
 use relais_core::ledger::Ledger;
 use relais_formats::{Connection, Database, Service};
-use relais_protocol::document::{Document, DocumentId, DocumentKind};
-use relais_protocol::queue::{QueuePattern, covers};
+use relais_protocol::access::document::{Document, DocumentId, DocumentKind};
+use relais_protocol::queues::queue::{QueuePattern, covers};
 use relais_spec::access::secrets_of;
 
 /// Returns why an admin of these queues does not manage a definition, in words that can follow its name.

@@ -5,8 +5,8 @@ use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use relais_formats::Connection;
-use relais_protocol::document::DocumentKind;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::access::document::DocumentKind;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_spec::access::Planned;
 use relais_spec::job::sql;
 

@@ -1,10 +1,10 @@
 //! The routes of alerts and silences.
 
-use crate::alerts;
-use crate::alerts::dismiss::{DismissRequest, Dismissal, dismiss};
-use crate::alerts::silences::{self, LiftRequest, SilencePage, SilenceRequest, SilenceView};
-use crate::alerts::view::{AlertPage, AlertView};
 use crate::http::route::{Permission, QueueAccess};
+use crate::resources::alerts;
+use crate::resources::alerts::dismiss::{DismissRequest, Dismissal, dismiss};
+use crate::resources::alerts::silences::{self, LiftRequest, SilencePage, SilenceRequest, SilenceView};
+use crate::resources::alerts::view::{AlertPage, AlertView};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{ALERT_FILTER, CONSISTENCY};

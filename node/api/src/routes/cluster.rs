@@ -1,21 +1,22 @@
 //! The routes of the cluster, nodes and tokens, the event stream, and the probes.
 
 use crate::audit::AuditPage;
-use crate::cluster::backup::BackupBody;
-use crate::cluster::certificates::CertificatesView;
-use crate::cluster::failovers::FailoverPage;
-use crate::cluster::recover::{JournalView, PlanView, RecoverBody, Recovered};
-use crate::cluster::upgrade::UpgradeView;
-use crate::cluster::{self, backup, certificates, failovers, recover, settings, upgrade};
-use crate::cluster::{ClusterView, HandedOver, HandoverBody};
-use crate::events::EventData;
-use crate::history::HistoryView;
 use crate::http::route::{Permission, QueueAccess, Waits};
-use crate::nodes::drill::{DrillBody, DrillStarted};
-use crate::nodes::remove::NodeRemoved;
-use crate::nodes::{self, drill, remove, update};
-use crate::nodes::{NodePage, NodeView};
-use crate::probes::{ReadinessView, Version};
+use crate::resources::cluster::backup::BackupBody;
+use crate::resources::cluster::certificates::CertificatesView;
+use crate::resources::cluster::failovers::FailoverPage;
+use crate::resources::cluster::recover::{JournalView, PlanView, RecoverBody, Recovered};
+use crate::resources::cluster::upgrade::UpgradeView;
+use crate::resources::cluster::{self, backup, certificates, failovers, recover, settings, upgrade};
+use crate::resources::cluster::{ClusterView, HandedOver, HandoverBody};
+use crate::resources::events::EventData;
+use crate::resources::history::HistoryView;
+use crate::resources::nodes::drill::{DrillBody, DrillStarted};
+use crate::resources::nodes::remove::NodeRemoved;
+use crate::resources::nodes::{self, drill, remove, update};
+use crate::resources::nodes::{NodePage, NodeView};
+use crate::resources::probes::{ReadinessView, Version};
+use crate::resources::tokens::{TokenBody, TokenPage, TokenView};
 use crate::routes::openapi;
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
@@ -23,9 +24,10 @@ use crate::routes::parameter::{
     REMOVE, TYPES, VERBOSE,
 };
 use crate::schema;
-use crate::tokens::{TokenBody, TokenPage, TokenView};
 use crate::type_schema::{TypeSchema, schema_of};
-use crate::{audit, events, history, metrics, page, probes, tokens};
+use crate::{
+    audit, page, resources::events, resources::history, resources::metrics, resources::probes, resources::tokens,
+};
 use actix_web::http::header::HeaderMap;
 use futures::FutureExt;
 use std::future::ready;

@@ -1,8 +1,8 @@
 //! The routes of the cursors of incremental copies.
 
-use crate::cursors::view::{CursorPage, CursorView};
-use crate::cursors::{self, SetCursorBody};
 use crate::http::route::{Permission, QueueAccess};
+use crate::resources::cursors::view::{CursorPage, CursorView};
+use crate::resources::cursors::{self, SetCursorBody};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{CONSISTENCY, CURSOR_QUEUE, CURSORS_OF};

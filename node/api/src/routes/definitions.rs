@@ -1,18 +1,18 @@
 //! The routes of secrets, connections and channels.
 
-use crate::definitions::DefinitionView;
-use crate::definitions::channels::{ChannelPage, ChannelTest};
-use crate::definitions::connections::ConnectionPage;
-use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage, SecretScope};
-use crate::definitions::{self, channels, connections, secrets};
 use crate::http::route::{Permission, QueueAccess};
+use crate::resources::definitions::DefinitionView;
+use crate::resources::definitions::channels::{ChannelPage, ChannelTest};
+use crate::resources::definitions::connections::ConnectionPage;
+use crate::resources::definitions::secrets::{KeyRotation, RawSecret, SecretPage, SecretScope};
+use crate::resources::definitions::{self, channels, connections, secrets};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::CONSISTENCY;
 use crate::schema::{Channel, ChannelSpec, Connection, ConnectionSpec};
 use crate::type_schema::schema_of;
 use futures::FutureExt;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
 use relais_spec::json::EmptyBody;
 
 pub(crate) fn operations() -> Vec<Operation> {

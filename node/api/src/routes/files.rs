@@ -1,7 +1,9 @@
 //! The routes of the contents of files.
 
 use crate::http::route::{Permission, QueueAccess};
-use crate::jobs::stored_files::{self, FileContents, MissingFiles, MissingFilesBody, ReadFilesBody, StoreFilesBody};
+use crate::resources::jobs::stored_files::{
+    self, FileContents, MissingFiles, MissingFilesBody, ReadFilesBody, StoreFilesBody,
+};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::type_schema::schema_of;
 use futures::FutureExt;

@@ -1,20 +1,20 @@
 //! The routes of jobs and groups.
 
 use crate::http::route::{Permission, QueueAccess, Waits};
-use crate::jobs::bulk::BulkOutcome;
-use crate::jobs::dry_run::DryRun;
-use crate::jobs::events::JobEvents;
-use crate::jobs::explain::Explanation;
-use crate::jobs::fields::JobFieldsPage;
-use crate::jobs::groups::{GroupDetails, GroupSubmitted};
-use crate::jobs::logs::search::LogSearch;
-use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
-use crate::jobs::retry::RetryBody;
-use crate::jobs::submit::JobSummary;
-use crate::jobs::view::JobView;
-use crate::jobs::waiting::{self, JobPatch};
-use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
-use crate::jobs::{CancelBody, Counts, Page};
+use crate::resources::jobs::bulk::BulkOutcome;
+use crate::resources::jobs::dry_run::DryRun;
+use crate::resources::jobs::events::JobEvents;
+use crate::resources::jobs::explain::Explanation;
+use crate::resources::jobs::fields::JobFieldsPage;
+use crate::resources::jobs::groups::{GroupDetails, GroupSubmitted};
+use crate::resources::jobs::logs::search::LogSearch;
+use crate::resources::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
+use crate::resources::jobs::retry::RetryBody;
+use crate::resources::jobs::submit::JobSummary;
+use crate::resources::jobs::view::JobView;
+use crate::resources::jobs::waiting::{self, JobPatch};
+use crate::resources::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
+use crate::resources::jobs::{CancelBody, Counts, Page};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FAILURE, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY,
@@ -24,7 +24,7 @@ use crate::routes::parameter::{
 use crate::schema;
 use crate::type_schema::schema_of;
 use futures::FutureExt;
-use relais_protocol::role::rules::BulkAction;
+use relais_protocol::jobs::role::rules::BulkAction;
 use relais_spec::job::RawSpec;
 
 pub(crate) fn operations() -> Vec<Operation> {
@@ -193,7 +193,9 @@ fn changes() -> Vec<Operation> {
             .no_content("The job was deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
-            .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Job, |api, request| {
+                crate::resources::runs::cancel_job(api, request).boxed()
+            })
             .details("For a workflow run, the `run` role is sufficient. All other jobs require the `submit` role.")
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
@@ -201,7 +203,9 @@ fn changes() -> Vec<Operation> {
             .response(202, job(), "The job is still running, and will be stopped by its worker.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry a finished job")
-            .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Job, |api, request| {
+                crate::resources::runs::retry_job(api, request).boxed()
+            })
             .details("For a workflow run, the `run` role is sufficient. All other jobs require the `submit` role.")
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job was requeued, along with any jobs that were cancelled because of it.")

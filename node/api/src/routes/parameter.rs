@@ -269,7 +269,7 @@ pub(crate) const ALERT_FILTER: [Parameter; 3] = [
         || named("AlertTarget"),
     ),
     parameter("dismissed", "List dismissed alerts instead of open ones.", switch),
-    parameter("limit", "The maximum length of each list.", || number(1, crate::alerts::LISTED_MAX as u64)),
+    parameter("limit", "The maximum length of each list.", || number(1, crate::resources::alerts::LISTED_MAX as u64)),
 ];
 
 /// The filter for entries of the audit trail.

@@ -1,27 +1,27 @@
 //! The routes of queues, schedules and leases.
 
 use crate::http::route::{Permission, QueueAccess, Waits};
-use crate::jobs::groups::GroupSubmitted;
-use crate::jobs::submit::JobSummary;
-use crate::jobs::view::JobView;
-use crate::leases::batch::{self, BatchAnswer, RawBatch};
-use crate::leases::reports::{
+use crate::resources::jobs::groups::GroupSubmitted;
+use crate::resources::jobs::submit::JobSummary;
+use crate::resources::jobs::view::JobView;
+use crate::resources::leases::batch::{self, BatchAnswer, RawBatch};
+use crate::resources::leases::reports::{
     self, HeartbeatResponse, LeaseAction, LeaseEnded, RawComplete, RawFail, RawHeartbeat, RawRelease,
 };
-use crate::leases::{LeaseView, RawLeaseRequest};
-use crate::queues::change::Form;
-use crate::queues::settings::RawQueue;
-use crate::queues::{PurgedView, QueuePage, QueueRow};
+use crate::resources::leases::{LeaseView, RawLeaseRequest};
+use crate::resources::queues::change::Form;
+use crate::resources::queues::settings::RawQueue;
+use crate::resources::queues::{PurgedView, QueuePage, QueueRow};
+use crate::resources::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
+use crate::resources::schedules::{TriggerBody, edit};
+use crate::resources::workers::{self, WorkerPage};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, LEASE_KEY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
 };
-use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
-use crate::schedules::{TriggerBody, edit};
 use crate::schema::ScheduleChanges;
 use crate::type_schema::{TypeSchema, schema_of};
-use crate::workers::{self, WorkerPage};
-use crate::{leases, queues, schedules};
+use crate::{resources::leases, resources::queues, resources::schedules};
 use futures::FutureExt;
 use relais_spec::json::EmptyBody;
 use relais_spec::schedule::{RawPreview, RawSchedule};

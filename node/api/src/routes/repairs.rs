@@ -1,17 +1,17 @@
 //! The routes for dealing with failures: grouping them, reading what has run, and letting runs go on.
 
 use crate::http::route::{Permission, QueueAccess};
-use crate::jobs::failures::{self, FailurePage};
+use crate::resources::jobs::failures::{self, FailurePage};
+use crate::resources::runs::artifacts::{self, KeptFilePage};
+use crate::resources::runs::mark::{self, MarkBody, MarkPreview};
+use crate::resources::runs::retry_many::{self, ContinueManyBody, ContinuedRuns};
+use crate::resources::runs::source::{self, WorkflowSource};
+use crate::resources::runs::view::WorkflowRun;
 use crate::routes::operation::Content::{AnyOf, Binary, Json};
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, FAILURE_LIMIT, FILTER, KEPT_BY, KEPT_PATH, ONLY_CHECK, RUN_FILTER, VERSION,
 };
-use crate::runs::kept_files::{self, KeptFilePage};
-use crate::runs::mark::{self, MarkBody, MarkPreview};
-use crate::runs::retry_many::{self, ContinueManyBody, ContinuedRuns};
-use crate::runs::source::{self, WorkflowSource};
-use crate::runs::view::WorkflowRun;
 use crate::type_schema::schema_of;
 use futures::FutureExt;
 
@@ -33,12 +33,12 @@ pub(crate) fn operations() -> Vec<Operation> {
             .response(200, Json(schema_of::<WorkflowSource>()), "The version.")
             .problems(&[409]),
         operation("GET", "/v1/runs/{id}/files", "listKeptFiles", "List a run's artifacts")
-            .served(Permission::Run, QueueAccess::Filtered, |api, request| kept_files::list(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Filtered, |api, request| artifacts::list(api, request).boxed())
             .query(&[KEPT_BY, CONSISTENCY])
             .response(200, Json(schema_of::<KeptFilePage>()), "The artifacts.")
             .problems(&[409]),
         operation("GET", "/v1/jobs/{id}/file", "downloadKeptFile", "Download an artifact")
-            .served(Permission::Run, QueueAccess::Job, |api, request| kept_files::download(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Job, |api, request| artifacts::download(api, request).boxed())
             .query(&[KEPT_PATH, CONSISTENCY])
             .response(200, Binary, "The artifact's contents.")
             .problems(&[409]),

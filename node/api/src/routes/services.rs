@@ -1,13 +1,13 @@
 //! The routes of services.
 
 use crate::http::route::{Permission, QueueAccess};
+use crate::resources::services::deploys::{self, DeployPage, RollbackRequest};
+use crate::resources::services::view::{ServicePage, ServiceView};
+use crate::resources::services::{self, edit};
 use crate::routes::operation::Content::{Json, Text};
 use crate::routes::operation::{Handler, Operation, operation};
 use crate::routes::parameter::CONSISTENCY;
 use crate::schema::ServiceChanges;
-use crate::services::deploys::{self, DeployPage, RollbackRequest};
-use crate::services::view::{ServicePage, ServiceView};
-use crate::services::{self, edit};
 use crate::type_schema::schema_of;
 use futures::FutureExt;
 use relais_protocol::record::Record;

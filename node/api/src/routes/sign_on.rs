@@ -1,14 +1,14 @@
 //! The routes of sign-on.
 
 use crate::http::route::{Permission, QueueAccess};
-use crate::routes::operation::Content::Json;
-use crate::routes::operation::{Handler, Heading, Operation, operation};
-use crate::sign_on::flows::{
+use crate::resources::sign_on::flows::{
     self, DeviceLogin, DevicePoll, LoginFinish, LoginOffer, LoginStart, PendingLogin, StartedLogin,
 };
-use crate::sign_on::logins::{self, LoginPage, LoginView, Me};
-use crate::sign_on::settings::Settings;
-use crate::sign_on::setup::{self, SignOnView};
+use crate::resources::sign_on::logins::{self, LoginPage, LoginView, Me};
+use crate::resources::sign_on::settings::Settings;
+use crate::resources::sign_on::setup::{self, SignOnView};
+use crate::routes::operation::Content::Json;
+use crate::routes::operation::{Handler, Heading, Operation, operation};
 use crate::type_schema::schema_of;
 use futures::FutureExt;
 use std::future::ready;

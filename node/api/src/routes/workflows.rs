@@ -1,27 +1,27 @@
 //! The routes of workflows, their runs, and `apply`.
 
-use crate::apply::export::{self, Export};
-use crate::apply::{self, Applied, ApplyBody};
 use crate::http::route::{Permission, QueueAccess};
-use crate::jobs::CancelBody;
+use crate::resources::apply::export::{self, Export};
+use crate::resources::apply::{self, Applied, ApplyBody};
+use crate::resources::jobs::CancelBody;
+use crate::resources::runs::history::{self, RunHistory};
+use crate::resources::runs::retry::{ContinueBody, RetryPreview};
+use crate::resources::runs::view::{RunPage, WorkflowRun};
+use crate::resources::runs::{self, AnswerBody};
+use crate::resources::workflows;
+use crate::resources::workflows::backfill::{self, Backfill, BackfillBody};
+use crate::resources::workflows::hooks::{self, HookAnswer};
+use crate::resources::workflows::start::{self, RunBody};
+use crate::resources::workflows::trial::{self, TrialPreview, TryBody};
+use crate::resources::workflows::view::{WorkflowPage, WorkflowView};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, EXPORT, HISTORY_PAGE, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, RUN_PAGE, SIGNATURE, WAIT,
     WITHOUT_RESULTS,
 };
-use crate::runs::history::{self, RunHistory};
-use crate::runs::retry::{ContinueBody, RetryPreview};
-use crate::runs::view::{RunPage, WorkflowRun};
-use crate::runs::{self, AnswerBody};
 use crate::schema::{Anything, WorkflowSpec};
 use crate::type_schema::schema_of;
-use crate::workflows;
-use crate::workflows::backfill::{self, Backfill, BackfillBody};
-use crate::workflows::hooks::{self, HookAnswer};
-use crate::workflows::start::{self, RunBody};
-use crate::workflows::trial::{self, TrialPreview, TryBody};
-use crate::workflows::view::{WorkflowPage, WorkflowView};
 use futures::FutureExt;
 use relais_spec::json::EmptyBody;
 

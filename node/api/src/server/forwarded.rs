@@ -13,7 +13,7 @@ use actix_web::http::header::HeaderValue;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use relais_protocol::ids::NodeId;
-use relais_protocol::trace::Trace;
+use relais_protocol::jobs::trace::Trace;
 use relais_spec::job::check_key;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use super::audit::with;
 use super::auth::token;
 use super::harness::TestServer;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 const DISMISS: &str = "/v1/alerts:dismiss";

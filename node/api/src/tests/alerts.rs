@@ -1,7 +1,7 @@
 //! Channels, the rules that name them, and the list of alerts.
 
 use super::harness::TestServer;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 const OPS: &str = "/v1/channels/ops";

@@ -6,7 +6,7 @@ use crate::backend::{Backend, ForwardedRequest};
 use crate::http::request::CallerDetails;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use relais_protocol::token::TokenRole;
+use relais_protocol::access::token::TokenRole;
 use serde_json::Value;
 use std::sync::atomic::Ordering;
 

@@ -4,9 +4,9 @@ use super::audit::with;
 use super::auth::token;
 use super::harness::{TestResponse, TestServer, opened};
 use crate::backend::Backend;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::secret::with_opened;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::access::secret::with_opened;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::schedules::schedule::ScheduleName;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 

@@ -2,7 +2,7 @@
 
 use super::NOOP;
 use super::harness::TestServer;
-use relais_protocol::failover::{Failover, FailoverJob, FailoverOutcome, FailoverReport};
+use relais_protocol::cluster::failover::{Failover, FailoverJob, FailoverOutcome, FailoverReport};
 use relais_protocol::ids::{Epoch, Generation, JobId, NodeId};
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;

@@ -9,7 +9,7 @@ use super::history::send;
 use super::run_order::{decide, running_step};
 use crate::backend::Backend;
 use relais_formats::{CopyTask, Payload};
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use relais_workflow::Versions;
 use relais_workflow::cursors::{self, Cursor};
 use serde_json::{Value, json};

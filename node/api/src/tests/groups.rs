@@ -1,7 +1,7 @@
 //! Job groups: submitting, showing, awaiting and cancelling them, and fields that they can't have.
 
 use super::harness::TestServer;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 async fn array(server: &TestServer, spec: &Value) -> (String, String) {

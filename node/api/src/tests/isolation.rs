@@ -2,7 +2,7 @@
 
 use super::harness::TestServer;
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::node::{ISOLATED_LABEL, NodeFacts};
+use relais_protocol::nodes::node::{ISOLATED_LABEL, NodeFacts};
 use relais_protocol::record::Record;
 use serde_json::{Value, json};
 

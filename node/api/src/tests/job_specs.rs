@@ -1,7 +1,7 @@
 //! Invalid values for every field of a job spec, and the defaults of the fields.
 
 use crate::http::problem::Problem;
-use relais_protocol::spec::{Jitter, JobOptions, OnConflict, Placement, StartTime};
+use relais_protocol::jobs::spec::{Jitter, JobOptions, OnConflict, Placement, StartTime};
 use relais_spec::job::{self, ValidSpec};
 use serde_json::{Value, json};
 

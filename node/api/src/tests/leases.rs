@@ -3,7 +3,7 @@
 use super::harness::{TestResponse, TestServer};
 use crate::backend::Backend;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::Record;
 use serde_json::{Value, json};
 
@@ -264,7 +264,7 @@ async fn one_request_renews_ends_and_takes_leases() {
         let id = held[at]["job"]["id"].as_str().unwrap().parse().unwrap();
         let job = server.node.ledger().job(id).unwrap();
         let at = job.attempts[0].end.as_ref().unwrap().finished_at.plus(hours * 3_600_000);
-        assert_eq!((job.state, job.failures), (relais_protocol::state::JobState::Retrying { at }, failures));
+        assert_eq!((job.state, job.failures), (relais_protocol::jobs::state::JobState::Retrying { at }, failures));
     }
 }
 

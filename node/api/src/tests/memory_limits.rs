@@ -2,8 +2,8 @@
 
 use super::harness::TestServer;
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::limits::LABEL;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::jobs::limits::LABEL;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::Record;
 use serde_json::{Value, json};
 

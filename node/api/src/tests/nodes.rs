@@ -1,11 +1,11 @@
 //! Changing the slots and labels of a node, and removing it.
 
 use super::harness::TestServer;
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{Join, Record};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 use serde_json::{Value, json};
 
 async fn patch(server: &TestServer, body: &str) -> super::harness::TestResponse {

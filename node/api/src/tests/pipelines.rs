@@ -15,7 +15,7 @@ use super::harness::TestServer;
 use super::history::send;
 use crate::backend::Backend;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_protocol::record::Record;
 use relais_workflow::Driver;
 use serde_json::{Value, json};

@@ -6,12 +6,12 @@ use super::auth::token;
 use super::harness::TestServer;
 use super::run_order::{backfill, decide, send};
 use crate::backend::Backend;
+use relais_protocol::access::token::SIGN_ON;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::SIGN_ON;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 

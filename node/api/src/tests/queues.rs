@@ -2,7 +2,7 @@
 
 use super::NOOP;
 use super::harness::TestServer;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 impl TestServer {

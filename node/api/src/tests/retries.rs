@@ -1,7 +1,7 @@
 //! Retries of jobs that others depend on, and dry runs.
 
 use super::harness::TestServer;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 fn step(name: &str, parents: &[&str]) -> Value {

@@ -15,11 +15,11 @@ use super::history::send;
 use super::run_order::decide;
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::tokens::grants::{GrantSpec, read};
+use crate::resources::tokens::grants::{GrantSpec, read};
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::fields::Fields;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 use serde_json::{Value, json};
 
 /// Stores a token whose secret is its name.

@@ -3,9 +3,9 @@
 use super::harness::TestServer;
 use super::runs::{advance, start_run};
 use crate::backend::Backend;
-use relais_protocol::file::{JobFile, cut};
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::file::{JobFile, cut};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_protocol::record::Record;
 use relais_spec::job::hash;
 use relais_workflow::Driver;

@@ -4,7 +4,7 @@ use super::harness::TestServer;
 use crate::backend::Backend;
 use futures::FutureExt;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use relais_protocol::record::{Finish, Record};
 use relais_workflow::Driver;
 use serde_json::{Value, json};

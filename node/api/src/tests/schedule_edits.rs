@@ -2,7 +2,7 @@
 
 use super::harness::TestServer;
 use crate::backend::Backend;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
 use serde_json::{Value, json};
 
 const PATH: &str = "/v1/schedules/bills";

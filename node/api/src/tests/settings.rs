@@ -1,8 +1,8 @@
 //! The settings of the cluster over HTTP.
 
 use super::harness::{TestResponse, TestServer};
+use relais_protocol::cluster::settings::Settings;
 use relais_protocol::feature::{OLDEST_PEER_RULES, version_of};
-use relais_protocol::settings::Settings;
 use serde_json::json;
 
 async fn patch(server: &TestServer, body: &str) -> TestResponse {

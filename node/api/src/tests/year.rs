@@ -4,7 +4,7 @@ use super::harness::TestServer;
 use super::history::{DAY_MS, clean_up_after, history, send};
 use crate::backend::Backend;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_workflow::Driver;
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Each noun takes the same verbs, and each command of an earlier release is still understood.
 
-use crate::verbs::{NOUNS, singular};
-use crate::{tree, typed};
+use crate::shared::verbs::{NOUNS, singular};
+use crate::{shared::typed, tree};
 use clap::error::ErrorKind;
 use std::ffi::OsString;
 

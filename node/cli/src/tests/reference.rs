@@ -29,7 +29,7 @@ fn check(page: &str, generated: &str) {
 
 /// Returns the schemas of the API, by their names.
 fn api_schemas() -> Value {
-    let mut description: Value = serde_json::from_str(crate::project::schema::DESCRIPTION).expect("JSON");
+    let mut description: Value = serde_json::from_str(crate::automation::project::schema::DESCRIPTION).expect("JSON");
     description["components"]["schemas"].take()
 }
 

@@ -6,8 +6,8 @@ use super::layer::{Layer, Origin, RawSetting};
 use super::names::{LABELS_MAX, NodeName, check_label};
 use super::{JoinAddress, JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
 use crate::data_dir::Folders;
-use relais_protocol::mount::Mount;
-use relais_protocol::network::GATEWAY_PATH;
+use relais_protocol::jobs::mount::Mount;
+use relais_protocol::nodes::network::GATEWAY_PATH;
 use relais_protocol::size;
 use relais_protocol::time::parse_duration_ms;
 use std::collections::BTreeMap;
@@ -116,7 +116,7 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         cpu_millis: parsed("cpu", all.cpu, size::parse_cores)?,
         memory_bytes: parsed("memory", all.memory, size::parse_bytes)?,
         job_users: parsed("job_users", all.job_users, job_users)?.unwrap_or_default(),
-        resources: parsed("resources", all.resources, relais_protocol::units::parse)?.unwrap_or_default(),
+        resources: parsed("resources", all.resources, relais_protocol::nodes::units::parse)?.unwrap_or_default(),
         images: parsed("images", all.images, images)?.unwrap_or_default(),
         container_runtime: parsed("container_runtime", all.container_runtime, not_blank)?,
         container_options: all

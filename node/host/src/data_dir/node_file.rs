@@ -3,7 +3,7 @@
 use super::DataDirError;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Incarnation, NodeId};
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;

@@ -5,7 +5,7 @@ use super::types::{choice, duration, flag, integer, job, like, list, name, recor
 use super::{Field, Type};
 use crate::schema;
 use relais_formats::{CommandFields, Record};
-use relais_protocol::date_move::DateMove;
+use relais_protocol::schedules::date_move::DateMove;
 
 /// Returns the fields that say which days count, and where.
 #[must_use]

@@ -9,12 +9,12 @@ use super::{Change, Context, Field, Type};
 use crate::fields::{FieldErrors, push};
 use crate::schema;
 use relais_formats::kind::payload_field;
-use relais_protocol::file::FILES_MAX;
-use relais_protocol::group::MEMBERS_MAX;
+use relais_protocol::jobs::file::FILES_MAX;
+use relais_protocol::jobs::group::MEMBERS_MAX;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{ATTEMPTS_MAX, DEPENDENCIES_MAX, JobSpec, NAME_CHARS_MAX};
 use relais_protocol::json_text::members;
-use relais_protocol::kind::JobKind;
-use relais_protocol::queue::CONCURRENCY_MAX;
-use relais_protocol::spec::{ATTEMPTS_MAX, DEPENDENCIES_MAX, JobSpec, NAME_CHARS_MAX};
+use relais_protocol::queues::queue::CONCURRENCY_MAX;
 use std::sync::{LazyLock, OnceLock};
 
 /// All fields but `kind` and `payload`.

@@ -5,7 +5,7 @@ use crate::job::RawSpec;
 use crate::schedule::RawSchedule;
 use crate::service::RawService;
 use crate::{SpecError, json};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

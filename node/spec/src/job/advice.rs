@@ -6,8 +6,8 @@ use crate::json::Json;
 use crate::warning::Warning;
 use relais_formats::{Commit, Payload};
 use relais_formats::{Record, RequestFields};
-use relais_protocol::document::SecretRef;
-use relais_protocol::kind::JobKind;
+use relais_protocol::access::document::SecretRef;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
 

@@ -7,9 +7,9 @@ use crate::job::raw::{RawArray, RawSpec};
 use crate::job::{ValidSpec, check_raw, read_raw};
 use relais_formats::Payload;
 use relais_formats::check_array_input;
-use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
-use relais_protocol::kind::JobKind;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::JobSpec;
 use serde::Serialize;
 
 /// The highest index of a first member.

@@ -2,8 +2,8 @@
 //! lose the secret without noticing.
 
 use crate::json::escaped;
+use relais_protocol::access::redaction::{HIDDEN, PRIVATE, has_hidden_password};
 use relais_protocol::json_text::Text;
-use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password};
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use std::fmt;

@@ -5,8 +5,8 @@ use crate::fields::{FieldErrors, one_of, push};
 use crate::job::raw::RawDependency;
 use crate::json::Object;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use relais_protocol::json_text::Text;
-use relais_protocol::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use serde::Serialize;
 use std::sync::LazyLock;
 

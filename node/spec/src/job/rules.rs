@@ -6,21 +6,21 @@ use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::json::Json;
 use crate::webhook_signature::SigningKey;
 use relais_formats::parse_url;
-use relais_protocol::document::SecretRef;
+use relais_protocol::access::document::SecretRef;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::job::ErrorKind;
-use relais_protocol::json_text::Text;
-use relais_protocol::kind::JobKind;
-use relais_protocol::pace::Debounce;
-use relais_protocol::queue::CONCURRENCY_MAX;
-use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
-use relais_protocol::spec::{
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{
     ATTEMPTS_MAX, Concurrency, Dependency, Jitter, JobOptions, JobSpec, NAME_CHARS_MAX, OnConflict, OnDisconnect,
     OnLost, Placement, QueueName, Requires, RetryPolicy, StartTime, Unique,
 };
+use relais_protocol::jobs::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
+use relais_protocol::json_text::Text;
+use relais_protocol::nodes::units::{self, RESOURCES_MAX, UNITS_MAX};
+use relais_protocol::queues::pace::Debounce;
+use relais_protocol::queues::queue::CONCURRENCY_MAX;
+use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
-use relais_protocol::units::{self, RESOURCES_MAX, UNITS_MAX};
-use relais_protocol::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -429,7 +429,7 @@ fn url_error(url: &str) -> Option<String> {
     if url.chars().count() > URL_CHARS_MAX {
         return Some(format!("is longer than {URL_CHARS_MAX} characters"));
     }
-    if relais_protocol::redaction::has_hidden_password(url) {
+    if relais_protocol::access::redaction::has_hidden_password(url) {
         return Some("contains a redacted password from an API response; replace it with the real one".to_owned());
     }
     match parse_url(url) {
@@ -445,7 +445,7 @@ fn secret_error(secret: &str) -> Option<String> {
             "must be 1 to {SECRET_CHARS_MAX} characters long; to send unsigned messages, omit this field"
         ));
     }
-    if secret == relais_protocol::redaction::HIDDEN {
+    if secret == relais_protocol::access::redaction::HIDDEN {
         return Some("is a redacted value from an API response; replace it with the real value".to_owned());
     }
     SigningKey::of(secret).err().map(|error| error.to_string())

@@ -3,8 +3,8 @@
 use crate::error::{Cause, SpecError};
 use relais_formats::SqlSpec;
 use relais_protocol::fields::field;
-use relais_protocol::kind::JobKind;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::JobSpec;
 
 /// Checks the payload, and makes the job one that Relais runs itself.
 ///

@@ -6,8 +6,8 @@
 use super::code::code_positions;
 use crate::json::{Json, escaped};
 use crate::warning::Warning;
-use relais_protocol::kind::JobKind;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::JobSpec;
 
 /// The names that an expression of a workflow can start with.
 const EXPRESSION_ROOTS: [&str; 6] = ["run", "params", "steps", "vars", "item", "index"];

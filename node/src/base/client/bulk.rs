@@ -3,8 +3,8 @@
 
 use super::{DispatcherClient, append};
 use relais_host::failure::ProposeFailed;
+use relais_protocol::access::guard::Guard;
 use relais_protocol::codec;
-use relais_protocol::guard::Guard;
 use relais_protocol::ids::Index;
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
 use std::sync::Arc;

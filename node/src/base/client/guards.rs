@@ -1,7 +1,7 @@
-//! Puts [guards](relais_protocol::guard) into a journal entry, and takes their outcomes out of its result. This happens after
+//! Puts [guards](relais_protocol::access::guard) into a journal entry, and takes their outcomes out of its result. This happens after
 //! the records are split into entries, because a guard covers only records of its own entry.
 
-use relais_protocol::guard::Guard;
+use relais_protocol::access::guard::Guard;
 use relais_protocol::record::{Outcome, Record};
 
 /// Puts a guard before the records of one entry.
@@ -31,7 +31,7 @@ pub(super) fn remove_outcomes(entry: &[Record], outcomes: &mut Vec<Outcome>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::guard::Premise;
+    use relais_protocol::access::guard::Premise;
     use relais_protocol::ids::NodeId;
 
     #[test]

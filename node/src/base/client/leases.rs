@@ -8,7 +8,7 @@ use crate::base::client::{DispatcherClient, HOLD_LIMIT, PAUSE};
 use relais_core::dispatcher::Space;
 use relais_host::failure::ProposeFailed;
 use relais_protocol::ids::LeaseRequestId;
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll, LeaseRequest};
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll, LeaseRequest};
 use relais_protocol::message::{Call, Reply};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

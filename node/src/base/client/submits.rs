@@ -4,8 +4,8 @@
 use super::{DispatcherClient, guards};
 use parking_lot::Mutex;
 use relais_host::failure::ProposeFailed;
+use relais_protocol::access::guard::Guard;
 use relais_protocol::codec;
-use relais_protocol::guard::Guard;
 use relais_protocol::record::{BATCH_BYTES_MAX, Committed, Outcomes, Record};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -3,7 +3,7 @@
 
 use crate::base::client::DispatcherClient;
 use relais_protocol::ids::NodeId;
-use relais_protocol::lease::{LeaseRequest, WORKER_GONE_MS, WorkerGroup};
+use relais_protocol::jobs::lease::{LeaseRequest, WORKER_GONE_MS, WorkerGroup};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -7,7 +7,7 @@
 use super::Replica;
 use crate::base::{exit, restart};
 use relais_protocol::ids::Incarnation;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::time::{Mono, duration_text};
 
 /// The wait for the end of the later incarnation. That may be a twin which is only cut off, and a restart would give its attempts

@@ -6,12 +6,12 @@ use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
 use relais_core::rotation::{self, Action, Survey};
 use relais_host::failure::OperationFailed;
-use relais_protocol::authority::{CaRotation, RotationStep};
-use relais_protocol::document::CA_ROTATION;
+use relais_protocol::access::document::CA_ROTATION;
+use relais_protocol::access::secret::Plaintext;
+use relais_protocol::cluster::authority::{CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::Record;
-use relais_protocol::secret::Plaintext;
 use relais_transport::identity::{ClusterCa, Validity};
 use std::time::Duration;
 

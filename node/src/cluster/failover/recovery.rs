@@ -8,7 +8,7 @@ use relais_api::backend::RecoveryPlan;
 use relais_core::election::Cause;
 use relais_host::failure::OperationFailed;
 use relais_journal::Journal;
-use relais_protocol::history::{Side, TakeoverCause};
+use relais_protocol::cluster::history::{Side, TakeoverCause};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, JournalSummary, Reply};
 use std::collections::BTreeSet;

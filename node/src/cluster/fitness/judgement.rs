@@ -3,8 +3,8 @@
 use crate::base::fitness::{Trouble, Troubles};
 use relais_core::election::Fitness;
 use relais_protocol::fields::field;
-use relais_protocol::fitness::Unfitness;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::fitness::Unfitness;
+use relais_protocol::nodes::node::NodeFacts;
 
 /// The facts about its cluster that an unfit node needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use crate::base::node::Node;
 use crate::jobs::secrets::Access;
 use relais_formats::MessagePayload;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
+use relais_protocol::access::secret::Plaintext;
 use relais_protocol::message::AttemptInput;
-use relais_protocol::secret::Plaintext;
 use relais_spec::access::secrets_of;
 use relais_worker::executor::InputError;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@
 use crate::base::node::failure_domain;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::time::UnixMs;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -9,7 +9,7 @@ use relais_core::ledger::Ledger;
 use relais_protocol::backoff::Backoff;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::time::Mono;
 use relais_worker::output::{Protection, Shelf};
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! One attempt to deliver a webhook: a POST request. Any 2xx status means success.
 
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::webhook::Webhook;
 use relais_protocol::time::UnixMs;
-use relais_protocol::webhook::Webhook;
 use relais_spec::webhook_signature::SigningKey;
 use relais_worker::http_client::{error_text, header_text, retry_after_ms, url_text};
 use reqwest::header::LOCATION;

@@ -4,8 +4,8 @@ use parking_lot::Mutex;
 use relais_host::clock::Clock;
 use relais_protocol::backoff::Backoff;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::webhook::DeliveryProgress;
 use relais_protocol::time::Mono;
-use relais_protocol::webhook::DeliveryProgress;
 use std::collections::BTreeMap;
 
 const RETRY_PAUSE: Backoff = Backoff { first_ms: 1_000, longest_ms: 600_000 };

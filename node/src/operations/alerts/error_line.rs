@@ -3,7 +3,7 @@
 
 use crate::jobs::channels::markup::printable;
 use regex::Regex;
-use relais_protocol::inline_output::OutputPart;
+use relais_protocol::jobs::inline_output::OutputPart;
 use std::sync::LazyLock;
 
 /// Matches a log level or an exception's name. A lowercase word is only a level if it is written like one.

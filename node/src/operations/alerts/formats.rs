@@ -9,8 +9,8 @@ use lettre::Message;
 use lettre::message::header::ContentType;
 use relais_api::reason::code_and_details;
 use relais_formats::channel::Email;
-use relais_protocol::alert::AlertEvent;
-use relais_protocol::alert_state::WorkKind;
+use relais_protocol::alerts::alert::AlertEvent;
+use relais_protocol::alerts::alert_state::WorkKind;
 use serde_json::{Value, json};
 
 /// Returns a message of Block Kit.
@@ -146,9 +146,9 @@ pub(super) fn mail(notice: &Notice, settings: &Email) -> Result<Message, lettre:
 mod tests {
     use super::*;
     use relais_formats::channel::Channel;
-    use relais_protocol::alert::{Alert, Cause, Subject};
-    use relais_protocol::alert_message::{AlertMessage, Contents};
-    use relais_protocol::alert_state::{AlertState, Facts, Work};
+    use relais_protocol::alerts::alert::{Alert, Cause, Subject};
+    use relais_protocol::alerts::alert_message::{AlertMessage, Contents};
+    use relais_protocol::alerts::alert_state::{AlertState, Facts, Work};
     use relais_protocol::time::UnixMs;
 
     fn notice(name: &str, output: &str) -> Notice {

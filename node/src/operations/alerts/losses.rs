@@ -2,7 +2,7 @@
 
 use crate::base::node::Node;
 use relais_core::ledger::Ledger;
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::record::Record;
 
 /// A loss is shown for so long, in ms, unless its channel is set again or passes a test.

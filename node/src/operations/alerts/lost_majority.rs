@@ -3,7 +3,7 @@
 use super::outages::OUTAGE_MS_MIN;
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
-use relais_protocol::failover::Failover;
+use relais_protocol::cluster::failover::Failover;
 use relais_protocol::ids::DispatcherTerm;
 use relais_protocol::record::Record;
 use relais_protocol::time::{Mono, UnixMs};

@@ -3,12 +3,12 @@
 use crate::base::node::Node;
 use crate::jobs::scans;
 use relais_core::ledger::Ledger;
-use relais_protocol::alert_state::{AlertState, WorkKind};
-use relais_protocol::file::FileHash;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
+use relais_protocol::jobs::file::FileHash;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleRow;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::Version;
+use relais_protocol::schedules::schedule::ScheduleRow;
+use relais_protocol::workflows::workflow::Version;
 use relais_workflow::{Expectation, FileHistory, Workflow};
 use std::collections::BTreeMap;
 

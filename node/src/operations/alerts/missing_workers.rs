@@ -1,13 +1,13 @@
 //! Finds the queues with tasks that no external worker offers to run.
 
 use relais_core::ledger::Ledger;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::WorkKind;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::WorkKind;
 use relais_protocol::ids::NodeId;
-use relais_protocol::lease::WorkerGroup;
-use relais_protocol::queue::selects;
+use relais_protocol::jobs::lease::WorkerGroup;
+use relais_protocol::jobs::spec::{QueueName, Requires};
+use relais_protocol::queues::queue::selects;
 use relais_protocol::record::Record;
-use relais_protocol::spec::{QueueName, Requires};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,13 +5,13 @@ use crate::base::node::Node;
 use crate::jobs::channels::markup::printable;
 use relais_core::ledger::Ledger;
 use relais_formats::{ApprovalFields, Record as _};
-use relais_protocol::alert::{Alert, AlertEvent, Subject};
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::alert::{Alert, AlertEvent, Subject};
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::spec::Origin;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::Origin;
 
 const QUESTION_CHARS: usize = 1_000;
 /// The most characters of an item, and of the headline and the error of each further alert. Teams takes 28 KB in all.

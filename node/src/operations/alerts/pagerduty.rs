@@ -3,8 +3,8 @@
 use super::formats;
 use super::notice::Notice;
 use crate::jobs::channels::markup::{LINK_TEXT, SUMMARY_BYTES};
-use relais_protocol::alert::{AlertEvent, Subject};
-use relais_protocol::alert_state::WorkKind;
+use relais_protocol::alerts::alert::{AlertEvent, Subject};
+use relais_protocol::alerts::alert_state::WorkKind;
 use serde_json::{Value, json};
 
 /// Returns the events in their order, still without the routing key. `cluster_id` keeps the keys of two clusters apart.

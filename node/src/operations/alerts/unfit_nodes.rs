@@ -1,10 +1,10 @@
 //! Keeps one alert for each node that is unfit, or suspended for a queue.
 
 use relais_core::ledger::Ledger;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::WorkKind;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::WorkKind;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::record::Record;
 use std::collections::BTreeMap;
 

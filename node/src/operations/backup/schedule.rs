@@ -8,12 +8,12 @@ use crate::base::election::ElectionView;
 use relais_core::ledger::{Ledger, NodeRow};
 use relais_host::encryption::{encrypt_file, read_passphrase};
 use relais_host::new_file::NewFile;
-use relais_protocol::backup::BackupState;
-use relais_protocol::document::BACKUP_STATE;
+use relais_protocol::access::document::BACKUP_STATE;
+use relais_protocol::cluster::backup::BackupState;
+use relais_protocol::cluster::settings::Settings;
 use relais_protocol::ids::{ClusterId, NodeId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::record::Record;
-use relais_protocol::settings::Settings;
 use relais_protocol::time::{Mono, UnixMs, duration_text};
 use std::fs::{self, File};
 use std::io;
@@ -164,7 +164,7 @@ impl Backups {
 mod tests {
     use super::*;
     use relais_protocol::ids::Incarnation;
-    use relais_protocol::node::{NodeFacts, NodeSet};
+    use relais_protocol::nodes::node::{NodeFacts, NodeSet};
 
     const DAY_MS: u64 = 86_400_000;
     const NOW: UnixMs = UnixMs(1_800_000_000_000);

@@ -2,9 +2,9 @@
 
 use crate::operations::status::Status;
 use relais_core::network::{Links, Survival, SurvivalNode, survival};
+use relais_protocol::cluster::settings::Settings;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::NodeRow;
-use relais_protocol::settings::Settings;
+use relais_protocol::nodes::node::NodeRow;
 use std::collections::BTreeSet;
 
 impl Status {

@@ -1,12 +1,12 @@
 //! The journal records that a worker-only node may propose: those that its own attempts produce.
 
 use super::WorkerRights;
-use crate::jobs::{copy_tasks, kept_stores, scans};
+use crate::jobs::{artifact_stores, copy_tasks, scans};
 use relais_host::entropy::new_job_id;
-use relais_protocol::document::{DocumentChange, DocumentKind};
-use relais_protocol::file::{FilePiece, pieces_of};
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::jobs::file::{FilePiece, pieces_of};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::record::Record;
 use relais_transport::identity::sha256;
 
@@ -66,7 +66,7 @@ impl WorkerRights<'_> {
     fn may_change(&self, change: &DocumentChange) -> bool {
         if change.id.kind == DocumentKind::KeptStore {
             let ledger = self.node.ledger.read();
-            return change.content.is_none() && kept_stores::may_forget(&ledger, self.worker, &change.id.name);
+            return change.content.is_none() && artifact_stores::may_forget(&ledger, self.worker, &change.id.name);
         }
 
         let is_like = |allowed: &DocumentChange| {

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use relais_host::entropy;
 use relais_protocol::ids::NodeId;
-use relais_protocol::network::GATEWAY_PATH;
+use relais_protocol::nodes::network::GATEWAY_PATH;
 use reqwest::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use reqwest::{Client, Response, StatusCode, Upgraded};
 use std::error::Error;

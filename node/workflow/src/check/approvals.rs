@@ -5,7 +5,7 @@ use crate::definition::{StepKind, Workflow};
 use crate::expression::{Expr, Fuel};
 use crate::run::rules::{Gate, gate};
 use crate::run::state::Progress;
-use relais_protocol::workflow::Skip;
+use relais_protocol::workflows::workflow::Skip;
 use relais_spec::Warning;
 use std::collections::BTreeMap;
 

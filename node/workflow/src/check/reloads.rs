@@ -6,7 +6,7 @@ use crate::definition::{Step, StepKind, Workflow, scan_of};
 use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
 use relais_formats::{Answer, CommandFields, FilterFields, Mode, Record, ScanSpec};
-use relais_protocol::watch::Watch;
+use relais_protocol::workflows::watch::Watch;
 use relais_spec::Warning;
 use relais_spec::json::Json;
 use std::collections::BTreeMap;

@@ -16,8 +16,8 @@ use crate::expression::Type;
 use crate::expression::template::Place;
 use crate::names::unknown;
 use relais_formats::{ApprovalFields, Input, Moment, ProgramFields, Record, RequestFields};
-use relais_protocol::group::MEMBERS_MAX;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::group::MEMBERS_MAX;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::{self, Context};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, path_error};
@@ -204,7 +204,7 @@ fn check_file_wait(step: &Step, wait: &FileWaitFields, pointer: &str, errors: &m
 fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
 
-    if step.kind() == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
+    if step.kind() == StepKind::Message && step.takes_artifacts() && !earlier.any(|(other, _)| other.keeps_files()) {
         let why = "no earlier step produces artifacts; add `keep` to the step that writes the files, and list that step in `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
     }
@@ -287,13 +287,13 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
         refuse("parallel", "can't be combined with `concurrency`");
     }
 
-    let wrong_paths = keep.iter().enumerate().filter_map(|(at, path)| Some((at, kept_path_error(path)?)));
+    let wrong_paths = keep.iter().enumerate().filter_map(|(at, path)| Some((at, artifact_path_error(path)?)));
     for (at, why) in wrong_paths.take(ERRORS_MAX) {
         refuse(&format!("keep/{at}"), why);
     }
 }
 
-fn kept_path_error(path: &str) -> Option<&'static str> {
+fn artifact_path_error(path: &str) -> Option<&'static str> {
     if path.contains('$') {
         return Some("can't contain variables or expressions; use a pattern like out/*.csv");
     }

@@ -5,7 +5,7 @@ use crate::definition::Workflow;
 use crate::definition::staging::Load;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_spec::Warning;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -8,11 +8,11 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_formats::Payload;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::state::JobState;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use crate::definition::{Workflow, params};
 use crate::expression::template::paths_in;
 use crate::run::state::item_of;
 use relais_formats::{CopyFields, Input};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_spec::json::Json;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
 use crate::run::state::{Source, last_jobs_of};
 use crate::run::versions::Versions;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 
 fn is_incremental(step: &Step) -> bool {
     step.copy().is_some_and(|copy| !copy.may_be_full() && !copy.is_dry_run)

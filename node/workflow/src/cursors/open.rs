@@ -11,7 +11,7 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_formats::{Commit, CopySpec, CopyTask, CursorTask};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
 
 /// A cursor, as it is once the records of the attempt are committed.

@@ -6,14 +6,14 @@
 use super::store::{Cursor, Position, position_id, read};
 use relais_core::ledger::Ledger;
 use relais_formats::increments_identity;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
 use relais_protocol::fields::Owner;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::old_form::copy_mark_name;
-use relais_protocol::schedule::{FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
-use relais_protocol::state::JobState;
+use relais_protocol::schedules::schedule::{FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
 
 pub(super) fn jobs_of(log: &FiringLog) -> impl Iterator<Item = JobId> {
     log.firings.iter().filter_map(|firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None })

@@ -12,7 +12,7 @@
 
 use relais_core::ledger::Ledger;
 use relais_formats::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::Owner;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;

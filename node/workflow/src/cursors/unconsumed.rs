@@ -13,9 +13,9 @@ use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
 use relais_formats::{Batch, CursorTask, Leftover, Payload};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Record;
-use relais_protocol::state::JobState;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

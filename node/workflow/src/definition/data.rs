@@ -1,7 +1,7 @@
 //! The fields `keep` and `keep_in`, by which steps pass files on.
 
 use relais_formats::KeepPattern;
-use relais_protocol::kept::KeepIn;
+use relais_protocol::workflows::artifacts::KeepIn;
 use relais_spec::json::Json;
 
 /// Returns what is wrong with a pattern in `keep`.

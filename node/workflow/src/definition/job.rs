@@ -3,8 +3,8 @@
 use super::step_fields::{JobFields, StepFields};
 use crate::expression::template::Place;
 use relais_formats::{ProgramFields, Record};
-use relais_protocol::file::JobFile;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::{Change, Context, Field, job};
 use relais_spec::json::Json;
 use std::collections::{BTreeMap, HashSet};

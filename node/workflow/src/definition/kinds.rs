@@ -21,7 +21,7 @@ mod wait;
 use super::job::{Expressions, Work};
 use file_wait::FileWaitFields;
 use relais_formats::{FileAction, Record};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;
 

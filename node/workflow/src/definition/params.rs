@@ -85,7 +85,7 @@ impl Param {
 
 /// Returns the values that a stored run or schedule has for its parameters, as a map.
 #[must_use]
-pub fn stored(spec: &relais_protocol::spec::JobSpec) -> Json {
+pub fn stored(spec: &relais_protocol::jobs::spec::JobSpec) -> Json {
     let text = spec.role().workflow_run().and_then(|run| run.params());
     text.and_then(|text| Json::parse(text).ok()).unwrap_or_else(|| Json::map::<&str>([]))
 }

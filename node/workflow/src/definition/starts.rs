@@ -3,9 +3,9 @@
 use crate::expression::template::Template;
 use crate::expression::{Fuel, Scope, Type};
 use relais_core::timetable::Timetable;
-use relais_protocol::date_move::DateMove;
-use relais_protocol::document::SecretRef;
+use relais_protocol::access::document::SecretRef;
 use relais_protocol::fields::{Fields, field};
+use relais_protocol::schedules::date_move::DateMove;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_spec::json::Json;
 use std::collections::BTreeMap;

@@ -181,7 +181,7 @@ impl Step {
     }
 
     /// Returns whether it gets the files that earlier steps keep.
-    pub(crate) fn takes_kept_files(&self) -> bool {
+    pub(crate) fn takes_artifacts(&self) -> bool {
         self.action.takes_artifacts(self.has_folder())
     }
 

@@ -2,7 +2,7 @@
 
 use relais_formats::written::syntax::{Syntax, choice, custom, flag, flattened, nested, text, unchecked};
 use relais_formats::{Templated, record};
-use relais_protocol::group::MEMBERS_MAX;
+use relais_protocol::jobs::group::MEMBERS_MAX;
 use relais_spec::description::Type;
 use relais_spec::description::types::{self, either, integer, json, list, map, one_or_more, plain, texts};
 use relais_spec::json::Json;

@@ -6,8 +6,8 @@
 use crate::links::waits::other_workflow;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::schedule::Overlap;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::Overlap;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

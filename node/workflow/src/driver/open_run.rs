@@ -11,12 +11,12 @@ use crate::run::state::{Progress, Source, StepState};
 use crate::run::versions::Versions;
 use crate::run::work::Decision;
 use relais_core::planted::is_planted;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::reason::why;
 use relais_protocol::record::Record;
-use relais_protocol::workflow::{RunChange, Skip, step_ids};
+use relais_protocol::workflows::workflow::{RunChange, Skip, step_ids};
 use relais_spec::json::Json;
 use std::collections::{BTreeMap, BTreeSet};
 

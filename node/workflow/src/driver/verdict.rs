@@ -5,11 +5,11 @@ use crate::definition::Workflow;
 use crate::run::failure;
 use crate::run::rules::is_unfinished_in;
 use crate::run::state::{Progress, Source, StepState};
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::why;
-use relais_protocol::state::StateName;
 use relais_protocol::time::duration_text;
-use relais_protocol::workflow::{Skip, Verdict};
+use relais_protocol::workflows::workflow::{Skip, Verdict};
 
 impl OpenRun {
     pub(super) fn verdict(&self, source: &impl Source, workflow: &Workflow) -> Verdict {

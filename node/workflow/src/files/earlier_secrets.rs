@@ -3,10 +3,10 @@
 use crate::definition::Step;
 use crate::run::state::{Source, StepState, groups_of};
 use crate::run::versions::Versions;
-use relais_protocol::file::{FileHash, JobFile};
-use relais_protocol::job::Job;
-use relais_protocol::secret::references;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::access::secret::references;
+use relais_protocol::jobs::file::{FileHash, JobFile};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::JobSpec;
 use std::collections::BTreeSet;
 
 /// What to look for, and where.

@@ -3,9 +3,9 @@
 use crate::definition::{params, scan_of};
 use relais_core::ledger::Ledger;
 use relais_formats::{CopyTask, End, Mode, OwnFiles, Payload, PayloadFields, QUIET_MS};
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
 

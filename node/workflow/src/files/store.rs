@@ -2,8 +2,8 @@
 
 use crate::check::sample_job;
 use crate::definition::{Step, Workflow, data};
-use relais_protocol::kept::KeepIn;
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::workflows::artifacts::KeepIn;
 use relais_spec::SpecError;
 use relais_spec::access::Access;
 

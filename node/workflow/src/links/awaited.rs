@@ -6,8 +6,8 @@ use crate::links::same_work::Catalog;
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::schedule::ScheduleRow;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::ScheduleRow;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

@@ -13,11 +13,11 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_core::planted::is_planted;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::link::{LinkedRun, StartedBy};
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::Schedule;
+use relais_protocol::schedules::schedule::Schedule;
 use relais_protocol::time::UnixMs;
+use relais_protocol::workflows::link::{LinkedRun, StartedBy};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 

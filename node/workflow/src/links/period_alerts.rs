@@ -7,10 +7,10 @@ use crate::links::same_work::Catalog;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
-use relais_protocol::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{FiringLog, Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::schedules::schedule::{FiringLog, Schedule, ScheduleName, ScheduleRow};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

@@ -6,10 +6,10 @@ use crate::links::periods::{PERIOD_MS_MAX, Period};
 use crate::links::same_work::{self, Catalog, Selection, has_times};
 use relais_core::ledger::{Ledger, RunEntry};
 use relais_core::timetable::Timetable;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::schedule::Schedule;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::Schedule;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,8 @@ use crate::run::state::Source;
 use crate::run::versions::Versions;
 use look::{Look, WakeOn};
 use relais_core::ledger::Ledger;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::group::GroupId;
 use relais_protocol::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,8 +5,8 @@
 
 use crate::definition::Workflow;
 use relais_formats::KeepPattern;
-use relais_protocol::file::{FILES_MAX, FileHash, JobFile};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::file::{FILES_MAX, FileHash, JobFile};
+use relais_protocol::jobs::job::Job;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most paths that are followed, with those that were removed again. Each of a million items can keep a thousand files, so the
@@ -35,14 +35,14 @@ struct Change {
 }
 
 /// The changes of each path, in the order of the steps.
-pub(crate) struct KeptFiles<'a> {
+pub(crate) struct Artifacts<'a> {
     workflow: &'a Workflow,
     changes: BTreeMap<String, Vec<Change>>,
     /// Each one is compiled once for all items.
     patterns: BTreeMap<String, KeepPattern>,
 }
 
-impl<'a> KeptFiles<'a> {
+impl<'a> Artifacts<'a> {
     pub(crate) fn new(workflow: &'a Workflow) -> Self {
         Self { workflow, changes: BTreeMap::new(), patterns: BTreeMap::new() }
     }

@@ -10,8 +10,8 @@
 use crate::definition::{Step, Workflow};
 use crate::run::state::{Progress, Source, StepState, each_job_of, each_success, groups_of};
 use relais_core::ledger::Ledger;
-use relais_protocol::job::Job;
-use relais_protocol::workflow::Basis;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::workflows::workflow::Basis;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;

@@ -6,7 +6,7 @@ use crate::run::rounds::{self, Plan, PlanError, Wish};
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 
 /// Plans the next round of a child. `latest` is the field [`field::Latest`] of its parent.
 ///

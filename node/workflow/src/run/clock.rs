@@ -1,8 +1,8 @@
 //! The time of a run, with all that its expressions know about it. Children and the runs of followers inherit it.
 
 use crate::definition::Workflow;
-use relais_protocol::job::Job;
-use relais_protocol::role::WorkflowRun;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::WorkflowRun;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
 use serde_json::json;

@@ -4,9 +4,9 @@ use super::state::{Progress, Source, StepState, item_of, last_jobs_of};
 use super::versions::Versions;
 use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::JobState;
 use std::collections::BTreeMap;
 
 /// How far some steps got with the data.

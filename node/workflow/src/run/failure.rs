@@ -1,12 +1,12 @@
 //! Fails a step or a run with a record that is small enough for any journal.
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, JobError};
+use relais_protocol::jobs::job::{ErrorKind, JobError};
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::StoredReason;
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, RunRecord, Step, Verdict, WaitChange};
+use relais_protocol::workflows::workflow::{RunChange, RunRecord, Step, Verdict, WaitChange};
 
 /// The most bytes in the error of a step or a run. A message may quote values, which can be as long as all results.
 const MESSAGE_BYTES_MAX: usize = 20 << 10;

@@ -9,9 +9,9 @@ use crate::run::rounds::{self, Plan, Wish};
 use crate::run::state::{Progress, Source, StepState, each_job_of};
 use relais_core::ledger::has_used_its_only_start;
 use relais_protocol::fields::Fields;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, Verdict};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::workflows::workflow::{RunChange, Verdict};
 
 const CAUSE: &str =
     "another run used the same table or cursor at the same time, which can happen during a cluster split";

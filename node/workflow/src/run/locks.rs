@@ -18,10 +18,10 @@ use crate::definition::copy_step::CommitPoint;
 use crate::definition::{Step, Workflow};
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
 use resources::Mode;
 use std::collections::BTreeMap;
 

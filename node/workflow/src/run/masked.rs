@@ -6,8 +6,8 @@
 use crate::definition::{Step, Workflow};
 use crate::expression::{Expr, Operator, Scope};
 use crate::run::state::{Source, StepState, groups_of};
-use relais_protocol::job::Job;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_spec::access;
 use std::collections::BTreeSet;
 

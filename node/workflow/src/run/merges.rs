@@ -9,8 +9,8 @@ use crate::run::rules::{Gate, gate};
 use crate::run::state::{Progress, Source, StepState};
 use relais_core::ledger::has_used_its_only_start;
 use relais_protocol::ids::Generation;
-use relais_protocol::job::Job;
-use relais_protocol::workflow::{RunChange, Skip};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::workflows::workflow::{RunChange, Skip};
 
 impl<S: Source> Executions<'_, S> {
     /// Returns the change that discards a step, if its decision no longer holds.

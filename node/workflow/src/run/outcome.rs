@@ -4,7 +4,7 @@ use crate::definition::params;
 use crate::definition::{Need, Step, Workflow, summary};
 use crate::run::state::{Progress, Source, StepState, result_of, results_of};
 use crate::run::work::Decision;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_spec::json::Json;
 use std::cell::Cell;
 

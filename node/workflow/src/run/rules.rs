@@ -3,8 +3,8 @@
 use crate::definition::{Need, Step, Workflow};
 use crate::run::state::Progress;
 use relais_core::planted::is_planted;
-use relais_protocol::job::Job;
-use relais_protocol::workflow::Skip;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::workflows::workflow::Skip;
 
 /// What the needs of a step allow.
 #[derive(Debug, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use crate::run::state::{JOBS_PER_READ, Source};
 use relais_core::ledger::JobFilter;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::role::JobRole;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::step_ids;
+use relais_protocol::workflows::workflow::step_ids;
 
 /// Returns the records that cancel those approvals.
 pub(crate) fn cancel_stale_approvals(source: &impl Source) -> Vec<Record> {

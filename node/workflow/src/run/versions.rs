@@ -2,8 +2,8 @@
 
 use crate::definition::Workflow;
 use crate::run::state::Source;
-use relais_protocol::file::FileHash;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::file::FileHash;
+use relais_protocol::jobs::spec::JobSpec;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

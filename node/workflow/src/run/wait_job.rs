@@ -5,11 +5,11 @@ use crate::definition::links::{Wait, WaitStepFields, duration_ms};
 use crate::expression::dates;
 use relais_formats::Record;
 use relais_protocol::fields::field;
-use relais_protocol::job::Job;
-use relais_protocol::link::WaitFor;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::spec::{JobSpec, StartTime};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{JobSpec, StartTime};
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::time::{UnixMs, duration_text};
+use relais_protocol::workflows::link::WaitFor;
 
 /// The default timeout of a wait for another workflow.
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -5,7 +5,7 @@ use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, data, summary};
 use crate::expression::template::{Template, render_all};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
-use crate::run::artifacts::{self, KeptFiles};
+use crate::run::artifacts::{self, Artifacts};
 use crate::run::masked::Masked;
 use crate::run::state::{
     Progress, Source, each_job_of, each_success, error_of, groups_of, item_in_words, item_of, result_of, results_of,
@@ -15,16 +15,18 @@ use relais_core::planted::is_planted;
 use relais_formats::{CopyFields, Input, KeepPattern, Record as _};
 use relais_protocol::codec;
 use relais_protocol::fields::field;
-use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
-use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
-use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
+use relais_protocol::jobs::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobError};
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::record::Submit;
 
-use relais_protocol::run::Run;
-use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{self as stored, APPROVAL, Basis, Mark, RunChange, Skip, Verdict, fill, step_ids};
+use relais_protocol::jobs::spec::{Concurrency, JobSpec, QueueName};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::run::Run;
+use relais_protocol::workflows::workflow::{
+    self as stored, APPROVAL, Basis, Mark, RunChange, Skip, Verdict, fill, step_ids,
+};
 use relais_spec::alert::RawAlert;
 use relais_spec::job::{Array, ValidSpec, check_single};
 use relais_spec::json::Json;
@@ -295,7 +297,7 @@ impl<S: Source> Decision<'_, S> {
         let job = job.into_json();
         let text = job.text();
         let ValidSpec { mut spec, array, .. } = step.check_job(&job).map_err(|error| self.describe(error))?;
-        let of_kept_files = self.add_kept_files(&mut spec, array.is_some())?;
+        let of_artifacts = self.add_artifacts(&mut spec, array.is_some())?;
         self.require_store(&mut spec)?;
         if access::names_any(&spec) {
             let ledger = self.source.ledger();
@@ -304,7 +306,7 @@ impl<S: Source> Decision<'_, S> {
 
         let lines = items.as_ref().map_or("", |items| &items.lines);
         // Neither 0 nor the highest number, which have other meanings.
-        let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes()) ^ of_kept_files) >> 1 | 1;
+        let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes()) ^ of_artifacts) >> 1 | 1;
         let mut spec = self.as_step(spec, None);
         wait_job::shape(&mut spec, step, self.run, self.source.ledger().now())?;
         let Some(Array { mut size, first, max_failures }) = array else {
@@ -421,7 +423,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Returns the files that the steps before this one have kept, by path.
     fn kept_files(&self) -> Result<BTreeMap<String, JobFile>, String> {
-        let mut kept = KeptFiles::new(self.workflow);
+        let mut kept = Artifacts::new(self.workflow);
         for &at in &self.workflow.order {
             let earlier = &self.workflow.steps[at];
             if self.step.before[at] && self.all[at] == Progress::Succeeded && earlier.keeps_files() {
@@ -432,8 +434,8 @@ impl<S: Source> Decision<'_, S> {
     }
 
     /// Gives those files to a job that can use them. Returns a hash of them, which is 0 without any.
-    fn add_kept_files(&self, spec: &mut JobSpec, is_group: bool) -> Result<u64, String> {
-        let kept = if self.step.takes_kept_files() { self.kept_files()? } else { BTreeMap::new() };
+    fn add_artifacts(&self, spec: &mut JobSpec, is_group: bool) -> Result<u64, String> {
+        let kept = if self.step.takes_artifacts() { self.kept_files()? } else { BTreeMap::new() };
         if kept.is_empty() {
             return Ok(0);
         }

@@ -85,7 +85,7 @@ fn job_of(step: &Step, value: &Value) -> Option<Json> {
 fn facts(step: &Step) -> String {
     let of_copy =
         step.copy().map(|copy| (copy.write, copy.is_dry_run, copy.reads_rows, copy.defers_commit(), copy.is_load()));
-    let files = (step.keeps_files(), step.takes_kept_files(), step.has_folder());
+    let files = (step.keeps_files(), step.takes_artifacts(), step.has_folder());
     format!("{:?}", (step.kind(), step.has_items, step.tolerates_failure(), step.runs_at_most_once(), files, of_copy))
 }
 

@@ -3,7 +3,7 @@
 use super::read;
 use crate::run::rules::{Gate, gate};
 use crate::run::state::Progress::{self, Cancelled, Failed, Open, Pending, Skipped, Succeeded};
-use relais_protocol::workflow::Skip;
+use relais_protocol::workflows::workflow::Skip;
 use serde_json::json;
 
 /// Returns the conditions with which a step starts after one with this progress.

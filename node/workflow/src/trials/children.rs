@@ -4,13 +4,13 @@ use super::reuse::{self, Earlier};
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::job::Job;
-use relais_protocol::link::LinkedRun;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::Submit;
-use relais_protocol::schedule::{Overlap, Schedule};
-use relais_protocol::spec::JobSpec;
-use relais_protocol::trial::{Trial, TrialChild};
+use relais_protocol::schedules::schedule::{Overlap, Schedule};
+use relais_protocol::workflows::link::LinkedRun;
+use relais_protocol::workflows::trial::{Trial, TrialChild};
 
 /// Gives a trial the definition of a child. Its run holds the files, so that they are still there when the child starts.
 pub fn add(run: &mut JobSpec, trial: &mut Trial, child: &Schedule) {

@@ -8,8 +8,8 @@ use crate::run::state::{Source, last_jobs_of};
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_formats::SqlResult;
-use relais_protocol::job::Job;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
 
 /// A step that a trial has already run, and that a retry would run again.
 pub struct RepeatedCommit {

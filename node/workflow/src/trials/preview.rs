@@ -7,7 +7,7 @@ use crate::expression::template::{Place, Text, walk};
 use crate::expression::{Expr, Fuel, Scope, StepField};
 use crate::run::state::{Source, StepState, error_of, result_of, results_of};
 use relais_formats::{ProgramFields, Record as _};
-use relais_protocol::redaction::redacted;
+use relais_protocol::access::redaction::redacted;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
 use serde_json::json;

@@ -10,9 +10,9 @@ use crate::run::rules::{Gate, gate};
 use crate::run::state::{Progress, Source, StepState};
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
-use relais_protocol::job::Job;
-use relais_protocol::trial::{ReusedResult, Trial};
-use relais_protocol::workflow::Skip;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::workflows::trial::{ReusedResult, Trial};
+use relais_protocol::workflows::workflow::Skip;
 use relais_spec::json::Json;
 use std::collections::BTreeSet;
 
@@ -218,7 +218,7 @@ impl TrialPlan {
         }
 
         if !missing.is_empty() {
-            let lacks_files = step.takes_kept_files() && missing.iter().any(|other| other.keeps_files());
+            let lacks_files = step.takes_artifacts() && missing.iter().any(|other| other.keeps_files());
             let what = if lacks_files { "the results and artifacts" } else { "the results" };
             self.warnings.push(format!("`{name}` runs without {what} of {}", listed(&missing)));
         }

@@ -1,6 +1,6 @@
 //! The parts of a description, and the questions that it answers.
 
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use serde_json::{Map, Value};
 
 /// The type of a value.

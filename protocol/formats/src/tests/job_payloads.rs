@@ -2,8 +2,8 @@
 
 use crate::kind;
 use crate::{Body, HttpPayload, Invalid, check_array_input, parse_url, string_bytes_max};
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::json_text::Json;
-use relais_protocol::kind::JobKind;
 use serde_json::{Value, json};
 
 fn check(kind: &str, payload: &Value) -> Result<(), Invalid> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::history::{EachNodeGroup, JobFacts, RetentionEvent, RetentionEventKind};
-use relais_protocol::queue::Rate;
+use relais_protocol::queues::queue::Rate;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::history::{Ended, JobFacts, Troubles};
-use relais_protocol::failure_streak::Verdict;
+use relais_protocol::nodes::failure_streak::Verdict;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

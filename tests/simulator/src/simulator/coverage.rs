@@ -6,17 +6,17 @@
 use super::Simulation;
 use relais_checkers::history::{EachNodeGroup, JobFacts, RetentionEvent, RetentionEventKind};
 use relais_core::ledger::{Effects, Event as LedgerEvent, Ledger};
-use relais_protocol::group::{GroupId, GroupSize, GroupSubmit};
+use relais_protocol::cluster::settings::Settings;
 use relais_protocol::ids::{Index, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
-use relais_protocol::lease::LeaseOutcome;
-use relais_protocol::node::{NodeRow, NodeState};
-use relais_protocol::queue::{QueueChange, QueueCommand};
+use relais_protocol::jobs::group::{GroupId, GroupSize, GroupSubmit};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, Job};
+use relais_protocol::jobs::lease::LeaseOutcome;
+use relais_protocol::jobs::spec::{Condition, JobOptions, OnConflict, OnLost, Origin, Placement, StartTime};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::nodes::node::{NodeRow, NodeState};
+use relais_protocol::queues::queue::{QueueChange, QueueCommand};
 use relais_protocol::record::{Batch, Outcome, Record, Refusal};
-use relais_protocol::schedule::{Missed, Overlap};
-use relais_protocol::settings::Settings;
-use relais_protocol::spec::{Condition, JobOptions, OnConflict, OnLost, Origin, Placement, StartTime};
-use relais_protocol::state::StateName;
+use relais_protocol::schedules::schedule::{Missed, Overlap};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every feature that a sweep must use.

@@ -2,11 +2,11 @@
 
 use super::raft::RaftMessage;
 use relais_core::election::Cause;
-use relais_protocol::history::Lineage;
+use relais_protocol::cluster::history::Lineage;
 use relais_protocol::ids::{Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
-use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
+use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use relais_protocol::message::{Heartbeat, Orders, OrdersAnswer, PreVoteReply, PreVoteRequest, Report, ReportAnswer};
-use relais_protocol::network::{Link, NodeAddress};
+use relais_protocol::nodes::network::{Link, NodeAddress};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::Mono;
 

@@ -9,7 +9,7 @@ use super::plan::{FaultKind, FaultPlan};
 use relais_core::election::{Fitness, Input as ElectionInput};
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::record::Record;
-use relais_protocol::schedule::Missed;
+use relais_protocol::schedules::schedule::Missed;
 
 /// The errors of wall clocks, in ms.
 const LARGE_CLOCK_ERROR_MS: i64 = 3_600_000;

@@ -13,11 +13,11 @@ use relais_checkers::Violation;
 use relais_checkers::history::{At, FinalJob, Recovery, SubmittedJob};
 use relais_core::ledger::JobFilter;
 use relais_protocol::ids::{Index, NodeId, RaftId};
-use relais_protocol::job::{Attempt, Job};
+use relais_protocol::jobs::job::{Attempt, Job};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::OnLost;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Record;
-use relais_protocol::role::JobRole;
-use relais_protocol::spec::OnLost;
-use relais_protocol::state::JobState;
 
 /// The time limit for all jobs to end once the faults are over, in ms.
 const ALL_END_WITHIN_MS: u64 = 60_000;

@@ -2,7 +2,7 @@
 
 use relais_core::ledger::{Effects, Event, Ledger};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::job::{ErrorKind, Job};
 use relais_protocol::record::{Batch, Outcome, Record};
 
 fn has_overruled_loss(job: &Job) -> bool {

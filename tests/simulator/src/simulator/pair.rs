@@ -24,7 +24,7 @@ use planned_stop::PlannedStop;
 use relais_core::dispatcher::Input as DispatcherInput;
 use relais_core::election::{Cause, Input};
 use relais_core::takeover::{Effect, JournalProgress, TakeoverConfig, TakeoverRule, TakeoverSettings, WaitReason};
-use relais_protocol::history::{Side, TakeoverCause};
+use relais_protocol::cluster::history::{Side, TakeoverCause};
 use relais_protocol::ids::{Generation, Index, NodeId, RaftId};
 use relais_protocol::message::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,9 +5,9 @@ use super::Simulation;
 use super::events::{Event, NetworkEvent};
 use super::plan::networks::Topology;
 use relais_core::network::{Survival, SurvivalNode, survival};
+use relais_protocol::cluster::settings::TakeoverPolicy;
 use relais_protocol::ids::NodeId;
 use relais_protocol::record::Record;
-use relais_protocol::settings::TakeoverPolicy;
 use std::collections::BTreeSet;
 
 /// The interval between two looks at the cluster after the loss, in ms.

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use relais_core::ledger::Ledger;
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::{Fields, Owner, field};
-use relais_protocol::file::{FileHash, cut};
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::file::{FileHash, cut};
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::schedule::{ScheduleName, ScheduleSet};
+use relais_protocol::schedules::schedule::{ScheduleName, ScheduleSet};
 use relais_protocol::time::UnixMs;
 use relais_spec::job::check_single;
 use relais_spec::json::Json;
@@ -31,7 +31,7 @@ pub(crate) fn workflow_files(workflow: &ValidWorkflow) -> Vec<Record> {
     files.flat_map(|(hash, content)| file_pieces(hash, content)).collect()
 }
 
-/// Stores a workflow, like `node/api/src/workflows.rs`.
+/// Stores a workflow, like `node/api/src/resources/workflows.rs`.
 pub(crate) fn set_workflow(workflow: &ValidWorkflow) -> Vec<Record> {
     let set = ScheduleSet { schedule: workflow.schedule.clone(), paused: None };
 
@@ -40,7 +40,7 @@ pub(crate) fn set_workflow(workflow: &ValidWorkflow) -> Vec<Record> {
     records
 }
 
-/// Starts the run of a webhook's delivery or of a file, like `node/api/src/workflows/hooks.rs` and `node/src/jobs/scans.rs`.
+/// Starts the run of a webhook's delivery or of a file, like `node/api/src/resources/workflows/hooks.rs` and `node/src/jobs/scans.rs`.
 pub(crate) fn keyed_run(workflow: &ValidWorkflow, job: JobId, given: &Json, by: String, key: &str) -> Record {
     let values = params::resolve(&workflow.definition.params, given).expect("valid parameters");
     let fields = Fields::of(field::Params(values.to_string())).with(field::Key((format!("{by}/{key}"), 0)));
@@ -48,7 +48,7 @@ pub(crate) fn keyed_run(workflow: &ValidWorkflow, job: JobId, given: &Json, by: 
     Record::ScheduleTriggered { name: workflow.schedule.name.clone(), job, by, fields }
 }
 
-/// Starts one run of a backfill, like `node/api/src/workflows/backfill.rs`.
+/// Starts one run of a backfill, like `node/api/src/resources/workflows/backfill.rs`.
 pub(crate) fn backfill_run(workflow: &ValidWorkflow, job: JobId, time: UnixMs, after: Option<JobId>) -> Record {
     let values = params::stored(&workflow.schedule.job);
     let fields = Fields::of(field::Params(values.to_string())).with(field::Time(time)).with(field::Backfill(after));

@@ -14,7 +14,7 @@ use super::trace::Trace;
 use crate::rng::Rng;
 use relais_checkers::Violation;
 use relais_core::rotation::{self, Action, Survey};
-use relais_protocol::authority::{CaRotation, RotationStep};
+use relais_protocol::cluster::authority::{CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::NodeCertificates;
 use relais_protocol::time::UnixMs;

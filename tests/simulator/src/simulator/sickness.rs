@@ -8,9 +8,9 @@ use super::plan::FaultPlan;
 use relais_checkers::history::{At, Ended, History, Troubles};
 use relais_checkers::sick_nodes::must_outlast;
 use relais_core::election::{Fitness, Input};
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::nodes::failure_streak::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// As the `fails` of a script: every attempt fails.

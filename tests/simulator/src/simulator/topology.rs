@@ -4,7 +4,7 @@
 use super::Simulation;
 use super::events::{Event, NetworkEvent};
 use relais_protocol::ids::NodeId;
-use relais_protocol::network::NodeAddress;
+use relais_protocol::nodes::network::NodeAddress;
 
 /// The round trips of a handshake.
 const HANDSHAKE_ROUND_TRIPS: u64 = 2;

@@ -20,7 +20,7 @@ pub(crate) mod stored;
 use super::plan::{Plan, Profile};
 use groups::PlannedSubmit;
 use operator::Operator;
-use relais_protocol::schedule::ScheduleSet;
+use relais_protocol::schedules::schedule::ScheduleSet;
 
 /// The load besides the clients.
 #[derive(Default)]

@@ -8,8 +8,8 @@ use relais_checkers::history::{
     At, Digest, Execution, FinalJob, History, Recovery, StateChange, SubmittedJob, TermStart,
 };
 use relais_protocol::ids::{DispatcherTerm, Epoch, Generation, Incarnation, Index, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::cluster::http::Http;
 use relais_protocol::ids::JobId;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -15,9 +15,9 @@ mod workflows;
 
 use super::expect::HalfDone;
 use super::work::{Outcome, Work};
-use relais_protocol::kind::JobKind;
-use relais_protocol::link::WaitFor;
-use relais_protocol::role::JobRole;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::workflows::link::WaitFor;
 
 pub(super) type Begin = fn(&Work) -> Outcome<HalfDone>;
 

@@ -52,7 +52,7 @@ pub(super) fn may_be_empty(attempt: &Attempt<'_>) -> bool {
         || std::fs::read_dir(format!("/{}", attempt.files.path)).is_ok_and(|mut all| all.next().is_none());
     attempt.spec.filter.since.is_some()
         || attempt.task.expects_no_rows
-        || attempt.spec.reads_kept_files() && is_empty_folder()
+        || attempt.spec.reads_artifacts() && is_empty_folder()
 }
 
 struct Found<'a> {

@@ -20,7 +20,7 @@ enum Way {
     Table,
     Files,
     /// One step fetches the new files, and the next one loads them.
-    KeptFiles,
+    Artifacts,
 }
 
 struct Pipeline {
@@ -50,7 +50,7 @@ fn definition(way: Way) -> Value {
             files["format"] = json!("csv");
             json!({"from": files, "to": stage})
         }
-        Way::KeptFiles => json!({"from": files, "to": {"path": "new/"}}),
+        Way::Artifacts => json!({"from": files, "to": {"path": "new/"}}),
     };
     copy["cursor"] = json!({"name": "orders-${{ params.shop }}", "commit": "run"});
 
@@ -63,7 +63,7 @@ fn definition(way: Way) -> Value {
         "merge": sql_step("merge", &["pull"], merge),
         "report": sql_step("report", &["merge"], "DELETE FROM orders WHERE id < 0"),
     });
-    if way == Way::KeptFiles {
+    if way == Way::Artifacts {
         steps["load"] = json!({"needs": ["pull"], "copy": {"from": {"path": "new/", "format": "csv"}, "to": stage}});
         steps["merge"]["needs"] = json!(["load"]);
     }

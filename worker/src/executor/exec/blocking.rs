@@ -8,7 +8,7 @@ use crate::executor::{
 };
 use crate::spawner::threads::Threads;
 use parking_lot::Mutex;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::time::duration_text;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

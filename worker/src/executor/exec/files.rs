@@ -31,7 +31,7 @@ pub(super) use spare::SpareFolders;
 use super::users::JobUser;
 use crate::spawner::RunAs;
 use aws_lc_rs::rand::{SystemRandom, generate};
-use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
+use relais_protocol::jobs::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::json_text::{self, Token};
 use removal::remove_tree;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
@@ -57,7 +57,7 @@ pub(super) enum ResultFileError {
     TooLong,
     #[error("it is not valid JSON: {0}; write a JSON value, such as a quoted string")]
     InvalidJson(serde_json::Error),
-    #[error("later steps can't read it: {0}; {advice}", advice = relais_protocol::lease::READABLE_RESULT)]
+    #[error("later steps can't read it: {0}; {advice}", advice = relais_protocol::jobs::lease::READABLE_RESULT)]
     Unreadable(serde_json::Error),
     #[error("it can't be read: {0}; it must be a regular file owned by the job's user")]
     ReadFailed(io::Error),

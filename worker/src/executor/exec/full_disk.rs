@@ -5,7 +5,7 @@
 
 use super::blocking;
 use crate::executor::{AttemptStatus, Outcome, Task, write_message};
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use std::future::pending;
 use std::path::Path;
 use tokio::sync::watch;

@@ -6,12 +6,12 @@ mod sets;
 pub(super) use cache::FileCache;
 pub(super) use sets::Target;
 
-use super::kept::KeptFiles;
+use super::artifacts::Artifacts;
 use aws_lc_rs::digest::{Context, SHA256};
 use futures::future::BoxFuture;
 use relais_formats::LargeFile;
-use relais_protocol::file::{FileHash, JobFile, pieces_of};
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::jobs::file::{FileHash, JobFile, pieces_of};
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -32,7 +32,7 @@ pub trait FileStore: Send + Sync {
     ///
     /// # Errors
     /// Says why they are not stored.
-    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>>;
+    fn keep(&self, job: JobId, fence: Fence, files: Artifacts) -> BoxFuture<'static, Result<(), String>>;
 
     /// Checks that the run of an attempt has a store for large files.
     ///

@@ -1,15 +1,15 @@
 //! Passes files from step to step: fetches the large ones before a command, and stores all that it keeps after it.
 
+use super::artifacts::{self, Artifacts};
 use super::blocking;
 use super::files::AttemptFiles;
 use super::job_files::FileStore;
-use super::kept::{self, KeptFiles};
 use crate::executor::{
     AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits, wait_for_stop, write_message,
 };
 use relais_formats::KeepPattern;
-use relais_protocol::job::ErrorKind;
-use relais_protocol::role::JobRole;
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::role::JobRole;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) async fn keep(
     let failed = |why| AttemptStatus::failed(ErrorKind::Worker, why);
     let listing = blocking::call({
         let files = Arc::clone(files);
-        move || kept::list(&files, &paths)
+        move || artifacts::list(&files, &paths)
     });
     let listing = blocking::after_end(listing, task.timeout_ms, stop.clone()).await?.map_err(failed)?;
 
@@ -64,7 +64,7 @@ pub(super) async fn keep(
 
     let folder = files.folder.clone().unwrap_or_default();
     let (files, mask) = (Arc::clone(files), task.input.mask.clone());
-    let reading = blocking::call(move || kept::read(&files, &listing, &received, mask.as_ref()));
+    let reading = blocking::call(move || artifacts::read(&files, &listing, &received, mask.as_ref()));
     let kept = blocking::after_end(reading, task.timeout_ms, stop.clone()).await?.map_err(failed)?;
 
     if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
@@ -90,7 +90,7 @@ pub(super) async fn keep_after_failure(
     }
 
     let (files, mask) = (Arc::clone(files), task.input.mask.clone());
-    let reading = blocking::call(move || kept::read_after_failure(&files, &paths, mask.as_ref()));
+    let reading = blocking::call(move || artifacts::read_after_failure(&files, &paths, mask.as_ref()));
     let Ok((kept, mut refusals)) = blocking::after_end(reading, task.timeout_ms, stop.clone()).await else { return };
 
     if !kept.is_empty()
@@ -104,7 +104,7 @@ pub(super) async fn keep_after_failure(
 }
 
 /// Storing files does no harm after the lease has ended, and can save the step from being repeated. So it outlasts a stop request.
-async fn store_small(store: &dyn FileStore, task: &Task, files: KeptFiles, mut stop: StopSignal) -> Result<(), String> {
+async fn store_small(store: &dyn FileStore, task: &Task, files: Artifacts, mut stop: StopSignal) -> Result<(), String> {
     let limit = async {
         let is_cut_off = wait_for_stop(&mut stop, None).await == StopReason::Fenced;
         tokio::time::sleep(if is_cut_off { PATIENCE_AFTER_LEASE } else { PATIENCE_AFTER_STOP }).await;

@@ -11,7 +11,7 @@ use crate::lease::AttemptLease;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
 use nix::unistd::{AccessFlags, User, geteuid};
 use relais_formats::{Background, ExecPayload, string_bytes_max};
-use relais_protocol::confinement::UserRule;
+use relais_protocol::queues::confinement::UserRule;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::net::SocketAddr;

@@ -6,7 +6,7 @@ use super::prepare;
 use crate::control_groups::MemoryShortage;
 use crate::spawner::{Exit, LeftRunning, SpawnError};
 use nix::sys::signal::Signal;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::size::rough_bytes_text;
 
 /// Explains why the kernel has refused a job a process.

@@ -2,7 +2,7 @@
 
 use crate::spawner::RunAs;
 use nix::unistd::{Uid, User, getegid, geteuid};
-use relais_protocol::confinement::{ForbiddenUser, UserRule};
+use relais_protocol::queues::confinement::{ForbiddenUser, UserRule};
 
 /// Which users jobs may run as on this node. By default, any: without a user, a job has the rights of the node, and only
 /// root can change to another one.

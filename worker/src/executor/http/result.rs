@@ -1,7 +1,7 @@
 //! Makes the body of an answer the result of its job.
 
 use relais_formats::ResultForm;
-use relais_protocol::lease::RESULT_BYTES_MAX;
+use relais_protocol::jobs::lease::RESULT_BYTES_MAX;
 use relais_protocol::text::{charset_of, decode_with_charset};
 use reqwest::Method;
 use serde_json::Value;

@@ -10,7 +10,7 @@ use crate::spawner::messages::LeftRunning;
 use crate::spawner::processes::{self, AttemptTag};
 use crate::spawner::starts::Start;
 use crate::spawner::usage;
-use relais_protocol::usage::Usage;
+use relais_protocol::jobs::usage::Usage;
 use rustix::process::{Pid, Signal, WaitStatus};
 
 #[derive(Default)]

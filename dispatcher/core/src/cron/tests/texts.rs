@@ -4,7 +4,7 @@
 use super::{Cron, CronError, UnixMs, at};
 use jiff::civil::{DateTime, date};
 use proptest::prelude::*;
-use relais_protocol::schedule::CRON_CHARS_MAX;
+use relais_protocol::schedules::schedule::CRON_CHARS_MAX;
 
 /// The values that match a field: cron's `get_list`. `*` is the range from `first` to `last`.
 fn cron_field(field: &str, first: i8, last: i8, names: &str) -> Vec<i8> {

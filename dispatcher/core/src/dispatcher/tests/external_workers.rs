@@ -2,10 +2,10 @@
 
 use super::*;
 use relais_protocol::ids::LeaseRequestId;
-use relais_protocol::lease::{
+use relais_protocol::jobs::lease::{
     EXTERNAL, HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
 };
-use relais_protocol::spec::{JobOptions, Labels};
+use relais_protocol::jobs::spec::{JobOptions, Labels};
 
 const LEASE_MS: u64 = 10_000;
 

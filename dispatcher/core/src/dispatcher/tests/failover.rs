@@ -2,15 +2,15 @@
 //! clock is simulated. Schedules and the leases of external workers have such tests in their own files.
 
 use super::*;
-use relais_protocol::group::{GroupId, GroupSize, GroupSubmit, completion_of};
-use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::job_checkpoint::JobCheckpoint;
-use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, Rate};
-use relais_protocol::record::Refusal;
-use relais_protocol::spec::{
+use relais_protocol::jobs::group::{GroupId, GroupSize, GroupSubmit, completion_of};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobError};
+use relais_protocol::jobs::job_checkpoint::JobCheckpoint;
+use relais_protocol::jobs::spec::{
     Concurrency, Condition, Dependency, Jitter, OnConflict, Requires, RetryPolicy, StartTime, Unique,
 };
-use relais_protocol::webhook::Webhook;
+use relais_protocol::jobs::webhook::Webhook;
+use relais_protocol::queues::queue::{QueueChange, QueueCommand, QueueConfig, Rate};
+use relais_protocol::record::Refusal;
 
 /// The pause between two ticks, in ms.
 const TICK_MS: u64 = 20;

@@ -1,15 +1,15 @@
 //! What the dispatcher refuses: leases without a majority, records that a node can't read, and nodes that are too old.
 
 use super::*;
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::token::Token;
 use relais_protocol::codec;
-use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::feature::RULES;
-use relais_protocol::job_checkpoint::JobCheckpoint;
+use relais_protocol::jobs::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::Report;
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::reason::why;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::token::Token;
+use relais_protocol::schedules::schedule::ScheduleName;
 use serde::de::DeserializeOwned;
 
 impl Fixture {
@@ -127,7 +127,10 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let mut records = new_records(&LAST_RELEASE);
     records.push(Record::Cancel { job: JobId(1), reason: why::stopped_by_run_timeout().stored(RULES) });
-    assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
+    assert_eq!(
+        fixture.rejection_of(Record::put_state(relais_protocol::access::document::SECRET_KEY, "7 0".into())),
+        None
+    );
     for record in &records {
         let index = fixture.index;
         assert_eq!(

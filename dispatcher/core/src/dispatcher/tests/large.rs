@@ -2,8 +2,8 @@
 
 use super::*;
 use relais_protocol::feature::{RULES, rules_of};
+use relais_protocol::jobs::spec::StartTime;
 use relais_protocol::record::BATCH_BYTES_MAX;
-use relais_protocol::spec::StartTime;
 
 #[test]
 fn a_report_for_several_entries_is_confirmed_after_the_last_one() {

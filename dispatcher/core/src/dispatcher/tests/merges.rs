@@ -1,12 +1,12 @@
 //! Tests of merges: the records that are in flight beside them, and the leases of the nodes that they bring back.
 
 use super::*;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{Merge, MergeRow};
 use relais_protocol::fields::field;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::LeaseRequestId;
-use relais_protocol::lease::{EXTERNAL, LeasePoll, LeaseRequest};
-use relais_protocol::merge::{Merge, MergeRow};
-use relais_protocol::spec::{JobOptions, Labels};
+use relais_protocol::jobs::lease::{EXTERNAL, LeasePoll, LeaseRequest};
+use relais_protocol::jobs::spec::{JobOptions, Labels};
 use std::collections::VecDeque;
 
 const LEASE_MS: u64 = 10_000;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::ledger::tests::deploys::web;
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::jobs::spec::{Concurrency, OnDisconnect, OnLost, Requires, RetryPolicy};
 use relais_protocol::record::Join;
-use relais_protocol::spec::{Concurrency, OnDisconnect, OnLost, Requires, RetryPolicy};
-use relais_protocol::token::{Token, TokenRole};
 
 /// The dispatcher's own node. It has no slots.
 const OWN: NodeId = NodeId(1);

@@ -1,8 +1,8 @@
 //! Tests of the time for which the dispatcher needs no tick.
 
 use super::*;
-use relais_protocol::schedule::Missed;
-use relais_protocol::spec::StartTime;
+use relais_protocol::jobs::spec::StartTime;
+use relais_protocol::schedules::schedule::Missed;
 
 const TICK_MS: u64 = 20;
 

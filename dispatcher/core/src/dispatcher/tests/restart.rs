@@ -1,7 +1,7 @@
 //! Tests of a node that becomes the dispatcher right after its restart.
 
 use super::*;
-use relais_protocol::spec::StartTime;
+use relais_protocol::jobs::spec::StartTime;
 
 /// Returns a node whose job 1 became due while it was down, and whose ledger lacks the last entries of its log.
 fn restarted() -> (Fixture, Batch) {

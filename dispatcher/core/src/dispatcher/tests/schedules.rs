@@ -6,7 +6,7 @@ use crate::cron::Cron;
 use crate::ledger::JobFilter;
 use proptest::prelude::*;
 use relais_protocol::fields::field;
-use relais_protocol::schedule::{
+use relais_protocol::schedules::schedule::{
     CATCH_UP_MAX, DueSchedule, FiringCounts, FiringOutcome, Missed, Overlap, Schedule, ScheduleName, ScheduleSet,
 };
 use std::collections::BTreeMap;

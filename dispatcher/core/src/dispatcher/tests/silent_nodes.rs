@@ -1,7 +1,7 @@
 //! Tests of nodes that are silent: they are suspected, given up, and may return.
 
 use super::*;
-use relais_protocol::document::LEASE_EXTENSION;
+use relais_protocol::access::document::LEASE_EXTENSION;
 use relais_protocol::record::{Outcomes, Refusal};
 
 #[test]

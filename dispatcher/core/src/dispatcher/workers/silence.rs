@@ -5,7 +5,7 @@
 //!                                      no new jobs    the node has killed the attempt
 //! ```
 //!
-//! Only proof that the attempts are dead cuts their [leases](relais_protocol::patience) short. A closed port isn't proof, because
+//! Only proof that the attempts are dead cuts their [leases](relais_protocol::jobs::patience) short. A closed port isn't proof, because
 //! a firewall can fake it.
 
 use super::Worker;
@@ -13,7 +13,7 @@ use crate::dispatcher::{DispatcherConfig, DispatcherCore, Now};
 use crate::ledger::{LeasedAttempt, Ledger, NodeRow};
 use crate::planted::is_planted;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
 

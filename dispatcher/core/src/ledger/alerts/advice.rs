@@ -1,10 +1,10 @@
 //! Chooses the command that an alert suggests, based on the current state of its job.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::AlertEvent;
-use relais_protocol::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::alert::AlertEvent;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
 use relais_protocol::ids::JobId;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
 
 impl Ledger {
     /// Returns the command to run next. It never names a deleted job, and only suggests a retry if that is possible and safe.

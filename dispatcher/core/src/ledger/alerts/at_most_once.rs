@@ -2,10 +2,10 @@
 
 use super::work::{Target, is_member};
 use crate::ledger::Ledger;
-use relais_protocol::alert::{AlertEvent, Cause, Subject};
-use relais_protocol::alert_state::{Work, WorkKind};
+use relais_protocol::alerts::alert::{AlertEvent, Cause, Subject};
+use relais_protocol::alerts::alert_state::{Work, WorkKind};
 use relais_protocol::feature::Feature;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::reason::why;
 
 /// The most jobs that the alert about duplicates lists.

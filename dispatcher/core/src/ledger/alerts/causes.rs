@@ -2,11 +2,11 @@
 
 use crate::ledger::Ledger;
 use crate::ledger::jobs::JobFilter;
-use relais_protocol::alert::Cause;
+use relais_protocol::alerts::alert::Cause;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::why;
-use relais_protocol::state::StateName;
 
 /// A message has so many lines of output, so many characters of them, and so many of the error.
 const OUTPUT_LINES: usize = 15;

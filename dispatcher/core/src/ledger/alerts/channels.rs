@@ -1,9 +1,9 @@
 //! Finds channels that can't deliver, and decides which other channels are told about them.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::WorkKind;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::WorkKind;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;

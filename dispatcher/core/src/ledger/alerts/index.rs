@@ -1,12 +1,12 @@
 //! The indexes for alerts. They follow from the rows.
 
 use super::timing;
-use relais_protocol::alert::{AlertEvent, Incident, from_text};
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_state::{AlertState, Pace};
-use relais_protocol::document::{DocumentId, DocumentKind, DocumentRow};
+use relais_protocol::access::document::{DocumentId, DocumentKind, DocumentRow};
+use relais_protocol::alerts::alert::{AlertEvent, Incident, from_text};
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_state::{AlertState, Pace};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,14 +3,14 @@
 use super::timing::{HOUR_MS, is_settled};
 use super::work::Target;
 use crate::ledger::Ledger;
-use relais_protocol::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
-use relais_protocol::alert_jobs::JobsWithoutSuccess;
-use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::alerts::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
+use relais_protocol::alerts::alert_jobs::JobsWithoutSuccess;
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::reason::Reason;
 use relais_protocol::record::Outcome;
-use relais_protocol::run::ALERT_TIMES_MAX;
+use relais_protocol::schedules::run::ALERT_TIMES_MAX;
 use relais_protocol::time::UnixMs;
 
 /// The most alerts of one group, and the most once the cluster has [`ALERTS_MAX`]. Further failures share one alert.

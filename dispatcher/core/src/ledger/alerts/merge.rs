@@ -2,13 +2,13 @@
 
 use crate::ledger::Ledger;
 use crate::ledger::merge::Rank;
-use relais_protocol::alert::{AlertEvent, Subject, from_text};
-use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
-use relais_protocol::document::{DocumentKind, DocumentRow};
+use relais_protocol::access::document::{DocumentKind, DocumentRow};
+use relais_protocol::alerts::alert::{AlertEvent, Subject, from_text};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::feature::Feature;
-use relais_protocol::node::NodeState;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::reason::{Reason, why};
-use relais_protocol::state::StateName;
 
 /// Joins two copies of an alert. An end counts only if its side has had the last failure.
 fn join(one: AlertState, other: AlertState) -> AlertState {
@@ -143,7 +143,7 @@ impl Ledger {
                 state.facts.time = state.facts.time.min(Some(now));
                 // The next success of a task sets its expiry again.
                 state.mended_at = state.mended_at.filter(|_| state.work.kind != WorkKind::Job);
-                state.mended_at = state.mended_at.min(Some(now.plus(relais_protocol::service::STABLE_MS)));
+                state.mended_at = state.mended_at.min(Some(now.plus(relais_protocol::services::service::STABLE_MS)));
                 self.store_alert(&state);
             }
         }

@@ -4,10 +4,10 @@ use super::jobs::expiry_note;
 use super::timing::{self, DAY_MS};
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::alert::{AlertEvent, to_text};
-use relais_protocol::alert_message::{AlertMessage, Contents};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::alerts::alert::{AlertEvent, to_text};
+use relais_protocol::alerts::alert_message::{AlertMessage, Contents};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
 use relais_protocol::reason::Reason;
 use std::collections::BTreeSet;
 

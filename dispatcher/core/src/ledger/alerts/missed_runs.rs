@@ -3,11 +3,11 @@
 use super::work::Target;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::alert::{AlertEvent, Cause};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::alerts::alert::{AlertEvent, Cause};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::reason::{Reason, StoredReason, why};
-use relais_protocol::run::{ALERT_TIMES_MAX, MissedRuns};
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedules::run::{ALERT_TIMES_MAX, MissedRuns};
+use relais_protocol::schedules::schedule::ScheduleName;
 
 impl Ledger {
     /// Opens or extends a schedule's alert about missed runs.

@@ -33,11 +33,11 @@ mod work;
 pub(in crate::ledger) use index::Alerts;
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::{Subject, from_text};
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::alerts::alert::{Subject, from_text};
+use relais_protocol::alerts::alert_message::AlertMessage;
 use relais_protocol::feature::Feature;
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

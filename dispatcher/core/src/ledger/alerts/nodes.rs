@@ -5,14 +5,14 @@
 
 use super::timing::DAY_MS;
 use crate::ledger::Ledger;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::{LOST_NODES, Work, WorkKind};
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::{LOST_NODES, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Record;
-use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::UnixMs;
 
 /// How long an idle node may stay offline. This covers a restart by a service manager.

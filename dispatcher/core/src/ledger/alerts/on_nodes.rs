@@ -4,13 +4,13 @@ use super::causes::cause_of;
 use super::sources::is_spoken_for;
 use super::work::Target;
 use crate::ledger::Ledger;
-use relais_protocol::alert::AlertEvent;
-use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::alerts::alert::AlertEvent;
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::feature::Feature;
-use relais_protocol::group::{GroupId, GroupSpec};
 use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::jobs::group::{GroupId, GroupSpec};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::why;
-use relais_protocol::state::StateName;
 
 impl Ledger {
     /// Returns `None` for a node that was removed.

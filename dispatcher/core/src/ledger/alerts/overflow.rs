@@ -1,8 +1,8 @@
 //! Describes the latest problem in the shared alert of a group that has no room for more alerts.
 
 use super::work::Target;
-use relais_protocol::alert::{AlertEvent, Subject};
-use relais_protocol::alert_state::{Facts, WorkKind};
+use relais_protocol::alerts::alert::{AlertEvent, Subject};
+use relais_protocol::alerts::alert_state::{Facts, WorkKind};
 use relais_protocol::reason::{Reason, why};
 
 /// Only the kinds of work that a group can have many of end up here.

@@ -9,14 +9,14 @@
 use super::work::Target;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::alert::{AlertEvent, Cause};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Work, WorkKind};
+use relais_protocol::alerts::alert::{AlertEvent, Cause};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::ErrorKind;
+use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::reason::{Reason, why};
-use relais_protocol::run::{ALERT_TIMES_MAX, Run};
-use relais_protocol::schedule::{Schedule, ScheduleName};
+use relais_protocol::schedules::run::{ALERT_TIMES_MAX, Run};
+use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 
 /// A recovery names so many times that still have no success.

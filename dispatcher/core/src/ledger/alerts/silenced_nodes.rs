@@ -3,16 +3,16 @@
 use crate::ledger::Ledger;
 use crate::ledger::nodes::is_match;
 use crate::ledger::workflows::single_job_of;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::{AlertState, WorkKind};
-use relais_protocol::group::GroupId;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::silence::Silence;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::role::JobRole;
-use relais_protocol::silence::Silence;
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

@@ -1,13 +1,13 @@
-//! Stores [silences](relais_protocol::silence), and finds those that hold back an alert.
+//! Stores [silences](relais_protocol::alerts::silence), and finds those that hold back an alert.
 
 use super::timing::DAY_MS;
 use crate::ledger::Ledger;
-use relais_protocol::alert::{Subject, from_text, to_text};
-use relais_protocol::alert_state::AlertState;
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::alerts::alert::{Subject, from_text, to_text};
+use relais_protocol::alerts::alert_state::AlertState;
+use relais_protocol::alerts::silence::Silence;
 use relais_protocol::feature::Feature;
 use relais_protocol::record::Outcome;
-use relais_protocol::silence::Silence;
 use relais_protocol::time::UnixMs;
 
 /// A silence that has ended is kept for so long, so that a merge does not bring back the one that it has lifted.

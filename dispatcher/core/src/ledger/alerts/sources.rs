@@ -4,18 +4,18 @@ use super::causes::cause_of;
 use super::work::{Target, is_member, subject_of, whole_of, work_by_keys, work_of_job};
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
-use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
+use relais_protocol::alerts::alert::{Alert, AlertEvent, Cause, Subject};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::role::rules::Reporter;
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Outcome;
-use relais_protocol::role::JobRole;
-use relais_protocol::role::rules::Reporter;
-use relais_protocol::service::STABLE_MS;
-use relais_protocol::spec::{JobSpec, QueueName};
-use relais_protocol::state::StateName;
+use relais_protocol::services::service::STABLE_MS;
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// Returns whether a schedule, a workflow or a service reports the trouble of a job or group.

@@ -1,6 +1,6 @@
 //! Says when an alert is due for a message, and how closely the messages of a group may follow each other.
 
-use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
 use relais_protocol::time::UnixMs;
 
 pub(super) const HOUR_MS: u64 = 3_600_000;

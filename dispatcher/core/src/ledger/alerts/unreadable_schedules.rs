@@ -2,8 +2,8 @@
 
 use crate::ledger::Ledger;
 use crate::timetable::Timetable;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::WorkKind;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::WorkKind;
 use relais_protocol::record::Record;
 
 impl Ledger {

@@ -1,9 +1,9 @@
 //! Turns the incidents of 0.6.0 into alerts. An incident knows only its last failure, so that is its work.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::{AlertEvent, Incident, Subject};
-use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Facts, Told, Work, WorkKind};
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
+use relais_protocol::alerts::alert::{AlertEvent, Incident, Subject};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, Facts, Told, Work, WorkKind};
 
 impl Ledger {
     fn alerts_of_incidents(&self) -> impl Iterator<Item = AlertState> {

@@ -2,17 +2,17 @@
 
 use crate::ledger::Ledger;
 use crate::ledger::jobs::program::program_name;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_rule::AlertRule;
-use relais_protocol::alert_state::{Facts, Work, WorkKind};
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_rule::AlertRule;
+use relais_protocol::alerts::alert_state::{Facts, Work, WorkKind};
 use relais_protocol::feature::Feature;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::role::JobRole;
-use relais_protocol::run::Run;
-use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
-use relais_protocol::spec::{JobSpec, Origin};
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::{JobSpec, Origin};
+use relais_protocol::schedules::run::Run;
+use relais_protocol::schedules::schedule::{DefinitionKind, Schedule, ScheduleName};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -11,10 +11,10 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::why;
 use relais_protocol::record::Outcome;
-use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
 /// The maximum number of jobs that an entry moves without a record of their own. This takes about 10 ms.

@@ -1,12 +1,12 @@
 //! The events by which others learn what an entry has changed.
 
 use crate::ledger::cluster::ClockCorrection;
-use relais_protocol::group::GroupId;
-use relais_protocol::history::Takeover;
+use relais_protocol::cluster::history::Takeover;
+use relais_protocol::cluster::merge::Merged;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
-use relais_protocol::merge::Merged;
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::ScheduleName;
 
 /// A change made by an entry. The dispatcher acts on it, and clients can watch it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,13 +1,13 @@
-//! Checks the [guards](relais_protocol::guard) of requests, and tells a node what to put into them.
+//! Checks the [guards](relais_protocol::access::guard) of requests, and tells a node what to put into them.
 
 use crate::ledger::Ledger;
-use relais_protocol::audit::AuditResult;
-use relais_protocol::document::DocumentId;
-use relais_protocol::guard::{Guard, Premise, SeenRuns};
+use relais_protocol::access::audit::AuditResult;
+use relais_protocol::access::document::DocumentId;
+use relais_protocol::access::guard::{Guard, Premise, SeenRuns};
 use relais_protocol::ids::JobId;
-use relais_protocol::queue::covers;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::covers;
 use relais_protocol::record::Refusal;
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

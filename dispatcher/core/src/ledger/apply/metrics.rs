@@ -9,8 +9,8 @@
 //! from a snapshot are not counted either.
 
 use crate::ledger::Ledger;
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::time::UnixMs;
 
 /// The upper bounds of the buckets of a [`DurationHistogram`], in ms.

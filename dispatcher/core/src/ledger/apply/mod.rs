@@ -12,13 +12,13 @@ pub use event::Event;
 pub use metrics::{ATTEMPT_OUTCOMES, BUCKET_BOUNDS_MS, DurationHistogram, FINAL_STATES, LedgerMetrics};
 
 use crate::ledger::Ledger;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::codec;
 use relais_protocol::feature::{Feature, RULES, version_of};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::{DispatcherTerm, Index};
-use relais_protocol::job::JobPosition;
+use relais_protocol::jobs::job::JobPosition;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcome, Outcomes, Record, Refusal};
-use relais_protocol::state::StateName;
 
 /// The result of applying one entry.
 #[derive(Debug, Default)]

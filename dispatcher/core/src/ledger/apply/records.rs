@@ -2,7 +2,7 @@
 
 use crate::ledger::Ledger;
 use crate::ledger::cluster::reasons::client_reason;
-use relais_protocol::job::JobPosition;
+use relais_protocol::jobs::job::JobPosition;
 use relais_protocol::record::{Outcome, Record};
 
 impl Ledger {

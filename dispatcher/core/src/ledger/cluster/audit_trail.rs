@@ -6,11 +6,11 @@
 
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
-use relais_protocol::audit::{AuditRecord, AuditRow};
+use relais_protocol::access::audit::{AuditRecord, AuditRow};
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::codec;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::AuditId;
-use relais_protocol::queue::Purged;
+use relais_protocol::queues::queue::Purged;
 use relais_protocol::record::Outcome;
 use std::collections::BTreeSet;
 

@@ -18,18 +18,18 @@
 
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::rows::{Rows, tables};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::MergeRow;
+use relais_protocol::cluster::settings::IDEMPOTENCY_RETENTION_MS_MAX;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{FieldOf, Fields, Holder, field};
-use relais_protocol::group::GroupRow;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::{DispatcherTerm, JobId};
-use relais_protocol::job::Job;
-use relais_protocol::merge::MergeRow;
+use relais_protocol::jobs::group::GroupRow;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::StartTime;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Outcome;
-use relais_protocol::settings::IDEMPOTENCY_RETENTION_MS_MAX;
-use relais_protocol::spec::StartTime;
-use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 

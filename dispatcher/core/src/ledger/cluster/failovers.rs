@@ -3,10 +3,10 @@
 use crate::ledger::Ledger;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
+use relais_protocol::cluster::failover::{Failover, FailoverReport};
+use relais_protocol::cluster::merge::MergeRow;
 use relais_protocol::codec;
-use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::ids::Epoch;
-use relais_protocol::merge::MergeRow;
 use relais_protocol::record::Outcome;
 use std::ops::Bound::{Excluded, Unbounded};
 

@@ -1,17 +1,17 @@
-//! Decides the [confinement](relais_protocol::confinement) of each queue's jobs.
+//! Decides the [confinement](relais_protocol::queues::confinement) of each queue's jobs.
 //!
 //! Whoever can start work in a queue can also change, clone and retry the work of others there. So the rule is about queues, and
 //! not about who has submitted a job. A schedule outlives its token, so the ledger remembers the queues of revoked tokens, too.
 
 use crate::ledger::Ledger;
-use relais_protocol::confinement::{Confinement, UserRule};
+use relais_protocol::access::token::{Grant, Token, TokenRole};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::kind::JobKind;
-use relais_protocol::queue::{QueuePattern, QueueRow};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{JobSpec, QueueName, Requires};
+use relais_protocol::queues::confinement::{Confinement, UserRule};
+use relais_protocol::queues::queue::{QueuePattern, QueueRow};
 use relais_protocol::record::Record;
-use relais_protocol::spec::{JobSpec, QueueName, Requires};
-use relais_protocol::token::{Grant, Token, TokenRole};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 

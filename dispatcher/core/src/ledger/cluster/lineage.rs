@@ -3,9 +3,9 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
+use relais_protocol::cluster::history::{Lineage, Side, Takeover};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::history::{Lineage, Side, Takeover};
 use relais_protocol::ids::DispatcherTerm;
 use relais_protocol::record::{Outcome, Refusal};
 

@@ -2,7 +2,7 @@
 
 use crate::ledger::Ledger;
 use crate::rows::MemoryRows;
-use relais_protocol::cluster::ClusterMetadata;
+use relais_protocol::cluster::metadata::ClusterMetadata;
 use relais_protocol::ids::Index;
 use std::sync::Arc;
 

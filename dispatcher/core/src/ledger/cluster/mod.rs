@@ -20,13 +20,13 @@ pub use restore::{RestoredNode, WorkInDoubt};
 use crate::ledger::LoadError;
 use crate::rows::{Rows, tables};
 use audit_trail::AuditTrail;
-use relais_protocol::failover::{Failover, FailoverReport};
+use relais_protocol::access::token::{LimitedTokenRow, TokenRow};
+use relais_protocol::cluster::failover::{Failover, FailoverReport};
+use relais_protocol::cluster::history::{Lineage, Side};
+use relais_protocol::cluster::settings::{SettingRow, Settings};
 use relais_protocol::feature::RULES;
-use relais_protocol::history::{Lineage, Side};
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, NodeId};
-use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{LimitedTokenRow, TokenRow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Stores [reasons](relais_protocol::reason) in the form that the rules in force allow.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::Cause;
-use relais_protocol::job::{Cancel, ErrorKind, JobError};
+use relais_protocol::alerts::alert::Cause;
+use relais_protocol::jobs::job::{Cancel, ErrorKind, JobError};
 use relais_protocol::reason::{Code, Reason, StoredReason, why};
 
 impl Ledger {

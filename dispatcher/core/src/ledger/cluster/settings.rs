@@ -5,11 +5,11 @@ use crate::ledger::Ledger;
 use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::merge::join::join_settings;
 use crate::rows::tables;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged};
+use relais_protocol::cluster::settings::{SettingRow, Settings};
 use relais_protocol::codec;
-use relais_protocol::history::Stamp;
-use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::record::Outcome;
-use relais_protocol::settings::{SettingRow, Settings};
 
 impl Ledger {
     /// Returns the settings of the cluster.

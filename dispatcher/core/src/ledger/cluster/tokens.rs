@@ -5,12 +5,12 @@ use crate::ledger::Ledger;
 use crate::ledger::merge::join::join_tokens;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
+use relais_protocol::access::token::{SIGN_ON, Token, TokenRole, TokenRow};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged, TombstoneId};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::history::Stamp;
-use relais_protocol::merge::{MergeRow, Merged, TombstoneId};
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::token::{SIGN_ON, Token, TokenRole, TokenRow};
 use std::ops::Bound::{Excluded, Unbounded};
 
 impl Ledger {

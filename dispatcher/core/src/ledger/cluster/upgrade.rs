@@ -7,7 +7,7 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::{Feature, OLDEST_PEER_RULES, RULES, rules_of, version_of};
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 

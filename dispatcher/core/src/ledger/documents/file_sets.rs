@@ -5,8 +5,8 @@
 
 use crate::ledger::Ledger;
 use crate::rows::tables;
-use relais_protocol::file::{FileHash, JobFile};
-use relais_protocol::{codec, file_set};
+use relais_protocol::jobs::file::{FileHash, JobFile};
+use relais_protocol::{codec, jobs::file_set};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,13 +11,13 @@
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use bytes::Bytes;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::file::{FileHash, FilePiece, pieces_of};
-use relais_protocol::history::Stamp;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::file::{FileHash, FilePiece, pieces_of};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::spec::JobSpec;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

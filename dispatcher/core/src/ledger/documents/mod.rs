@@ -10,24 +10,24 @@ pub(in crate::ledger) use files::FileRow;
 use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
-use relais_protocol::authority::CaRotation;
-use relais_protocol::backup::BackupState;
-use relais_protocol::codec;
-use relais_protocol::document::{
+use relais_protocol::access::document::{
     BACKUP_STATE, CA_ROTATION, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, LEASE_EXTENSION,
     SECRET_KEY,
 };
+use relais_protocol::access::secret::{CurrentKey, PlacedRef, references};
+use relais_protocol::cluster::authority::CaRotation;
+use relais_protocol::cluster::backup::BackupState;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged};
+use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Owner, field};
-use relais_protocol::file::FileHash;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::merge::{MergeRow, Merged};
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::file::FileHash;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Reseal};
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::secret::{CurrentKey, PlacedRef, references};
-use relais_protocol::spec::JobSpec;
+use relais_protocol::schedules::schedule::ScheduleName;
 use std::collections::BTreeMap;
 
 fn row_key(id: &DocumentId) -> Vec<u8> {

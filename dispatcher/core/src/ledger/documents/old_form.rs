@@ -4,12 +4,12 @@
 //! later rules moves the settings into documents. It is an entry like any other, so a power cut can't leave it half done.
 
 use crate::ledger::Ledger;
-use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
+use relais_protocol::access::document::{Document, DocumentId, DocumentKind, DocumentRow};
+use relais_protocol::cluster::settings::SettingRow;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::old_form::{copy_mark_name, document_in_setting};
-use relais_protocol::settings::SettingRow;
 use std::collections::BTreeMap;
 
 impl Ledger {

@@ -18,11 +18,11 @@ use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::spec::{Condition, Dependency, Origin};
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::{Detail, why};
 use relais_protocol::record::Refusal;
-use relais_protocol::spec::{Condition, Dependency, Origin};
-use relais_protocol::state::{JobState, StateName};
 use std::collections::BTreeMap;
 
 use index::parents_of;

@@ -5,13 +5,13 @@ use crate::ledger::nodes::is_match;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::group::{GroupId, GroupSpec};
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::jobs::group::{GroupId, GroupSpec};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobError};
+use relais_protocol::jobs::spec::{JobSpec, OnDisconnect};
+use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::reason::{Reason, why};
-use relais_protocol::spec::{JobSpec, OnDisconnect};
-use relais_protocol::state::{JobState, StateName};
 
 /// The outcome of a job for every node on one of those nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

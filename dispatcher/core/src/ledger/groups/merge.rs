@@ -6,13 +6,13 @@ use crate::ledger::Ledger;
 use crate::ledger::merge::join::join_groups;
 use crate::ledger::merge::{Affected, ChunkBuilder, Findings, MergeOrder, Split};
 use crate::rows::tables;
-use relais_protocol::group::{GroupId, GroupInputs, GroupRow, GroupSpec};
-use relais_protocol::history::Stamp;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::MergeRow;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Cancel;
-use relais_protocol::merge::MergeRow;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::CONTESTED;
+use relais_protocol::jobs::group::{GroupId, GroupInputs, GroupRow, GroupSpec};
+use relais_protocol::jobs::job::Cancel;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::workflows::workflow::CONTESTED;
 
 impl Groups {
     /// Returns the groups that wait for the end of a merge.

@@ -33,16 +33,16 @@ use crate::ledger::cluster::ClockError;
 use crate::ledger::jobs::KEY_KEPT_MS;
 use crate::rows::{Overlay, Rows, tables};
 use dependencies::Dependencies;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::codec;
-use relais_protocol::group::{GroupId, GroupRow, MEMBERS_MAX};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::group::{GroupId, GroupRow, MEMBERS_MAX};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{JobSpec, Origin};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Outcome;
-use relais_protocol::spec::{JobSpec, Origin};
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
-use relais_protocol::workflow::CONTESTED;
+use relais_protocol::workflows::workflow::CONTESTED;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size of a group's row, in bytes.

@@ -4,11 +4,11 @@ use super::{Entry, inputs_key, spec_key};
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
-use relais_protocol::group::{
+use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::jobs::group::{
     GroupId, GroupInputs, GroupRow, GroupSize, GroupSpec, GroupSubmit, MEMBERS_MAX, WINDOW_MAX,
 };
-use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::JobPosition;
+use relais_protocol::jobs::job::JobPosition;
 use relais_protocol::record::{Outcome, Refusal};
 
 /// The approximate size of the inputs in one row, in bytes.

@@ -4,17 +4,17 @@ use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
+use relais_protocol::cluster::merge::TombstoneId;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobPosition};
-use relais_protocol::merge::TombstoneId;
+use relais_protocol::jobs::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::spec::Origin;
-use relais_protocol::state::{JobState, StateName};
-use relais_protocol::workflow::fill;
+use relais_protocol::workflows::workflow::fill;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The maximum number of members that an entry creates or cancels.

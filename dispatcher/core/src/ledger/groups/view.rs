@@ -3,12 +3,12 @@
 use super::{Entry, Groups, spec_key};
 use crate::ledger::Ledger;
 use crate::rows::tables;
-use relais_protocol::group::{GroupId, GroupRow, GroupSpec};
-use relais_protocol::history::Stamp;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::group::{GroupId, GroupRow, GroupSpec};
+use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::StateName;
 
 /// A group with its statistics.
 #[derive(Clone, Debug)]

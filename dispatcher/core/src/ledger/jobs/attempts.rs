@@ -5,12 +5,12 @@ use crate::planted::is_planted;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
+use relais_protocol::jobs::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
+use relais_protocol::jobs::role::rules::Starter;
+use relais_protocol::jobs::spec::{Jitter, OnLost, RetryPolicy};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Finish, Outcome, Refusal};
-use relais_protocol::role::rules::Starter;
-use relais_protocol::spec::{Jitter, OnLost, RetryPolicy};
-use relais_protocol::state::JobState;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The maximum number of attempts in a job's row. The oldest are dropped.

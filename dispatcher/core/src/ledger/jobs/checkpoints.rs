@@ -5,12 +5,12 @@ use super::attempts::ATTEMPTS_KEPT;
 use crate::ledger::Ledger;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::MergeRow;
 use relais_protocol::codec;
 use relais_protocol::fields::{Fields, of};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job_checkpoint::{JobCheckpoint, JobCheckpointRow};
-use relais_protocol::merge::MergeRow;
+use relais_protocol::jobs::job_checkpoint::{JobCheckpoint, JobCheckpointRow};
 use relais_protocol::record::{Outcome, Refusal};
 use std::ops::Bound::{Excluded, Unbounded};
 

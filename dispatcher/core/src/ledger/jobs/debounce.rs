@@ -8,11 +8,11 @@ use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::spec::{JobSpec, StartTime};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::why;
 use relais_protocol::record::Submit;
-use relais_protocol::spec::{JobSpec, StartTime};
-use relais_protocol::state::JobState;
 use std::collections::BTreeSet;
 
 /// The jobs that could still run, if need be by a retry, each after its queue, its share and its key.

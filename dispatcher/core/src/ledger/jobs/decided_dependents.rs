@@ -4,9 +4,9 @@
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::spec::Condition;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::spec::Condition;
+use relais_protocol::jobs::state::JobState;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default, PartialEq, Eq)]

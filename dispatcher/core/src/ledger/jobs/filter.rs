@@ -1,11 +1,11 @@
 //! What a list or a count of jobs asks for.
 
 use super::search::JobSearch;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::time::UnixMs;
 
 /// The property by which jobs are counted.

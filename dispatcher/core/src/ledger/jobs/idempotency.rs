@@ -14,16 +14,16 @@ use super::unique_keys;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use crate::rows::tables;
+use relais_protocol::cluster::settings::IDEMPOTENCY_RETENTION_MS_MAX;
 use relais_protocol::feature::Feature;
-use relais_protocol::group::{GroupId, GroupRow};
-use relais_protocol::idempotency::{HashedKey, JobRemains, KeyHash};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, KeyRow};
+use relais_protocol::jobs::group::{GroupId, GroupRow};
+use relais_protocol::jobs::idempotency::{HashedKey, JobRemains, KeyHash};
+use relais_protocol::jobs::job::{Job, KeyRow};
+use relais_protocol::jobs::retention::DeletedJob;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::retention::DeletedJob;
-use relais_protocol::settings::IDEMPOTENCY_RETENTION_MS_MAX;
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 
 /// The longest life of an idempotency key, in ms.

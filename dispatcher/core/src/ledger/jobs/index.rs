@@ -13,7 +13,7 @@ pub(super) use block::{Block, End};
 pub(super) use lookup::Lookup;
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 

@@ -6,10 +6,10 @@
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::node::NODE_LABEL;
-use relais_protocol::schedule::{Overlap, ScheduleName};
-use relais_protocol::spec::OnDisconnect;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::nodes::node::NODE_LABEL;
+use relais_protocol::schedules::schedule::{Overlap, ScheduleName};
 
 /// A node enforces timeouts even while it is cut off. This covers the time to prepare the command and to kill it, in ms.
 const TIMEOUT_MARGIN_MS: u64 = 120_000;

@@ -5,12 +5,12 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Finish;
-use relais_protocol::state::JobState;
-use relais_protocol::workflow::step_ids;
+use relais_protocol::workflows::workflow::step_ids;
 use std::collections::BTreeSet;
 
 /// The jobs [whose outcome is unknown](Job::has_unknown_outcome).

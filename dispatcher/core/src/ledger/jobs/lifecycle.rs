@@ -8,15 +8,15 @@ use super::{Jobs, rows};
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::Rows;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::TombstoneId;
 use relais_protocol::feature::Feature;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobPosition};
-use relais_protocol::merge::TombstoneId;
+use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::role::rules::Repeat;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::role::rules::Repeat;
-use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
 /// Returns the first row of a job.

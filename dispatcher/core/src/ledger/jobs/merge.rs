@@ -5,15 +5,15 @@ use crate::ledger::merge::join::{end_superseded_attempts, join_keys};
 use crate::ledger::merge::{ChunkBuilder, MergeOrder, Rank, Split, has_used_its_only_start, parse_key};
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
-use relais_protocol::group::completion_of;
-use relais_protocol::history::Stamp;
-use relais_protocol::idempotency::HashedKey;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, KeyRow};
-use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::jobs::group::completion_of;
+use relais_protocol::jobs::idempotency::HashedKey;
+use relais_protocol::jobs::job::{Job, KeyRow};
+use relais_protocol::jobs::spec::{Condition, Dependency, Origin};
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::why;
-use relais_protocol::spec::{Condition, Dependency, Origin};
-use relais_protocol::state::{JobState, StateName};
 
 /// Returns whether one side started an attempt without knowing of the other side's attempt or success.
 fn has_started_twice(own: &Job, incoming: &Job) -> bool {

@@ -1,7 +1,7 @@
 //! Names the program that a job runs, without its arguments.
 
-use relais_protocol::failure_streak::ProgramHash;
-use relais_protocol::spec::JobSpec;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::nodes::failure_streak::ProgramHash;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 

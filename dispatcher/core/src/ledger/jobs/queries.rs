@@ -5,10 +5,10 @@ use super::index::Lookup;
 use crate::ledger::Ledger;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::message::StartOrder;
-use relais_protocol::spec::OnDisconnect;
-use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 

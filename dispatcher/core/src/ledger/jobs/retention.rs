@@ -17,9 +17,9 @@ pub use pass::RetentionPass;
 use super::unique_keys::claims;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::retention::Cleanup;
 use relais_protocol::record::Outcome;
-use relais_protocol::retention::Cleanup;
 use relais_protocol::time::UnixMs;
 
 /// For this time after its submit, in ms, a job may be submitted again under the same id. A node repeats an unanswered

@@ -1,5 +1,5 @@
 //! A retry waits for a node on which its job has not failed, for at most the setting `retry_elsewhere`. Without that wait, a
-//! broken node would get every retry, because it always has a free slot. Unless there is [evidence](relais_protocol::probation)
+//! broken node would get every retry, because it always has a free slot. Unless there is [evidence](relais_protocol::nodes::probation)
 //! against such a node, all retries of a job also share one short *allowance* of time.
 //!
 //! The nodes to avoid are part of the job's class in its queue. So the job keeps its place, and the jobs behind it can pass.
@@ -9,11 +9,11 @@ use crate::planted::is_planted;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::probation::{Grounds, RETRY_ALLOWANCE_MS};
-use relais_protocol::role::rules::Starter;
-use relais_protocol::spec::QueueName;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::role::rules::Starter;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::probation::{Grounds, RETRY_ALLOWANCE_MS};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

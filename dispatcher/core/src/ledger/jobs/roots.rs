@@ -3,8 +3,8 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::spec::Origin;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Origin;
 
 /// Returns the job, group or run whose progress created this job.
 fn creator_of(job: &Job) -> Option<JobId> {

@@ -1,10 +1,10 @@
 //! A search for jobs by one text, which can be in the id, the name, a label, the command, the arguments or an error.
 
+use relais_protocol::access::redaction::redacted;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobError};
-use relais_protocol::kind::JobKind;
-use relais_protocol::redaction::redacted;
-use relais_protocol::short_id::ShortId;
+use relais_protocol::jobs::job::{Job, JobError};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::short_id::ShortId;
 
 /// The minimum number of digits that find a job by its id.
 const ID_DIGITS_MIN: usize = 4;

@@ -2,11 +2,11 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::patience::LeaseKind;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::patience::LeaseKind;
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::Outcome;
-use relais_protocol::spec::OnDisconnect;
-use relais_protocol::state::JobState;
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// An attempt that is given up if its node stays silent.

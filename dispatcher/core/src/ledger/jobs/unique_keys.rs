@@ -9,14 +9,14 @@
 
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
+use relais_protocol::cluster::merge::Merged;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::merge::Merged;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{JobSpec, OnConflict, Unique};
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::spec::{JobSpec, OnConflict, Unique};
-use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 

@@ -2,11 +2,11 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::rules::Repeat;
+use relais_protocol::jobs::spec::StartTime;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::role::rules::Repeat;
-use relais_protocol::spec::StartTime;
-use relais_protocol::state::JobState;
 
 /// Returns why nobody may change a job, in whatever way.
 fn refusal_of_change(job: &Job) -> Option<Refusal> {

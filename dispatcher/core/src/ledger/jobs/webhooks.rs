@@ -9,9 +9,9 @@
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::webhook::{DeliveryResult, DeliveryState, WebhookDelivery};
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::webhook::{DeliveryResult, DeliveryState, WebhookDelivery};
 use std::collections::BTreeSet;
 
 /// The jobs with a pending webhook.

@@ -1,11 +1,11 @@
 //! Objects that both sides of a split have changed. The later change wins, and the audit trail lists the object.
 
 use crate::ledger::Ledger;
-use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
+use relais_protocol::access::audit::{AuditEntry, AuditRecord, AuditResult};
+use relais_protocol::cluster::merge::Merged;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{FieldOf, Fields, Holder, field};
 use relais_protocol::ids::{AuditId, JobId};
-use relais_protocol::merge::Merged;
 use std::fmt::Display;
 use xxhash_rust::xxh3::xxh3_128;
 

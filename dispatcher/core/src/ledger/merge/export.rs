@@ -3,11 +3,11 @@
 use super::tombstones;
 use crate::ledger::Ledger;
 use crate::rows::tables;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MERGE_BYTES_MAX, MERGE_ROWS_MAX, MergeChunk, MergeCursor, MergeRow};
 use relais_protocol::codec;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::AuditId;
-use relais_protocol::merge::{MERGE_BYTES_MAX, MERGE_ROWS_MAX, MergeChunk, MergeCursor, MergeRow};
-use relais_protocol::retention::{DeletedJob, RunSummary};
+use relais_protocol::jobs::retention::{DeletedJob, RunSummary};
 use serde::de::DeserializeOwned;
 
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts

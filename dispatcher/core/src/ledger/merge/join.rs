@@ -5,24 +5,26 @@
 //! ends superseded attempts.
 
 use super::order::{MergeOrder, running_attempt};
+use relais_protocol::access::token::TokenRow;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::settings::SettingRow;
 use relais_protocol::codec;
-use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::fields::field;
-use relais_protocol::group::{GroupCancellation, GroupRow};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::Fence;
-use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, Cancel, Ending, ErrorKind, Job, JobError, KeyRow};
-use relais_protocol::node::{NodeRow, NodeState};
-use relais_protocol::queue::QueueRow;
+use relais_protocol::jobs::group::{GroupCancellation, GroupRow};
+use relais_protocol::jobs::job::{
+    Attempt, AttemptEnd, AttemptOutcome, Cancel, Ending, ErrorKind, Job, JobError, KeyRow,
+};
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::node::{NodeRow, NodeState};
+use relais_protocol::queues::queue::QueueRow;
 use relais_protocol::reason::{StoredReason, why};
-use relais_protocol::schedule::{
+use relais_protocol::schedules::schedule::{
     FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, ScheduleRow, UNFINISHED_JOBS_MAX,
 };
-use relais_protocol::settings::SettingRow;
-use relais_protocol::state::JobState;
+use relais_protocol::services::deploy::{DeployCause, DeployState};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::TokenRow;
-use relais_protocol::workflow::CONTESTED;
+use relais_protocol::workflows::workflow::CONTESTED;
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +78,7 @@ pub(super) fn join_around(winner: &Job, a: &Job, b: &Job, order: MergeOrder) -> 
 
 /// Identifies the submit of a job. If both sides received the same id, the position and time of the first submit are
 /// kept.
-fn creation_order(job: &Job) -> (Stamp, relais_protocol::job::JobPosition, UnixMs, &str) {
+fn creation_order(job: &Job) -> (Stamp, relais_protocol::jobs::job::JobPosition, UnixMs, &str) {
     (job.submit_stamp, job.place, job.created_at, &job.submitted_by)
 }
 

@@ -23,10 +23,10 @@ pub(in crate::ledger) use review::{Affected, Findings, Review};
 pub(in crate::ledger) use tombstones::Tombstones;
 
 use crate::ledger::{Event, Ledger};
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId};
 use relais_protocol::feature::Feature;
-use relais_protocol::history::Stamp;
-use relais_protocol::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId};
 use relais_protocol::record::{Outcome, Refusal};
 
 /// The facts of a merge that are the same for all its rows.

@@ -3,13 +3,13 @@
 //! A machine without a network fails its jobs, because it reaches no database either. So a failure counts least. Each order is
 //! total, and a join changes nothing that it compares. That makes the joins associative.
 
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::codec;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::Fence;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::spec::{OnLost, Origin};
-use relais_protocol::state::{JobState, StateName};
-use relais_protocol::workflow::Skip;
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::spec::{OnLost, Origin};
+use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::workflows::workflow::Skip;
 use std::cmp::{Ordering, Reverse};
 
 /// The order by which a merge chooses.

@@ -9,11 +9,11 @@
 
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{Tombstone, TombstoneId};
 use relais_protocol::codec;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::merge::{Tombstone, TombstoneId};
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedules::schedule::ScheduleName;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 

@@ -4,10 +4,10 @@ use super::Split;
 use super::join::{join_around, join_jobs};
 use super::order::{MergeOrder, Rank, running_attempt};
 use crate::ledger::Ledger;
-use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
-use relais_protocol::role::rules::Repeat;
-use relais_protocol::spec::Origin;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, Job};
+use relais_protocol::jobs::role::rules::Repeat;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::JobState;
 
 impl Ledger {
     /// Returns the job as it is after the merge.

@@ -2,14 +2,14 @@
 
 use super::{Resources, is_match};
 use crate::ledger::Ledger;
-use relais_protocol::failure_streak::FailureStreak;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::node::NodeRow;
-use relais_protocol::probation::Grounds;
-use relais_protocol::spec::{Placement, QueueName, Requires};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::spec::{Placement, QueueName, Requires};
+use relais_protocol::nodes::failure_streak::FailureStreak;
+use relais_protocol::nodes::node::NodeRow;
+use relais_protocol::nodes::probation::Grounds;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The time that a stopped node is given to come back, in ms. It covers a reboot.

@@ -3,16 +3,16 @@
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
-use relais_protocol::confinement::UserRule;
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::job::Job;
-use relais_protocol::node::{NODE_LABEL, NodeRow, NodeState};
-use relais_protocol::probation::Grounds;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::failure_streak::Verdict;
+use relais_protocol::nodes::node::{NODE_LABEL, NodeRow, NodeState};
+use relais_protocol::nodes::probation::Grounds;
+use relais_protocol::queues::confinement::UserRule;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::size::{cores_text, rough_bytes_text};
-use relais_protocol::spec::Requires;
 
 /// A resource that a node has a limited amount of.
 struct ResourceKind {

@@ -1,11 +1,11 @@
 //! Admits nodes that show a join token. A token can admit only worker-only or ephemeral nodes, and limit their work.
 
 use crate::ledger::Ledger;
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::node::NodeRow;
+use relais_protocol::nodes::node::NodeRow;
 use relais_protocol::record::{Join, Outcome, Refusal};
-use relais_protocol::token::{Token, TokenRole};
 
 impl Ledger {
     pub(in crate::ledger) fn join(&mut self, join: Join) -> Outcome {

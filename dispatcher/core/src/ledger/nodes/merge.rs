@@ -3,11 +3,11 @@
 use crate::ledger::merge::join::join_nodes;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::ledger::{Event, Ledger};
-use relais_protocol::history::Stamp;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged, renamed};
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::merge::{MergeRow, Merged, renamed};
-use relais_protocol::node::{NodeRow, NodeState};
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 
 impl Ledger {
     /// Returns whether a takeover or a recovery has left this node behind, and its changes are still to be merged.

@@ -1,11 +1,11 @@
 //! Keeps the labels and slots that were set for a node's name, so that they survive a reinstall of the machine.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::{from_text, to_text};
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::alerts::alert::{from_text, to_text};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::{NodeRow, NodeSet};
+use relais_protocol::nodes::node::{NodeRow, NodeSet};
 
 fn document_of(name: &str) -> DocumentId {
     DocumentKind::State.named(&format!("overrides_of_{name}"))

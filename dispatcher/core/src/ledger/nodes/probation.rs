@@ -1,4 +1,4 @@
-//! Starts, extends and ends [probations](relais_protocol::probation).
+//! Starts, extends and ends [probations](relais_protocol::nodes::probation).
 //!
 //! ```text
 //!   failures ──► suspicion ── 15 s ──► expired
@@ -10,13 +10,13 @@
 use super::streaks::STREAKS_MAX;
 use crate::ledger::jobs::program::is_same_work;
 use crate::ledger::{Event, Ledger};
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{Attempt, Job};
-use relais_protocol::probation::{Grounds, Probation, Probations, SUSPICION_MS};
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::job::{Attempt, Job};
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::nodes::failure_streak::Verdict;
+use relais_protocol::nodes::probation::{Grounds, Probation, Probations, SUSPICION_MS};
 use relais_protocol::time::UnixMs;
 
 /// The longest time for which one success counts as evidence, in ms.

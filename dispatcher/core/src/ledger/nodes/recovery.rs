@@ -3,7 +3,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::fields::Fields;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::{NodeFacts, NodeRow};
+use relais_protocol::nodes::node::{NodeFacts, NodeRow};
 
 impl Ledger {
     /// The journals of all other nodes belong to the history that was left, so they must not join this one. A node that

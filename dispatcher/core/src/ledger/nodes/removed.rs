@@ -3,16 +3,16 @@
 
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::rows::{Rows, tables};
-use relais_protocol::alert::Subject;
+use relais_protocol::access::document::{DocumentChange, DocumentKind, SECRET_KEY};
+use relais_protocol::access::secret::CurrentKey;
+use relais_protocol::alerts::alert::Subject;
 use relais_protocol::codec;
-use relais_protocol::document::{DocumentChange, DocumentKind, SECRET_KEY};
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::node::RemovedNode;
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::node::RemovedNode;
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::secret::CurrentKey;
-use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

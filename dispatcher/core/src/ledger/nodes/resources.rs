@@ -1,7 +1,7 @@
 //! Resources of jobs and nodes. All calculations use integers, so that every replica gets the same result.
 
-use relais_protocol::node::NodeRow;
-use relais_protocol::spec::Requires;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::node::NodeRow;
 
 /// An amount of slots, CPU and memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

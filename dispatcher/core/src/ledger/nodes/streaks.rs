@@ -1,18 +1,18 @@
-//! Keeps the [failure streaks](relais_protocol::failure_streak) of nodes: which results count, and when a streak ends.
+//! Keeps the [failure streaks](relais_protocol::nodes::failure_streak) of nodes: which results count, and when a streak ends.
 
 use super::is_match;
 use crate::ledger::cluster::ClockError;
 use crate::ledger::jobs::program::program_hash;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::failure_streak::{FailureStreak, FailureStreaks, ProgramHash, Verdict};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{Attempt, AttemptOutcome, Job};
-use relais_protocol::kind::JobKind;
-use relais_protocol::node::NodeRow;
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::job::{Attempt, AttemptOutcome, Job};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::nodes::failure_streak::{FailureStreak, FailureStreaks, ProgramHash, Verdict};
+use relais_protocol::nodes::node::NodeRow;
 use relais_protocol::time::UnixMs;
 
 /// The most streaks in the row of a node. Every node gets these rows, so they must stay small.

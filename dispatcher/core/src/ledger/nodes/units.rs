@@ -1,12 +1,12 @@
-//! Knows which [units](relais_protocol::units) the running attempts have, and gives out the free ones.
+//! Knows which [units](relais_protocol::nodes::units) the running attempts have, and gives out the free ones.
 //!
 //! If the cluster has a pool with the name of a resource, all nodes share its units. Otherwise each node has its own.
 
 use crate::planted::is_planted;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::node::NodeRow;
-use relais_protocol::spec::Requires;
-use relais_protocol::units::Units;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::node::NodeRow;
+use relais_protocol::nodes::units::Units;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The units of one resource that an attempt has.

@@ -2,10 +2,10 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::ExternalWorker;
-use relais_protocol::lease::LeaseRequest;
+use relais_protocol::jobs::job::ExternalWorker;
+use relais_protocol::jobs::lease::LeaseRequest;
+use relais_protocol::jobs::spec::{QueueName, Requires};
 use relais_protocol::record::Outcome;
-use relais_protocol::spec::{QueueName, Requires};
 use std::sync::Arc;
 
 impl Ledger {

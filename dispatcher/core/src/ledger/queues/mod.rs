@@ -16,18 +16,20 @@ use crate::ledger::merge::join::join_queues;
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
 use ready_queues::{Queue, ShareRow, eligible_since};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::history::Stamp;
-use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::merge::{MergeRow, Merged};
-use relais_protocol::queue::{PURGE_JOBS_MAX, Purged, QueueChange, QueueCommand, QueueConfig, QueueRow, QueueUsage};
+use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::role::rules::{BulkAction, Starter};
+use relais_protocol::jobs::spec::{QueueName, Requires};
+use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::queues::queue::{
+    PURGE_JOBS_MAX, Purged, QueueChange, QueueCommand, QueueConfig, QueueRow, QueueUsage,
+};
 use relais_protocol::reason::why;
 use relais_protocol::record::Outcome;
-use relais_protocol::role::rules::{BulkAction, Starter};
-use relais_protocol::spec::{QueueName, Requires};
-use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 
 /// A queue with its statistics.
@@ -37,7 +39,7 @@ pub struct QueueView {
     pub name: String,
     /// The number of stored jobs by state, in the order of [`StateName::ALL`].
     pub counts: [u64; StateName::ALL.len()],
-    /// The same for the jobs that [count as work](relais_protocol::role::JobRole::counts_as_work).
+    /// The same for the jobs that [count as work](relais_protocol::jobs::role::JobRole::counts_as_work).
     pub work_counts: [u64; StateName::ALL.len()],
     /// The earliest time since which a queued job can start.
     pub oldest: Option<UnixMs>,
@@ -189,7 +191,7 @@ impl Ledger {
     pub(in crate::ledger) fn merge_queue(
         &mut self,
         row: QueueRow,
-        since: relais_protocol::history::Stamp,
+        since: relais_protocol::cluster::history::Stamp,
         merged: &mut Merged,
     ) {
         let Some(own) = self.queues.queue(&row.name).and_then(|queue| queue.row.as_deref()) else {
@@ -440,7 +442,7 @@ impl Ledger {
         self.queues.counts()
     }
 
-    /// Like [`Ledger::counts`], for the jobs that [count as work](relais_protocol::role::JobRole::counts_as_work).
+    /// Like [`Ledger::counts`], for the jobs that [count as work](relais_protocol::jobs::role::JobRole::counts_as_work).
     #[must_use]
     pub fn work_counts(&self) -> [u64; StateName::ALL.len()] {
         self.queues.work_counts()

@@ -5,13 +5,13 @@
 
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::document::VOTER_IDS;
+use relais_protocol::access::document::VOTER_IDS;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{QueueName, Requires};
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::Record;
-use relais_protocol::spec::{QueueName, Requires};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;

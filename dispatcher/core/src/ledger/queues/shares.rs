@@ -4,7 +4,7 @@ use super::ready_queues::{Queue, ShareRow};
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
-use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::jobs::job::{Job, JobPosition};
 use std::cmp::Reverse;
 
 /// The view of a queue lists so many shares.

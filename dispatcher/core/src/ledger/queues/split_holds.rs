@@ -7,12 +7,12 @@
 use crate::ledger::nodes::is_match;
 use crate::ledger::{Ledger, NodeRow};
 use crate::planted::is_planted;
+use relais_protocol::cluster::history::TakeoverCause;
+use relais_protocol::cluster::settings::TakeoverPolicy;
 use relais_protocol::feature::Feature;
-use relais_protocol::history::TakeoverCause;
-use relais_protocol::job::Job;
-use relais_protocol::node::NodeState;
-use relais_protocol::settings::TakeoverPolicy;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::time::duration_text;
 
 impl Ledger {

@@ -5,8 +5,8 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::run::Run;
-use relais_protocol::schedule::{ScheduleName, ScheduleRow};
+use relais_protocol::schedules::run::Run;
+use relais_protocol::schedules::schedule::{ScheduleName, ScheduleRow};
 use relais_protocol::time::UnixMs;
 
 impl Ledger {

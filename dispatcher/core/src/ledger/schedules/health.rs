@@ -5,17 +5,17 @@
 
 use super::scheduled_runs::run_id;
 use crate::ledger::Ledger;
-use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alerts::alert::{AlertEvent, Cause};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::group::completion_of;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::group::completion_of;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::run::{Health, Run, RunEnd};
-use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
-use relais_protocol::spec::Origin;
-use relais_protocol::state::StateName;
+use relais_protocol::schedules::run::{Health, Run, RunEnd};
+use relais_protocol::schedules::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName, ScheduleRow};
 use relais_protocol::time::UnixMs;
 
 /// Selects the firings whose time stays owed after an earlier run has succeeded.

@@ -4,12 +4,12 @@ use super::scheduled_runs::NewRun;
 use super::why_refused;
 use crate::ledger::Ledger;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::job::JobPosition;
-use relais_protocol::link::LinkedRun;
+use relais_protocol::jobs::job::JobPosition;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Outcome;
-use relais_protocol::run::WAITING_RUNS_MAX;
-use relais_protocol::schedule::{Firing, FiringOutcome, Overlap, Schedule};
+use relais_protocol::schedules::run::WAITING_RUNS_MAX;
+use relais_protocol::schedules::schedule::{Firing, FiringOutcome, Overlap, Schedule};
+use relais_protocol::workflows::link::LinkedRun;
 
 impl Ledger {
     /// Does nothing if the run exists. The error says why it can't be created.

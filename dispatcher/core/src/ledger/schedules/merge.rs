@@ -4,10 +4,10 @@ use super::Entry;
 use crate::ledger::merge::join::{join_logs, join_schedules};
 use crate::ledger::merge::{ChunkBuilder, Split};
 use crate::ledger::{Event, Ledger};
-use relais_protocol::history::Stamp;
-use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, Merged};
 use relais_protocol::reason::why;
-use relais_protocol::schedule::{FiringLog, ScheduleRow};
+use relais_protocol::schedules::schedule::{FiringLog, ScheduleRow};
 
 impl Ledger {
     pub(in crate::ledger) fn merge_schedule(

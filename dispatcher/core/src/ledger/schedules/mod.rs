@@ -24,23 +24,23 @@ use crate::ledger::cluster::ClockError;
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
-use relais_protocol::alert::AlertEvent;
+use relais_protocol::alerts::alert::AlertEvent;
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::TombstoneId;
 use relais_protocol::codec;
-use relais_protocol::deploy::DeployCause;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::merge::TombstoneId;
+use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::spec::OnConflict;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::run::{Health, MissedRuns, Run};
-use relais_protocol::schedule::{
+use relais_protocol::schedules::run::{Health, MissedRuns, Run};
+use relais_protocol::schedules::schedule::{
     DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, Missed, SCHEDULES_MAX, Schedule,
     ScheduleName, ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
-use relais_protocol::spec::OnConflict;
+use relais_protocol::services::deploy::DeployCause;
 use relais_protocol::time::UnixMs;
 use scheduled_runs::{NewRun, run_id};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,11 +1,11 @@
 //! Says in one word how a schedule fares. The API, the metrics and the page all show this word.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::AlertEvent;
-use relais_protocol::alert_state::{AlertState, WorkKind};
-use relais_protocol::group::completion_of;
-use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
-use relais_protocol::state::StateName;
+use relais_protocol::alerts::alert::AlertEvent;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
+use relais_protocol::jobs::group::completion_of;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
 
 /// How a schedule fares. The first one that applies counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,16 +12,16 @@ use super::Open;
 use super::queue_limits::counted_slots;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::alert::Cause;
-use relais_protocol::deploy::{Deploy, DeployCause, DeployFailure, DeployState, Revision, last_good};
+use relais_protocol::alerts::alert::Cause;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::schedule::{ScheduleName, ScheduleRow};
-use relais_protocol::service::{Instance, Service};
-use relais_protocol::state::JobState;
+use relais_protocol::schedules::schedule::{ScheduleName, ScheduleRow};
+use relais_protocol::services::deploy::{Deploy, DeployCause, DeployFailure, DeployState, Revision, last_good};
+use relais_protocol::services::service::{Instance, Service};
 use std::collections::BTreeSet;
 
 /// A service keeps so many deploys, and so many bytes of their definitions.

@@ -3,7 +3,7 @@
 use super::LATE_MS;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::{Outcome, Refusal};
 
 /// A failed check begins the time `healthy_for` anew. A deploy has patience for about so many tries.

@@ -8,7 +8,7 @@ use super::Open;
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::time::UnixMs;
 
 /// An instance is waited for until so many ms after its start.

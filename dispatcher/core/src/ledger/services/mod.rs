@@ -1,4 +1,4 @@
-//! Keeps the instances of [services](relais_protocol::service) running.
+//! Keeps the instances of [services](relais_protocol::services::service) running.
 //!
 //! ```text
 //!   an instance has no job ─► a job is created ─► its pause ─► it starts on a node ─► healthy
@@ -25,19 +25,19 @@ pub use status::{InstanceState, ServiceStatus};
 use crate::ledger::nodes::Resources;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::alert::Cause;
+use relais_protocol::alerts::alert::Cause;
 use relais_protocol::backoff::Backoff;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::{QueueName, Requires};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::{StoredReason, why};
 use relais_protocol::record::Submit;
-use relais_protocol::role::JobRole;
-use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
-use relais_protocol::service::{HEALTHY_FOR_MS, Instance, Past, STABLE_MS, Service};
-use relais_protocol::spec::{QueueName, Requires};
-use relais_protocol::state::JobState;
+use relais_protocol::schedules::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::services::service::{HEALTHY_FOR_MS, Instance, Past, STABLE_MS, Service};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_128;
 

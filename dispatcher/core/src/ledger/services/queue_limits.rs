@@ -2,10 +2,10 @@
 
 use super::Open;
 use crate::ledger::Ledger;
-use relais_protocol::confinement::named_user;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::spec::{QueueName, Requires};
+use relais_protocol::queues::confinement::named_user;
 use relais_protocol::reason::why;
-use relais_protocol::spec::{QueueName, Requires};
 
 /// An instance takes no slot by default. It counts as one here, or a queue could run any number of them.
 pub(super) fn counted_slots(requires: &Requires) -> u64 {

@@ -4,13 +4,13 @@ use super::Open;
 use crate::ledger::Ledger;
 use crate::ledger::nodes::{Resources, is_match};
 use crate::planted::is_planted;
-use relais_protocol::document::{DocumentChange, DocumentKind, SERVICE_FENCE};
+use relais_protocol::access::document::{DocumentChange, DocumentKind, SERVICE_FENCE};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, NodeId};
-use relais_protocol::node::NodeRow;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::node::NodeRow;
 use relais_protocol::old_form::service_fence_mark;
-use relais_protocol::service::{Instance, Past};
-use relais_protocol::spec::Requires;
+use relais_protocol::services::service::{Instance, Past};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 

@@ -2,12 +2,12 @@
 
 use super::Open;
 use crate::ledger::Ledger;
-use relais_protocol::deploy::DeployCause;
-use relais_protocol::job::Job;
-use relais_protocol::node::NodeState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
+use relais_protocol::nodes::node::NodeState;
 use relais_protocol::reason::{Reason, why};
-use relais_protocol::service::STABLE_MS;
-use relais_protocol::state::JobState;
+use relais_protocol::services::deploy::DeployCause;
+use relais_protocol::services::service::STABLE_MS;
 use relais_protocol::time::UnixMs;
 
 /// What an instance does.

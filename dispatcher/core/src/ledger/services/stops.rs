@@ -4,10 +4,10 @@ use super::Open;
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
-use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::nodes::node::{NodeRow, NodeState};
 use relais_protocol::reason::{Code, Reason, why};
-use relais_protocol::service::Service;
+use relais_protocol::services::service::Service;
 use std::collections::BTreeSet;
 
 /// Returns whether the next job of an instance should get another node.

@@ -1,8 +1,8 @@
 //! The consistency check of the ledger. It runs in tests and after each step of the simulator.
 
 use crate::ledger::Ledger;
-use relais_protocol::job::Job;
-use relais_protocol::state::JobState;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
 
 /// A description of the first violation.
 #[derive(Debug, Clone, PartialEq, Eq)]

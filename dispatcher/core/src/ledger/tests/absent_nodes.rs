@@ -1,13 +1,13 @@
 //! Alerts about nodes that don't come back and channels that can't deliver, and the overrides of a reinstalled node.
 
 use super::*;
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::fields::field;
-use relais_protocol::node::NodeChange;
+use relais_protocol::nodes::node::NodeChange;
 use relais_protocol::record::Join;
-use relais_protocol::schedule::Overlap;
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::schedules::schedule::Overlap;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;

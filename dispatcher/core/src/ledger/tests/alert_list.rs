@@ -3,11 +3,11 @@
 use super::merge::split_pair;
 use super::schedules::name;
 use super::*;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
+use relais_protocol::alerts::silence::Silence;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::schedule::Overlap;
-use relais_protocol::silence::Silence;
+use relais_protocol::schedules::schedule::Overlap;
 
 use AttemptOutcome::{Failed, Succeeded};
 

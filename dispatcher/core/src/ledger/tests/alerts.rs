@@ -2,11 +2,11 @@
 
 use super::schedules::name;
 use super::*;
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::fields::field;
-use relais_protocol::run::GroupSize;
-use relais_protocol::schedule::Overlap;
+use relais_protocol::schedules::run::GroupSize;
+use relais_protocol::schedules::schedule::Overlap;
 
 use AttemptOutcome::{Failed, Succeeded};
 

@@ -1,8 +1,8 @@
 //! Long histories of attempts.
 
 use super::*;
-use relais_protocol::job::Job;
-use relais_protocol::spec::Jitter;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Jitter;
 use std::collections::BTreeSet;
 
 const OFFLINE: Record =

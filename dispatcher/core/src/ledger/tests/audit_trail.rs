@@ -2,10 +2,10 @@
 
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult, AuditRow};
+use relais_protocol::access::audit::{AuditEntry, AuditRecord, AuditResult, AuditRow};
+use relais_protocol::access::token::{LimitedToken, Token, TokenRole};
 use relais_protocol::ids::AuditId;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::token::{LimitedToken, Token, TokenRole};
+use relais_protocol::queues::queue::QueuePattern;
 
 const DAY_MS: u64 = 86_400_000;
 

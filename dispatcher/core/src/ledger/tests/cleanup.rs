@@ -5,8 +5,8 @@ use super::merge::split_pair;
 use super::queues::submit_to;
 use super::schedules::name;
 use super::*;
-use relais_protocol::run::GroupSize;
-use relais_protocol::schedule::Overlap;
+use relais_protocol::schedules::run::GroupSize;
+use relais_protocol::schedules::schedule::Overlap;
 use std::ops::Range;
 
 use AttemptOutcome::{Failed, Succeeded};

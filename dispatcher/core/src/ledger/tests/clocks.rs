@@ -3,9 +3,9 @@
 use super::merge::split_pair;
 use super::queues::{pause, set, submit_to};
 use super::*;
-use relais_protocol::queue::Rate;
-use relais_protocol::schedule::{DueSchedule, FiringOutcome, Missed, Overlap, Schedule, ScheduleSet};
-use relais_protocol::spec::{Jitter, OnConflict, Unique};
+use relais_protocol::jobs::spec::{Jitter, OnConflict, Unique};
+use relais_protocol::queues::queue::Rate;
+use relais_protocol::schedules::schedule::{DueSchedule, FiringOutcome, Missed, Overlap, Schedule, ScheduleSet};
 
 const HOUR: u64 = 3_600_000;
 const MINUTE: u64 = 60_000;

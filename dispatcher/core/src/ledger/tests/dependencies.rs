@@ -1,8 +1,8 @@
 //! Dependencies between jobs.
 
 use super::*;
-use relais_protocol::job::ErrorKind;
-use relais_protocol::spec::{Condition, Dependency};
+use relais_protocol::jobs::job::ErrorKind;
+use relais_protocol::jobs::spec::{Condition, Dependency};
 
 fn after(parents: &[(u128, Condition)]) -> JobOptions {
     let depends_on = parents.iter().map(|(job, on)| Dependency { job: JobId(*job), on: *on }).collect();

@@ -4,11 +4,11 @@ use super::schedules::name;
 use super::*;
 use crate::ledger::merge::MergeOrder;
 use crate::ledger::merge::join::join_schedules;
-use relais_protocol::deploy::{DeployCause, DeployState};
-use relais_protocol::job::Job;
-use relais_protocol::schedule::{Schedule, ScheduleRow, ScheduleSet};
-use relais_protocol::service::Service;
-use relais_protocol::spec::OnDisconnect;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::schedules::schedule::{Schedule, ScheduleRow, ScheduleSet};
+use relais_protocol::services::deploy::{DeployCause, DeployState};
+use relais_protocol::services::service::Service;
 
 /// The definition of the service `web`. Its payload is the number `version`.
 pub(crate) fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {

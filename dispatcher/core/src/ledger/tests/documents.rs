@@ -2,7 +2,7 @@
 
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::document::{Document, DocumentChange, DocumentKind::Secret};
+use relais_protocol::access::document::{Document, DocumentChange, DocumentKind::Secret};
 use relais_protocol::record::Reseal;
 
 fn change(name: &str, version: u64, text: Option<&str>) -> Record {
@@ -54,7 +54,7 @@ fn a_merge_keeps_the_changes_and_deletions_of_both_sides() {
 
 #[test]
 fn the_change_that_is_later_by_the_clock_wins_on_either_side_and_is_listed() {
-    use relais_protocol::queue::{QueueChange, QueueCommand};
+    use relais_protocol::queues::queue::{QueueChange, QueueCommand};
     let set_all = |side: &mut Fixture, version: u64, text: &str| {
         side.apply(change("changed", version, Some(text)));
         side.apply(change("deleted", version, (text != "later").then_some(text)));

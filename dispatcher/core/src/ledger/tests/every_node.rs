@@ -4,10 +4,10 @@ use super::fleet::add_ephemeral_n3;
 use super::removed_nodes::with_n2;
 use super::*;
 use relais_protocol::fields::field;
-use relais_protocol::group::GroupId;
-use relais_protocol::run::{GroupSize, RunArray};
-use relais_protocol::schedule::Overlap;
-use relais_protocol::spec::OnDisconnect;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::spec::OnDisconnect;
+use relais_protocol::schedules::run::{GroupSize, RunArray};
+use relais_protocol::schedules::schedule::Overlap;
 
 use AttemptOutcome::{Failed, Succeeded};
 

@@ -4,9 +4,9 @@ use super::merge::split_pair;
 use super::*;
 use bytes::Bytes;
 use relais_protocol::fields::field;
-use relais_protocol::file::{FileHash, FilePiece, JobFile, PIECE_BYTES};
-use relais_protocol::group::GroupSize;
-use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleSet};
+use relais_protocol::jobs::file::{FileHash, FilePiece, JobFile, PIECE_BYTES};
+use relais_protocol::jobs::group::GroupSize;
+use relais_protocol::schedules::schedule::{Missed, Overlap, Schedule, ScheduleSet};
 
 /// The length of a file with two pieces.
 const LONG: u64 = PIECE_BYTES as u64 + 5;
@@ -130,7 +130,7 @@ fn groups_schedules_and_follow_up_jobs_keep_their_files() {
     let Record::SubmitGroup(mut group) = groups::submit_group(1, GroupSize::Count(3), follows) else { unreachable!() };
     group.spec = with_file(group.spec, 1);
     assert!(matches!(fixture.apply(Record::SubmitGroup(group)), Outcome::Grouped { .. }));
-    let name = relais_protocol::schedule::ScheduleName::parse("s").unwrap();
+    let name = relais_protocol::schedules::schedule::ScheduleName::parse("s").unwrap();
     let schedule = |number| Schedule {
         name: name.clone(),
         cron: "* * * * * *".into(),

@@ -3,10 +3,10 @@
 use super::removed_nodes::with_n2;
 use super::*;
 use crate::removal::lost_ephemeral_nodes;
-use relais_protocol::document::SECRET_KEY;
+use relais_protocol::access::document::SECRET_KEY;
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::record::Join;
-use relais_protocol::token::{Token, TokenRole};
 
 fn request(node: u8) -> Box<Join> {
     Box::new(Join { name: format!("n{node}"), secret_hash: [9; 32], key_hash: [node; 32] })

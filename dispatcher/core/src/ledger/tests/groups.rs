@@ -1,9 +1,9 @@
 //! Job groups.
 
 use super::*;
-use relais_protocol::group::{GroupId, GroupSize, GroupSubmit, completion_of};
-use relais_protocol::job::Job;
-use relais_protocol::spec::Origin;
+use relais_protocol::jobs::group::{GroupId, GroupSize, GroupSubmit, completion_of};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Origin;
 
 pub(super) fn group(number: u128) -> GroupId {
     GroupId::of(JobId(number << 20))
@@ -283,7 +283,7 @@ fn every_node_runs_one_member() {
     let mut fixture = Fixture::pair();
     fixture.apply(Record::Drain { node: NodeId(1), on: true });
     let refused = JobOptions {
-        requires: relais_protocol::spec::Requires { slots: 99, ..Default::default() },
+        requires: relais_protocol::jobs::spec::Requires { slots: 99, ..Default::default() },
         ..JobOptions::default()
     };
     let refused = fixture.apply(submit_group(1, GroupSize::EveryNode, refused));

@@ -1,14 +1,14 @@
 //! Guards refuse the records of requests whose premises are false.
 
 use super::{Fixture, submit};
-use relais_protocol::guard::{Guard, Premise};
+use relais_protocol::access::guard::{Guard, Premise};
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::ids::{Index, JobId};
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::spec::JobOptions;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Record, Refusal};
-use relais_protocol::schedule::Overlap;
-use relais_protocol::spec::JobOptions;
+use relais_protocol::schedules::schedule::Overlap;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
 
 const EXPIRY: u64 = 5_000;
 const ENDED: Outcome = Outcome::Refused(Refusal::AccessEnded);

@@ -1,9 +1,9 @@
 //! Failures without evidence against their node delay no job by more than 30 seconds.
 
 use super::*;
-use relais_protocol::job::Job;
-use relais_protocol::probation::{RETRY_ALLOWANCE_MS, SUSPICION_MS};
-use relais_protocol::spec::Requires;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::probation::{RETRY_ALLOWANCE_MS, SUSPICION_MS};
 
 const BOUND_MS: u64 = 30_000;
 /// How long every attempt takes, except those of the long jobs.

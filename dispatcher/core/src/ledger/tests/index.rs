@@ -2,7 +2,7 @@
 
 use super::*;
 use relais_protocol::fields::field;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::queues::queue::QueuePattern;
 
 /// Submits a job whose queue, name, task, schedule and label have these numbers.
 fn numbered(id: u128, [queue, name, task, schedule, label]: [u8; 5]) -> Record {

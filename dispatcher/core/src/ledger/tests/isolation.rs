@@ -2,11 +2,11 @@
 
 use super::deploys::web;
 use super::*;
-use relais_protocol::confinement::UserRule;
+use relais_protocol::access::token::{Grant, Token, TokenRole};
 use relais_protocol::fields::{FieldOf, Fields, field, of};
-use relais_protocol::node::{ISOLATED_LABEL, USERS_LABEL};
-use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, QueuePattern};
-use relais_protocol::token::{Grant, Token, TokenRole};
+use relais_protocol::nodes::node::{ISOLATED_LABEL, USERS_LABEL};
+use relais_protocol::queues::confinement::UserRule;
+use relais_protocol::queues::queue::{QueueChange, QueueCommand, QueueConfig, QueuePattern};
 
 fn setting(key: &str, value: &str) -> Record {
     Record::Setting { key: key.into(), value: value.into() }

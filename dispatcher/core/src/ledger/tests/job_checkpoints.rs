@@ -2,7 +2,7 @@
 
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::job_checkpoint::JobCheckpoint;
+use relais_protocol::jobs::job_checkpoint::JobCheckpoint;
 
 const JOB: JobId = JobId(1);
 

@@ -5,11 +5,11 @@ use super::*;
 use crate::ledger::JobFilter;
 use crate::ledger::jobs::Key;
 use crate::ledger::merge::MergeOrder;
-use relais_protocol::history::{Side, Takeover, TakeoverCause};
-use relais_protocol::job::Job;
-use relais_protocol::spec::{Concurrency, OnConflict, OnLost, Requires, Unique};
-use relais_protocol::token::{Token, TokenRole};
-use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::cluster::history::{Side, Takeover, TakeoverCause};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{Concurrency, OnConflict, OnLost, Requires, Unique};
+use relais_protocol::jobs::webhook::{DeliveryResult, DeliveryState, Webhook};
 
 /// A random record: its kind, and two numbers that select its content.
 pub(super) type Step = (u8, u8, u8);

@@ -4,11 +4,11 @@ use super::groups::{group, submit_group};
 use super::leases::{asks, completed, external};
 use super::schedules::name;
 use super::*;
-use relais_protocol::group::{GroupSize, completion_of};
-use relais_protocol::lease::{LeaseEnd, LeaseOutcome};
-use relais_protocol::schedule::Overlap;
-use relais_protocol::spec::Origin;
-use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
+use relais_protocol::jobs::group::{GroupSize, completion_of};
+use relais_protocol::jobs::lease::{LeaseEnd, LeaseOutcome};
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::webhook::{DeliveryResult, DeliveryState, Webhook};
+use relais_protocol::schedules::schedule::Overlap;
 
 use AttemptOutcome::{Failed, Lost, Succeeded};
 

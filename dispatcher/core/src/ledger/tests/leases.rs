@@ -3,9 +3,9 @@
 use super::queues::{pause, set, submit_to};
 use super::*;
 use relais_protocol::ids::LeaseRequestId;
-use relais_protocol::lease::{EXTERNAL, LeaseEnd, LeaseOutcome, LeaseRequest};
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::spec::{Concurrency, Labels, OnLost, Requires};
+use relais_protocol::jobs::lease::{EXTERNAL, LeaseEnd, LeaseOutcome, LeaseRequest};
+use relais_protocol::jobs::spec::{Concurrency, Labels, OnLost, Requires};
+use relais_protocol::queues::queue::QueuePattern;
 
 pub(super) fn external(queue: &str, priority: u8, id: u128, options: JobOptions) -> Record {
     let Record::Submit(mut submit) = submit_to(queue, priority, id, options.clone()) else { unreachable!() };
@@ -102,7 +102,7 @@ fn queue_limits_apply_to_external_jobs() {
     assert_eq!(fixture.grant(asks(9, &["keyed"])), [10]);
     fixture.end_lease(10, LeaseOutcome::Released);
     assert_eq!(fixture.grant(asks(9, &["keyed"])), [10], "given back, it is where it was");
-    let per = relais_protocol::queue::Rate { count: 2, per_ms: 1_000 };
+    let per = relais_protocol::queues::queue::Rate { count: 2, per_ms: 1_000 };
     fixture.apply(set("slow", |config| config.rate = Some(per)));
     (20..25).for_each(|id| drop(fixture.apply(external("slow", 50, id, JobOptions::default()))));
     assert_eq!(fixture.grant(asks(9, &["slow"])), [20, 21]);
@@ -377,7 +377,7 @@ proptest! {
                 7 => drop(fixture.apply(ended(id, fence, [LeaseOutcome::Expired, LeaseOutcome::Released][usize::from(number % 2)].clone()))),
                 _ => drop(fixture.apply(Record::Cancel { job: JobId(id), reason: "".into() })),
             }
-            let running = |job: &relais_protocol::job::Job| {
+            let running = |job: &relais_protocol::jobs::job::Job| {
                 job.spec.queue.as_str() == "a" && job.state.name() == StateName::Running
             };
             let jobs = fixture.ledger.jobs_between(JobId(0), JobId(u128::MAX), 100);

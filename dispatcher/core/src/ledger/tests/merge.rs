@@ -4,10 +4,10 @@ use super::join_laws::{split_histories, steps};
 use super::reload::tables;
 use super::*;
 use crate::ledger::jobs::Key;
-use relais_protocol::history::{Side, Stamp, common_point};
-use relais_protocol::job::Job;
-use relais_protocol::merge::{MERGE_ROWS_MAX, Merge, MergeCursor, MergeRow, Merged};
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::cluster::history::{Side, Stamp, common_point};
+use relais_protocol::cluster::merge::{MERGE_ROWS_MAX, Merge, MergeCursor, MergeRow, Merged};
+use relais_protocol::jobs::job::Job;
 use std::collections::BTreeSet;
 
 /// The part of a job that does not depend on the direction of a merge.
@@ -159,7 +159,7 @@ proptest! {
 
     #[test]
     fn epochs_are_unique_across_splits(moves in proptest::collection::vec((0u8..6, 0usize..2), 1..40)) {
-        use relais_protocol::history::TakeoverCause;
+        use relais_protocol::cluster::history::TakeoverCause;
         use relais_protocol::ids::{Epoch, Generation};
         // For each side: generation, epoch, and the epochs that it may use. The sides are together while `parted` is
         // false.

@@ -3,10 +3,10 @@
 use super::groups::{group, submit_limited};
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::group::{GroupSize, completion_of};
-use relais_protocol::history::{Side, common_point};
-use relais_protocol::merge::{MERGE_ROWS_MAX, Merge, Merged};
-use relais_protocol::spec::{OnLost, Origin};
+use relais_protocol::cluster::history::{Side, common_point};
+use relais_protocol::cluster::merge::{MERGE_ROWS_MAX, Merge, Merged};
+use relais_protocol::jobs::group::{GroupSize, completion_of};
+use relais_protocol::jobs::spec::{OnLost, Origin};
 
 impl Fixture {
     fn chunks_of(&self, other: &Self, rows: usize) -> Vec<Record> {

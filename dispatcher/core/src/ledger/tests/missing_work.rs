@@ -5,11 +5,11 @@ use super::schedules::{fire, name};
 use super::*;
 use crate::dispatcher::schedules::Schedules;
 use AttemptOutcome::{Failed, Succeeded};
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::fields::field;
-use relais_protocol::run::MissedRuns;
-use relais_protocol::schedule::{Overlap, Schedule};
+use relais_protocol::schedules::run::MissedRuns;
+use relais_protocol::schedules::schedule::{Overlap, Schedule};
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;

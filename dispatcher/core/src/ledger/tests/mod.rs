@@ -4,17 +4,19 @@
 use super::*;
 use crate::rows::{MemoryRows, tables};
 use proptest::prelude::*;
+use relais_protocol::cluster::failover::{Failover, FailoverReport};
+use relais_protocol::cluster::settings::SettingRow;
 use relais_protocol::codec;
-use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Fence, Generation, Incarnation, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
-use relais_protocol::node::{NodeFacts, NodeState};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::jobs::spec::{
+    Condition, Dependency, JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime,
+};
+use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::nodes::node::{NodeFacts, NodeState};
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Finish, Outcome, Record, Refusal, Submit};
-use relais_protocol::schedule::ScheduleName;
-use relais_protocol::settings::SettingRow;
-use relais_protocol::spec::{Condition, Dependency, JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
-use relais_protocol::state::{JobState, StateName};
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

@@ -2,10 +2,10 @@
 
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::document::{DocumentChange, DocumentKind, SECRET_KEY};
+use relais_protocol::access::document::{DocumentChange, DocumentKind, SECRET_KEY};
 use relais_protocol::fields::Owner;
 use relais_protocol::old_form::copy_mark_name;
-use relais_protocol::schedule::Overlap;
+use relais_protocol::schedules::schedule::Overlap;
 
 fn copy_schedule(name: &str) -> Record {
     let Record::ScheduleSet(mut set) = schedules::set(name, "0 0 * * *", Overlap::Allow) else { unreachable!() };

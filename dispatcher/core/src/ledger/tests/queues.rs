@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::ledger::{Hold, QueueView};
-use relais_protocol::job::Job;
-use relais_protocol::queue::{PURGE_JOBS_MAX, QueueChange, QueueCommand, QueueConfig, Rate, ShareLimits};
-use relais_protocol::spec::{Concurrency, OnConflict, Requires, Unique};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{Concurrency, OnConflict, Requires, Unique};
+use relais_protocol::queues::queue::{PURGE_JOBS_MAX, QueueChange, QueueCommand, QueueConfig, Rate, ShareLimits};
 
 fn name(queue: &str) -> QueueName {
     QueueName::parse(queue).unwrap()

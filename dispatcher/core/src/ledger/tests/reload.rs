@@ -5,10 +5,10 @@ use super::super::merge::export::TABLES;
 use super::join_laws::steps;
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::group::GroupSize;
-use relais_protocol::history::Side;
-use relais_protocol::schedule::{DueSchedule, Missed, Overlap, Schedule, ScheduleSet};
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::cluster::history::Side;
+use relais_protocol::jobs::group::GroupSize;
+use relais_protocol::schedules::schedule::{DueSchedule, Missed, Overlap, Schedule, ScheduleSet};
 
 /// Describes all tables in memory, except the ready queues, which the consistency check compares with the rows.
 pub(super) fn tables(ledger: &Ledger) -> Vec<String> {

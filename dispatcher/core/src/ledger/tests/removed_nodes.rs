@@ -3,10 +3,10 @@
 use super::groups::{group, submit_group};
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::group::GroupSize;
+use relais_protocol::access::token::{Token, TokenRole};
+use relais_protocol::jobs::group::GroupSize;
+use relais_protocol::jobs::spec::OnDisconnect;
 use relais_protocol::record::Join;
-use relais_protocol::spec::OnDisconnect;
-use relais_protocol::token::{Token, TokenRole};
 
 const REMOVE_2: Record = Record::NodeRemoved(NodeId(2));
 

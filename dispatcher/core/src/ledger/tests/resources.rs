@@ -1,8 +1,8 @@
 //! Placement by slots, cores and memory.
 
 use super::*;
-use relais_protocol::node::NodeChange;
-use relais_protocol::spec::{OnDisconnect, Placement, Requires};
+use relais_protocol::jobs::spec::{OnDisconnect, Placement, Requires};
+use relais_protocol::nodes::node::NodeChange;
 use std::collections::BTreeMap;
 
 const GIB: u64 = 1 << 30;

@@ -5,9 +5,9 @@ use super::join_laws::steps;
 use super::merge::split_pair;
 use super::schedules::{fire, name};
 use super::*;
-use relais_protocol::group::{GroupSize, completion_of};
-use relais_protocol::history::Side;
-use relais_protocol::schedule::{Missed, Overlap};
+use relais_protocol::cluster::history::Side;
+use relais_protocol::jobs::group::{GroupSize, completion_of};
+use relais_protocol::schedules::schedule::{Missed, Overlap};
 
 const NEW: ClusterId = ClusterId(77);
 

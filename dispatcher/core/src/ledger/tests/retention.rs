@@ -1,7 +1,7 @@
 //! Retention of ended jobs.
 
 use super::*;
-use relais_protocol::spec::{Condition, Dependency, OnConflict, Unique};
+use relais_protocol::jobs::spec::{Condition, Dependency, OnConflict, Unique};
 
 /// Returns a ledger with jobs 1 to `count`, which ended one second after the other. They are old enough not to be
 /// submitted again.

@@ -3,9 +3,9 @@
 use super::schedules::{fire, name, set};
 use super::*;
 use relais_protocol::fields::field;
-use relais_protocol::group::{GroupId, completion_of};
-use relais_protocol::run::{GroupSize, RunArray};
-use relais_protocol::schedule::{FiringOutcome, Overlap, Schedule};
+use relais_protocol::jobs::group::{GroupId, completion_of};
+use relais_protocol::schedules::run::{GroupSize, RunArray};
+use relais_protocol::schedules::schedule::{FiringOutcome, Overlap, Schedule};
 
 impl Fixture {
     /// Sets the schedule `s`.

@@ -5,8 +5,8 @@ use super::join_laws::Step;
 use super::*;
 use crate::ledger::merge::MergeOrder;
 use proptest::test_runner::TestCaseError;
-use relais_protocol::history::Stamp;
-use relais_protocol::schedule::{
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::schedules::schedule::{
     DueSchedule, FIRINGS_KEPT, FiringLog, FiringOutcome, Missed, Overlap, Schedule, ScheduleRow, ScheduleSet,
 };
 

@@ -1,7 +1,7 @@
 //! The search for jobs by one text.
 
 use super::*;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 
 #[test]
 fn a_search_finds_ids_names_labels_and_commands() {

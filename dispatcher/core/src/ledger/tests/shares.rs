@@ -3,8 +3,8 @@
 use super::queues::{pause, set, submit_to};
 use super::*;
 use relais_protocol::fields::field;
-use relais_protocol::pace::{Debounce, Rate, ShareLimits};
-use relais_protocol::spec::{Concurrency, Requires};
+use relais_protocol::jobs::spec::{Concurrency, Requires};
+use relais_protocol::queues::pace::{Debounce, Rate, ShareLimits};
 
 pub(super) fn in_share(name: &str, mut record: Record) -> Record {
     if !name.is_empty() {

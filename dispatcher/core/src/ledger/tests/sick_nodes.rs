@@ -1,10 +1,10 @@
 //! Retries that go elsewhere, and nodes that are suspended for a queue.
 
 use super::*;
-use relais_protocol::failure_streak::Verdict;
 use relais_protocol::fields::field;
-use relais_protocol::fitness::Unfitness;
-use relais_protocol::spec::Requires;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::nodes::failure_streak::Verdict;
+use relais_protocol::nodes::fitness::Unfitness;
 use xxhash_rust::xxh3::xxh3_64;
 
 const SICK: NodeId = NodeId(1);

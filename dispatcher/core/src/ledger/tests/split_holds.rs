@@ -3,10 +3,10 @@
 use super::leases::{asks, external};
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::alert_state::WorkKind;
-use relais_protocol::history::Side;
-use relais_protocol::schedule::Overlap;
-use relais_protocol::spec::Requires;
+use relais_protocol::alerts::alert_state::WorkKind;
+use relais_protocol::cluster::history::Side;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::schedules::schedule::Overlap;
 
 /// Makes a job due shortly after the split.
 fn delayed(options: JobOptions) -> JobOptions {

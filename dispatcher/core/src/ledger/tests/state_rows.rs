@@ -141,7 +141,7 @@ fn a_long_queue_keeps_no_decoded_jobs_and_a_scan_finds_each_once() {
     assert_eq!(decoded(&fixture), [5]);
 
     let (ledger, mut seen) = (&fixture.ledger, Vec::new());
-    let mut note = |job: &relais_protocol::job::Job| {
+    let mut note = |job: &relais_protocol::jobs::job::Job| {
         seen.push((job.id.0, job.state == JobState::Cancelled));
         true
     };
@@ -164,7 +164,7 @@ fn scans_find_each_state_in_both_directions() {
     fixture.write_job_rows();
     let (ledger, mut seen) = (fixture.stored(), Vec::new());
     ledger.check_invariants().unwrap();
-    let mut note = |job: &relais_protocol::job::Job| {
+    let mut note = |job: &relais_protocol::jobs::job::Job| {
         seen.push((job.id.0, job.state == JobState::Cancelled));
         true
     };

@@ -2,8 +2,8 @@
 
 use super::deploys::web;
 use super::*;
-use relais_protocol::job::Job;
-use relais_protocol::service::Service;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::services::service::Service;
 
 fn state_change(node: u32, node_state: NodeState) -> Record {
     Record::NodeStateChanged { node: NodeId(node), incarnation: Incarnation(1), node_state }

@@ -2,7 +2,7 @@
 
 use super::join_laws::split_histories;
 use super::*;
-use relais_protocol::spec::{OnConflict, Unique};
+use relais_protocol::jobs::spec::{OnConflict, Unique};
 
 fn unique(on_conflict: OnConflict, for_ms: Option<u64>) -> JobOptions {
     let unique = Some(Unique { key: "u".into(), for_ms, on_conflict });
@@ -111,8 +111,8 @@ fn keys_released_on_one_side_stay_with_their_new_holder() {
     let (mut a, mut b) = (build(), build());
     let common = a.index;
     let fence = a.fence(1);
-    a.take_over(1, 5, relais_protocol::history::Side::Odd, common);
-    b.take_over(2, 6, relais_protocol::history::Side::Even, common);
+    a.take_over(1, 5, relais_protocol::cluster::history::Side::Odd, common);
+    b.take_over(2, 6, relais_protocol::cluster::history::Side::Even, common);
     a.apply(finish(1, fence, AttemptOutcome::Succeeded));
     a.apply(submit(21, unique(OnConflict::Return, None)));
     b.apply(Record::Cancel { job: JobId(1), reason: "".into() });

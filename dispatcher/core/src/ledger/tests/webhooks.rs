@@ -1,7 +1,7 @@
 //! Pending webhooks.
 
 use super::*;
-use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
+use relais_protocol::jobs::webhook::{DeliveryResult, DeliveryState, Webhook};
 
 fn with_webhook() -> JobOptions {
     let notify = Some(Webhook { url: "http://127.0.0.1:1/".into(), secret: None, fields: Default::default() });

@@ -5,10 +5,10 @@
 use super::schedules::set;
 use super::*;
 use crate::dispatcher::schedules::Schedules;
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::fields::field;
-use relais_protocol::schedule::Overlap;
+use relais_protocol::schedules::schedule::Overlap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const MINUTE: u64 = 60;
@@ -204,7 +204,7 @@ impl Week {
         self.messages.extend(self.fixture.messages());
     }
 
-    fn counts(&self, plan: &Plan) -> relais_protocol::schedule::FiringCounts {
+    fn counts(&self, plan: &Plan) -> relais_protocol::schedules::schedule::FiringCounts {
         self.fixture.ledger.schedule(&ScheduleName::parse(plan.name).unwrap()).unwrap().1.counts
     }
 }

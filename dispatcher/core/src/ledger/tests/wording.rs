@@ -1,8 +1,8 @@
 //! Stored reasons follow the rules of their entry, and reads always use the current wording.
 
 use super::*;
+use relais_protocol::jobs::spec::Requires;
 use relais_protocol::reason::{Reason, why};
-use relais_protocol::spec::Requires;
 
 fn apply_under(fixture: &mut Fixture, rules: u16, record: Record) {
     fixture.index += 1;

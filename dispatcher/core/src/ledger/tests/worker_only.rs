@@ -2,13 +2,13 @@
 
 use super::removed_nodes::with_n2;
 use super::*;
+use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::node::NodeChange;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::spec::{Labels, Requires};
+use relais_protocol::nodes::node::NodeChange;
+use relais_protocol::nodes::worker_limits::WorkerLimits;
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::Join;
-use relais_protocol::spec::{Labels, Requires};
-use relais_protocol::token::{Token, TokenRole};
-use relais_protocol::worker_limits::WorkerLimits;
 
 /// The hashes of the token of [`with_n2`], and of the limited one.
 const OPEN_TOKEN: [u8; 32] = [9; 32];

@@ -3,8 +3,8 @@
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::role::WorkflowRun;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::WorkflowRun;
 
 fn predecessor(run: &Job) -> Option<JobId> {
     run.spec.options().depends_on.first().map(|parent| parent.job)

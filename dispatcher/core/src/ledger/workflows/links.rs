@@ -1,21 +1,21 @@
-//! The [links](relais_protocol::link) between workflows: which queues a run reaches through them, and the start of followers.
+//! The [links](relais_protocol::workflows::link) between workflows: which queues a run reaches through them, and the start of followers.
 //!
 //! The entry that ends a run also notes it as *unfollowed*. The record that starts its followers removes the note. So no failover
 //! loses a start, and a new follower does not start for the past.
 
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
-use relais_protocol::alert::AlertEvent;
+use relais_protocol::alerts::alert::AlertEvent;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::link::LinkedRun;
-use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::queues::queue::{QueuePattern, selects};
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
-use relais_protocol::spec::JobSpec;
+use relais_protocol::schedules::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::workflows::link::LinkedRun;
 use std::collections::BTreeSet;
 
 impl Ledger {

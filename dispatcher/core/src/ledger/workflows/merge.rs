@@ -4,13 +4,13 @@ use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::end_superseded_attempts;
 use crate::ledger::merge::{Affected, Findings, Rank};
-use relais_protocol::group::GroupId;
-use relais_protocol::history::Stamp;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::why;
-use relais_protocol::state::JobState;
-use relais_protocol::workflow::{DISCARDED, step_ids};
+use relais_protocol::workflows::workflow::{DISCARDED, step_ids};
 
 impl Ledger {
     pub(in crate::ledger) fn review_run(&mut self, id: JobId, findings: Findings, since: Stamp) {

@@ -1,4 +1,4 @@
-//! The runs of workflows, their steps and their approvals. See [`relais_protocol::workflow`].
+//! The runs of workflows, their steps and their approvals. See [`relais_protocol::workflows::workflow`].
 //!
 //! The ledger evaluates no expression, because two releases could disagree. The dispatcher's node decides each step and
 //! proposes a record. The first one for a step counts, because all of them give its job the same id.
@@ -21,20 +21,20 @@ use crate::planted::is_planted;
 use crate::rows::{Rows, tables};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::file::JobFile;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
-use relais_protocol::link::Parent;
-use relais_protocol::queue::QueuePattern;
+use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::jobs::retention::RunSummary;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::retention::RunSummary;
-use relais_protocol::role::JobRole;
-use relais_protocol::spec::Origin;
-use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
+use relais_protocol::workflows::link::Parent;
+use relais_protocol::workflows::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
 use scans::Scans;
 use std::collections::{BTreeMap, BTreeSet};
 use steps::StepIndex;

@@ -6,14 +6,14 @@
 use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::{Affected, ChunkBuilder, Rank, Split, has_used_its_only_start, parse_key};
+use relais_protocol::cluster::history::Stamp;
+use relais_protocol::cluster::merge::{MergeRow, RunProgress};
 use relais_protocol::fields::field;
-use relais_protocol::group::{GroupId, GroupSpec};
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::merge::{MergeRow, RunProgress};
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::{JobState, StateName};
+use relais_protocol::jobs::group::{GroupId, GroupSpec};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::{JobState, StateName};
 use std::cmp::Reverse;
 
 impl Ledger {

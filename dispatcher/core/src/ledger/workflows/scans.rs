@@ -1,16 +1,16 @@
-//! The [scans](relais_protocol::watch) of workflows. The last two are kept: the older one says how the workflow fares while the
+//! The [scans](relais_protocol::workflows::watch) of workflows. The last two are kept: the older one says how the workflow fares while the
 //! newer one runs.
 
 use crate::ledger::Ledger;
-use relais_protocol::document::DocumentChange;
+use relais_protocol::access::document::DocumentChange;
+use relais_protocol::cluster::history::Stamp;
 use relais_protocol::fields::Owner;
-use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::old_form::scan_list;
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::schedule::Schedule;
-use relais_protocol::state::StateName;
+use relais_protocol::schedules::schedule::Schedule;
 use std::collections::BTreeMap;
 
 /// The stored scans.

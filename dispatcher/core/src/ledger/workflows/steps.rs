@@ -6,11 +6,11 @@ use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::QueueName;
 use std::collections::BTreeMap;
 
 /// A record deletes so many jobs of steps. A large one counts as several.

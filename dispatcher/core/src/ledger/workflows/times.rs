@@ -3,9 +3,9 @@
 use super::{RunEntry, Workflows};
 use crate::ledger::Ledger;
 use crate::ledger::schedules::predates;
-use relais_protocol::alert_state::AlertState;
+use relais_protocol::alerts::alert_state::AlertState;
 use relais_protocol::ids::JobId;
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

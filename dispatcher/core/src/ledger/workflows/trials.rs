@@ -1,10 +1,10 @@
-//! Starts the children of [trials](relais_protocol::trial), and keeps a run while an open trial reads its jobs.
+//! Starts the children of [trials](relais_protocol::workflows::trial), and keeps a run while an open trial reads its jobs.
 //!
 //! Only entries with the feature `Trials` can bring the field and the record, so older journals replay as before.
 
 use crate::ledger::Ledger;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::jobs::job::{Job, JobPosition};
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Submit};
 use std::collections::BTreeSet;

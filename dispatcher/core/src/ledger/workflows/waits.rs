@@ -1,15 +1,15 @@
-//! The steps that [wait](relais_protocol::link) without a slot, their children, and the timeouts of waits and runs.
+//! The steps that [wait](relais_protocol::workflows::link) without a slot, their children, and the timeouts of waits and runs.
 
 use crate::ledger::Ledger;
-use relais_protocol::group::{GroupId, GroupSize};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobPosition};
-use relais_protocol::link::{DEPTH_MAX, DESCENDANTS_MAX, WaitFor};
+use relais_protocol::jobs::group::{GroupId, GroupSize};
+use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::role::JobRole;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, Verdict, WaitChange};
+use relais_protocol::workflows::link::{DEPTH_MAX, DESCENDANTS_MAX, WaitFor};
+use relais_protocol::workflows::workflow::{RunChange, Verdict, WaitChange};
 
 impl Ledger {
     fn failure_to_start(&self, reason: Reason) -> Verdict {

@@ -5,7 +5,7 @@ use crate::http::problem::ProblemKind;
 use crate::routes::openapi::{docs, document, plain, text};
 use crate::routes::operations;
 use crate::tests::harness::TestServer;
-use relais_protocol::settings::Settings;
+use relais_protocol::cluster::settings::Settings;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

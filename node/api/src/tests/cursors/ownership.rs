@@ -1,7 +1,7 @@
 //! Cursors with the same name in different queues.
 
 use super::*;
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
 use relais_protocol::record::Record;
 
 async fn with_databases() -> TestServer {

@@ -13,16 +13,16 @@ use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::MemoryRows;
 use relais_host::failure::{DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
-use relais_protocol::authority::RotationStep;
+use relais_protocol::access::guard::Guard;
+use relais_protocol::access::secret::{Plaintext, SEALED_PREFIX};
+use relais_protocol::cluster::authority::RotationStep;
 use relais_protocol::feature::RULES;
-use relais_protocol::guard::Guard;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
-use relais_protocol::lease::{HeartbeatAnswer, Lease, LeaseGrant, LeaseHeartbeat, LeaseRequest};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::jobs::lease::{HeartbeatAnswer, Lease, LeaseGrant, LeaseHeartbeat, LeaseRequest};
 use relais_protocol::message::{Call, DrillFault, JournalSummary, LogPosition, NodeCertificates, Reply};
-use relais_protocol::node::NodeFacts;
+use relais_protocol::nodes::node::NodeFacts;
 use relais_protocol::record::{BATCH_RECORDS_MAX, Batch, Committed, Finish, Outcome, Outcomes, Record};
-use relais_protocol::secret::{Plaintext, SEALED_PREFIX};
 use relais_protocol::time::UnixMs;
 use relais_worker::output::{Chunk, OutputLengths, Start, Stream, View};
 use serde_json::json;
@@ -432,7 +432,7 @@ impl Backend for TestNode {
 
     fn open_sealed(
         &self,
-        _: relais_protocol::secret::SealedFor,
+        _: relais_protocol::access::secret::SealedFor,
         sealed: String,
     ) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
         let opened = self.has_keys.load(Ordering::SeqCst).then(|| Ok(opened(&sealed)));

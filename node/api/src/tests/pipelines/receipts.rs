@@ -2,7 +2,7 @@
 
 use super::*;
 use relais_formats::ReceiptCheck;
-use relais_protocol::workflow::{RunChange, RunRecord, step_ids};
+use relais_protocol::workflows::workflow::{RunChange, RunRecord, step_ids};
 
 fn payment(amount: &str) -> Value {
     json!({"steps": {"prepare": {"run": ":"}, "book": {"needs": ["prepare"], "command": ["echo", amount]}}})

@@ -6,9 +6,9 @@ use crate::http::route::Route;
 use crate::routes::operations;
 use crate::tests::cursors::add_cursor;
 use relais_core::ledger::JobFilter;
-use relais_protocol::document::DocumentKind;
+use relais_protocol::access::document::DocumentKind;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
 use relais_protocol::record::Submit;
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 use super::queue_admins::{done, two_teams};
 use super::*;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::schedule::{DueSchedule, ScheduleName};
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::schedules::schedule::{DueSchedule, ScheduleName};
 
 fn with_key(queue: &str, unique: Value) -> Value {
     json!({"kind": "noop", "queue": queue, "payload": {}, "unique": unique})

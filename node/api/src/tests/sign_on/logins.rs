@@ -4,8 +4,8 @@ use super::provider::signed;
 use super::{World, assert_refused, token_of, with};
 use crate::backend::Backend;
 use crate::tests::auth;
+use relais_protocol::access::token::SIGN_ON;
 use relais_protocol::record::Record;
-use relais_protocol::token::SIGN_ON;
 use serde_json::{Value, json};
 
 fn job_in(queue: &str) -> Value {

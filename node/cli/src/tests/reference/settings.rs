@@ -3,7 +3,7 @@
 use super::{api_schemas, commands, table};
 use clap::Arg;
 use relais_host::config::is_variable;
-use relais_protocol::settings::Settings;
+use relais_protocol::cluster::settings::Settings;
 
 pub(super) fn page() -> String {
     format!("\n## Node settings\n{}\n## Cluster settings\n{}", node_settings(), cluster_settings())

@@ -120,7 +120,7 @@ struct Schemas(Value);
 impl Schemas {
     fn load() -> Self {
         let mut schemas = api_schemas();
-        schemas["Project"] = crate::project::schema::project_file();
+        schemas["Project"] = crate::automation::project::schema::project_file();
         // The API describes only the fields that all types share.
         schemas["Connection"] = ConnectionFields::describe().definition(&mut Map::new());
         schemas["Channel"] = ChannelFields::describe().definition(&mut Map::new());

@@ -4,7 +4,7 @@ use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
 use crate::expression::template::Place;
 use relais_formats::{ApprovalFields, Input, Record};
-use relais_protocol::workflow::APPROVAL;
+use relais_protocol::workflows::workflow::APPROVAL;
 use relais_spec::description::Field;
 use relais_spec::description::types::{either, text};
 use relais_spec::json::Json;

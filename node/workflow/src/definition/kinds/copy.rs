@@ -6,7 +6,7 @@ use crate::definition::job::{Expressions, Work};
 use crate::expression::template::Place;
 use relais_formats::kind::payload_field;
 use relais_formats::{Commit, CopyFields, Input, Moment, PayloadFields};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;
 

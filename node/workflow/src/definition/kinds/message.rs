@@ -5,7 +5,7 @@ use crate::definition::job::{Draft, Expressions, Work, merged};
 use crate::expression::template::Place;
 use relais_formats::MessageFields;
 use relais_formats::kind::payload_field;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use super::Kind;
 use super::command::Command;
 use crate::definition::job::{Expressions, Work};
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::description::types::text;
 

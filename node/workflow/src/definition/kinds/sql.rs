@@ -4,7 +4,7 @@ use super::Kind;
 use crate::definition::job::{Expressions, Work};
 use crate::expression::template::Place;
 use relais_formats::kind::payload_field;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 
 pub(super) struct Sql;

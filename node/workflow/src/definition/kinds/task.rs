@@ -3,7 +3,7 @@
 use super::Kind;
 use crate::definition::job::{Draft, Expressions, Work};
 use crate::expression::template::Place;
-use relais_protocol::kind::JobKind;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::description::types::{either, json_object, plain};
 use relais_spec::json::Json;

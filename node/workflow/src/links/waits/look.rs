@@ -15,18 +15,18 @@ use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
 use relais_formats::Record as _;
 use relais_protocol::fields::field;
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::link::{DEPTH_MAX, LinkedRun, Parent, StartedBy, WaitFor};
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::record::Record;
-use relais_protocol::role::JobRole;
-use relais_protocol::schedule::{Overlap, Schedule};
-use relais_protocol::spec::JobSpec;
-use relais_protocol::state::{JobState, StateName};
+use relais_protocol::schedules::schedule::{Overlap, Schedule};
 use relais_protocol::time::duration_text;
-use relais_protocol::trial::TrialChild;
-use relais_protocol::workflow::{RunChange, RunRecord, Verdict, WaitChange, step_ids};
+use relais_protocol::workflows::link::{DEPTH_MAX, LinkedRun, Parent, StartedBy, WaitFor};
+use relais_protocol::workflows::trial::TrialChild;
+use relais_protocol::workflows::workflow::{RunChange, RunRecord, Verdict, WaitChange, step_ids};
 use relais_spec::json::Json;
 
 /// The change after which a wait needs another look. It also gets one when it or its own run changes.

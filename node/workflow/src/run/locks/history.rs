@@ -5,9 +5,9 @@
 
 use super::resources::{Locks, Mode, Resource};
 use relais_core::ledger::Ledger;
-use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;

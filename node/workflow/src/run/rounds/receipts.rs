@@ -6,10 +6,10 @@ use super::{Reason, Repetition, Wish};
 use crate::definition::{Step, StepKind, Workflow};
 use crate::run::state::{JOBS_PER_READ, Progress, Source, unfinished_children};
 use relais_formats::SQL_RECEIPT_DAYS;
-use relais_protocol::job::Job;
-use relais_protocol::kind::JobKind;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{ReceiptRounds, Receipts};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::workflows::workflow::{ReceiptRounds, Receipts};
 
 const DAY_MS: u64 = 86_400_000;
 

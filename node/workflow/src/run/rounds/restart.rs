@@ -10,8 +10,8 @@ use crate::run::locks::{self, Locks};
 use crate::run::state::{Progress, Source, StepState};
 use crate::run::versions::Versions;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
-use relais_protocol::state::{JobState, StateName};
+use relais_protocol::jobs::job::{ErrorKind, Job};
+use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 

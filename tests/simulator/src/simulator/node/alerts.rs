@@ -5,7 +5,7 @@ use crate::simulator::Simulation;
 use crate::simulator::events::{Message, ProcessEvent};
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
-use relais_protocol::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_message::AlertMessage;
 use relais_protocol::ids::NodeId;
 use relais_protocol::record::{Committed, Outcome};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The instances and units that the processes of jobs have.
 
 use relais_protocol::ids::NodeId;
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::StartOrder;
-use relais_protocol::role::JobRole;
 
 /// The resource of which the cluster has a pool. Each node has its own units of the other one.
 pub(crate) const POOL: &str = "licence";

@@ -6,7 +6,7 @@ use crate::simulator::events::Message;
 use relais_core::election::Input;
 use relais_core::network::{AddressBook, LeaseExtension, Links, Meter, RoundTrip, Sample};
 use relais_protocol::ids::{Incarnation, NodeId};
-use relais_protocol::network::{AddressVersion, Link, NodeAddress};
+use relais_protocol::nodes::network::{AddressVersion, Link, NodeAddress};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The packets that a connection sends in a second.

@@ -6,7 +6,7 @@ use crate::simulator::events::ProcessEvent;
 use crate::simulator::plan::FaultKind;
 use relais_core::voters::{Change, Facts, Membership};
 use relais_protocol::ids::{NodeId, RaftId};
-use relais_protocol::node::NodeState;
+use relais_protocol::nodes::node::NodeState;
 use std::collections::BTreeSet;
 
 impl Simulation {

@@ -5,10 +5,10 @@
 use crate::simulator::Simulation;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::jobs::webhook::{DeliveryResult, DeliveryState, Webhook};
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
-use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
 
 /// The number of webhooks that a node delivers at a time.
 const DELIVERIES_MAX: usize = 8;

@@ -5,9 +5,9 @@ use crate::simulator::Simulation;
 use crate::simulator::events::{Message, ProcessEvent};
 use relais_core::ledger::Event;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::record::Committed;
-use relais_protocol::role::JobRole;
 use relais_workflow::Driver;
 
 /// Decisions that are not committed after this time are made again, in ms.

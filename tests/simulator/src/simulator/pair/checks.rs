@@ -10,10 +10,10 @@ use relais_checkers::history::{History, StateChange, TermStart};
 use relais_checkers::{Violation, dispatcher, executions, jobs};
 use relais_core::ledger::{JobFilter, Ledger};
 use relais_protocol::ids::{Epoch, Fence, Generation, Index, JobId};
-use relais_protocol::job::Job;
-use relais_protocol::role::JobRole;
-use relais_protocol::spec::Origin;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A job's row keeps at least this many attempts; older ones can be missing.

@@ -11,7 +11,7 @@ use relais_core::dispatcher::{Input as DispatcherInput, Rejection};
 use relais_core::election::Input;
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted as planted;
-use relais_protocol::history::{RECOVERY_LEAP, Side, Takeover, TakeoverCause};
+use relais_protocol::cluster::history::{RECOVERY_LEAP, Side, Takeover, TakeoverCause};
 use relais_protocol::ids::{Index, NodeId, RaftId};
 use relais_worker::core::Input as WorkerInput;
 use std::collections::BTreeSet;

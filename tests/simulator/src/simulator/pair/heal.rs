@@ -4,9 +4,9 @@
 use super::RENEWAL_MS;
 use crate::simulator::Simulation;
 use crate::simulator::events::{Message, PairEvent, PairMessage, ProcessEvent};
-use relais_protocol::history::{Lineage, Stamp, common_point};
+use relais_protocol::cluster::history::{Lineage, Stamp, common_point};
+use relais_protocol::cluster::merge::{Merge, MergeRow};
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::merge::{Merge, MergeRow};
 use relais_protocol::record::{Committed, Outcome, Record};
 use std::collections::VecDeque;
 

@@ -6,13 +6,13 @@ use crate::simulator::Simulation;
 use crate::simulator::late_results::changed_by_late_results;
 use relais_checkers::history::{Digest, StateChange, TermActionKind, TermStart};
 use relais_core::ledger::{Effects, Event, Ledger};
+use relais_protocol::cluster::merge::{MergeRow, TombstoneId};
 use relais_protocol::ids::{DispatcherTerm, Fence, Generation, Index, JobId, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::merge::{MergeRow, TombstoneId};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Batch, Outcome, Record};
-use relais_protocol::spec::Origin;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::RunChange;
+use relais_protocol::workflows::workflow::RunChange;
 
 /// One history of a pair, as observed.
 #[derive(Default)]

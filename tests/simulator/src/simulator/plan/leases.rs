@@ -6,7 +6,7 @@ use super::FaultKind::*;
 use super::{FaultPlan, IMPATIENT, Plan};
 use crate::rng::Rng;
 use relais_protocol::ids::NodeId;
-use relais_protocol::patience::Patience;
+use relais_protocol::jobs::patience::Patience;
 use std::collections::BTreeMap;
 
 /// The time before the first fault, in ms. The cluster is running by then.

@@ -5,7 +5,7 @@ use super::{FaultPlan, Plan, another};
 use crate::rng::Rng;
 use relais_checkers::history::At;
 use relais_protocol::ids::NodeId;
-use relais_protocol::patience::Patience;
+use relais_protocol::jobs::patience::Patience;
 use std::collections::BTreeMap;
 
 const OUTAGES: usize = 3;

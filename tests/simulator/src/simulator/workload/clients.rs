@@ -10,10 +10,10 @@ use crate::simulator::events::Event;
 use crate::simulator::node::worker::{FLAKY, Script, random_script, work_ms};
 use relais_checkers::history::{At, SubmittedJob};
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::record::{Committed, Outcome, Record, Submit};
-use relais_protocol::spec::{
+use relais_protocol::jobs::spec::{
     Condition, Dependency, Jitter, JobOptions, JobSpec, OnDisconnect, OnLost, QueueName, RetryPolicy, StartTime,
 };
+use relais_protocol::record::{Committed, Outcome, Record, Submit};
 
 /// The time after which a client gives up waiting for an answer, in ms.
 const ANSWER_LIMIT_MS: u64 = 6_000;

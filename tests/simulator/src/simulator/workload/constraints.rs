@@ -8,14 +8,14 @@ use crate::simulator::node::{SLOT_BYTES, ZONE, zone};
 use relais_checkers::history::{At, Ended, JobLimits, JobRequirements, NodeCapacity, Started};
 use relais_core::ledger::{Effects, Event as LedgerEvent, Ledger};
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::job::AttemptOutcome;
-use relais_protocol::node::{NodeChange, NodeRow, NodeState};
-use relais_protocol::probation::Grounds;
-use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
-use relais_protocol::record::{Outcome, Record, Submit};
-use relais_protocol::spec::{
+use relais_protocol::jobs::job::AttemptOutcome;
+use relais_protocol::jobs::spec::{
     Concurrency, JobOptions, JobSpec, OnConflict, Placement, QueueName, Requires, StartTime, Unique,
 };
+use relais_protocol::nodes::node::{NodeChange, NodeRow, NodeState};
+use relais_protocol::nodes::probation::Grounds;
+use relais_protocol::queues::queue::{QueueChange, QueueCommand, QueueConfig};
+use relais_protocol::record::{Outcome, Record, Submit};
 use std::collections::BTreeMap;
 
 /// The limit of work that one client submits to a queue or a key that runs one job at a time, in ms. Together, all

@@ -9,12 +9,12 @@ use crate::simulator::node::{ZONE, zone};
 use relais_checkers::history::{At, Execution};
 use relais_core::dispatcher::{Input, Rejection, Ticket};
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
-use relais_protocol::lease::{
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::jobs::lease::{
     EXTERNAL, HeartbeatAnswer, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
 };
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::record::{Committed, Outcome, Record};
-use relais_protocol::spec::JobSpec;
 use std::collections::BTreeMap;
 
 /// The duration of each lease, in ms.

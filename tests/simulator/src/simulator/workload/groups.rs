@@ -9,12 +9,12 @@ use crate::simulator::node::{TIER, TOP, ZONE, zone};
 use crate::simulator::{Simulation, node};
 use relais_checkers::history::SubmittedJob;
 use relais_core::ledger::Ledger;
-use relais_protocol::group::{GroupId, GroupSize, GroupSubmit, completion_of};
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::group::{GroupId, GroupSize, GroupSubmit, completion_of};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{Concurrency, JobOptions, JobSpec, Labels, Origin, QueueName, Requires, RetryPolicy};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record, Submit};
-use relais_protocol::spec::{Concurrency, JobOptions, JobSpec, Labels, Origin, QueueName, Requires, RetryPolicy};
-use relais_protocol::state::StateName;
 use std::collections::BTreeMap;
 
 /// The share of seeds that have this part, in percent.

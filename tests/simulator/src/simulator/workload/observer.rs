@@ -5,7 +5,7 @@ use crate::simulator::Simulation;
 use relais_checkers::Violation;
 use relais_core::ledger::{Effects, Event, Ledger};
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::{Batch, Record};
 
 impl Simulation {

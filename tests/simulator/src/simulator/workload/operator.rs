@@ -8,12 +8,12 @@ use crate::simulator::node::{TIER, TOP, ZONE, zone};
 use relais_checkers::history::SubmittedJob;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
-use relais_protocol::node::NodeChange;
-use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, Rate, Retention};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::nodes::node::NodeChange;
+use relais_protocol::queues::queue::{QueueChange, QueueCommand, QueueConfig, Rate, Retention};
 use relais_protocol::record::{Outcome, Record, Refusal};
-use relais_protocol::schedule::{ScheduleName, ScheduleSet};
-use relais_protocol::spec::QueueName;
+use relais_protocol::schedules::schedule::{ScheduleName, ScheduleSet};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

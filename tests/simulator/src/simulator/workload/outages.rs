@@ -6,8 +6,8 @@ use crate::simulator::node;
 use crate::simulator::node::worker::Script;
 use crate::simulator::plan::Plan;
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::spec::{JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::spec::{JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
 
 /// Makes these random numbers independent of all others.
 const OWN_SEED: u64 = 0x0a7a_9e5e_5eed_0001;

@@ -10,12 +10,12 @@ use relais_core::cron::Cron;
 use relais_core::dispatcher::{ClockStatus, Input};
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{
+use relais_protocol::schedules::schedule::{
     CATCH_UP_MAX, FiringLog, Missed, Overlap, Schedule, ScheduleName, ScheduleRow, ScheduleSet,
 };
-use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

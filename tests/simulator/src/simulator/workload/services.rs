@@ -13,7 +13,7 @@ use changes::ChangingService;
 use relais_core::ledger::{InstanceState, Ledger};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::schedule::ScheduleSet;
+use relais_protocol::schedules::schedule::ScheduleSet;
 use relais_spec::service::RawService;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

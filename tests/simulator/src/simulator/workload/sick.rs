@@ -7,8 +7,8 @@ use crate::simulator::node::worker::Script;
 use crate::simulator::plan::sick::QUIET_FROM_MS;
 use crate::simulator::plan::{FaultKind, Plan};
 use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::jobs::spec::{JobOptions, JobSpec, QueueName, Requires, RetryPolicy};
 use relais_protocol::record::{Record, Submit};
-use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires, RetryPolicy};
 
 /// Makes these random numbers independent of all others.
 const OWN_SEED: u64 = 0x51c4_0de5_5eed_0001;

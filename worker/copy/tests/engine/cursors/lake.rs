@@ -10,7 +10,7 @@ use serde_json::json;
 const ORDERS_OF_A_NIGHT: usize = 500;
 
 fn through_the_lake(erp: &Database) -> Pipeline {
-    let mut pipeline = Pipeline::new(Way::KeptFiles, three_nodes(), postgres());
+    let mut pipeline = Pipeline::new(Way::Artifacts, three_nodes(), postgres());
     pipeline.nodes[0].add_connection("erp", &erp.end);
     pipeline.nodes[0].add_connection("lake", &azure().end);
 

@@ -213,7 +213,7 @@ fn thirty_nights_of_files() {
 #[test]
 #[ignore = "needs sqlite3"]
 fn thirty_nights_of_kept_files() {
-    on_sqlite(Way::KeptFiles);
+    on_sqlite(Way::Artifacts);
 }
 
 #[test]

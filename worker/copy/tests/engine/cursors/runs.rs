@@ -112,7 +112,7 @@ fn a_green_run_that_has_merged_nothing_moves_no_cursor() {
 #[test]
 #[ignore = "needs sqlite3"]
 fn a_person_sets_and_resets_any_kind_of_cursor() {
-    for way in [Way::Table, Way::Files, Way::KeptFiles] {
+    for way in [Way::Table, Way::Files, Way::Artifacts] {
         let mut pipeline = after_first_night(way);
         pipeline.night();
         for commit in ["step", "run", "step"] {
@@ -131,7 +131,7 @@ fn a_person_sets_and_resets_any_kind_of_cursor() {
 #[test]
 #[ignore = "needs sqlite3"]
 fn files_that_move_with_their_folder_are_not_new() {
-    for way in [Way::Files, Way::KeptFiles] {
+    for way in [Way::Files, Way::Artifacts] {
         let mut pipeline = after_first_night(way);
         std::fs::rename(pipeline.share.join("in"), pipeline.share.join("outbox")).unwrap();
         pipeline.copy()["from"]["path"] = json!("outbox/${{ params.shop }}/");

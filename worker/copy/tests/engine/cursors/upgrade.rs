@@ -41,7 +41,7 @@ fn other_connection(way: Way) -> Value {
 #[test]
 #[ignore = "needs sqlite3 and the released programs"]
 fn a_step_goes_on_after_the_upgrade_and_after_it_gets_a_name() {
-    for way in [Way::Table, Way::Files, Way::KeptFiles] {
+    for way in [Way::Table, Way::Files, Way::Artifacts] {
         for (commit, runs_without_name) in [("step", true), ("run", true), ("run", false)] {
             let mut pipeline = appending(way);
             pipeline.apply();

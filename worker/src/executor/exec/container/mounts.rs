@@ -2,7 +2,7 @@
 
 use crate::executor::exec::reach::unsafe_folder_above;
 use crate::spawner::RunAs;
-use relais_protocol::mount::Mount;
+use relais_protocol::jobs::mount::Mount;
 use std::io;
 use std::path::{Path, PathBuf};
 

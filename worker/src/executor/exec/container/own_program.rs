@@ -1,6 +1,6 @@
 //! Brings this program into a container. An image may have another C library or none, so the node's libraries come along.
 
-use relais_protocol::mount::Mount;
+use relais_protocol::jobs::mount::Mount;
 use std::io;
 use std::path::Path;
 use tokio::process::Command;

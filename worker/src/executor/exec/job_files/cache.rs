@@ -8,7 +8,7 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use parking_lot::Mutex;
-use relais_protocol::file::JobFile;
+use relais_protocol::jobs::file::JobFile;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
@@ -117,7 +117,7 @@ fn read(path: &Path, file: &JobFile) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::file::FileHash;
+    use relais_protocol::jobs::file::FileHash;
 
     fn file(byte: u8) -> JobFile {
         let sha256 = FileHash(digest(&SHA256, &[byte]).as_ref().try_into().unwrap());

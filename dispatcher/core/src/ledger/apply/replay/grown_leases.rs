@@ -4,7 +4,7 @@ use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::{GrownLease, Outcome};
 
 fn grown_lease_ms(job: &Job) -> Option<u64> {

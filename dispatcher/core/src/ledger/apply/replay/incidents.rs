@@ -2,14 +2,14 @@
 //! there closes. [`Ledger::convert_incidents`] then turns the incidents into alerts.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert::{
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
+use relais_protocol::alerts::alert::{
     ALERTS_MAX, Alert, AlertEvent, Cause, Incident, IncidentMessage, Subject, from_text, to_text,
 };
-use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Owner;
 use relais_protocol::ids::JobId;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
 
 const REMINDER_MS: u64 = 24 * 3_600_000;
 /// The incident of a job or a queue is forgotten if nothing happens for so long.

@@ -9,11 +9,11 @@ use crate::ledger::Ledger;
 use crate::ledger::cluster::TOLERANCE_MS;
 use crate::ledger::jobs::KEY_KEPT_MS;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::queue::Retention;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{Origin, QueueName};
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::Retention;
 use relais_protocol::record::Outcome;
-use relais_protocol::spec::{Origin, QueueName};
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

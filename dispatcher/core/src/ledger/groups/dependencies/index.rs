@@ -4,9 +4,9 @@
 //! does not depend on how many jobs wait at them.
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::spec::{Condition, Dependency};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::{Condition, Dependency};
+use relais_protocol::jobs::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use crate::ledger::LoadError;
 use crate::rows::tables::{self, HASHED_KEY};
 use crate::rows::{Overlay, Rows};
 use relais_protocol::codec;
-use relais_protocol::idempotency::{HashedKey, KeyHash};
 use relais_protocol::ids::JobId;
+use relais_protocol::jobs::idempotency::{HashedKey, KeyHash};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
     use crate::rows::MemoryRows;
     use proptest::prelude::*;
-    use relais_protocol::history::Stamp;
+    use relais_protocol::cluster::history::Stamp;
     use std::sync::Arc;
 
     fn key(number: u8, ends_at: u64) -> HashedKey {

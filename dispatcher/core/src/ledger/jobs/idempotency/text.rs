@@ -6,8 +6,8 @@ use super::KEY_KEPT_MS;
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
-use relais_protocol::job::KeyRow;
-use relais_protocol::retention::DeletedJob;
+use relais_protocol::jobs::job::KeyRow;
+use relais_protocol::jobs::retention::DeletedJob;
 use relais_protocol::time::UnixMs;
 
 /// An entry looks at so many rows of deleted jobs.

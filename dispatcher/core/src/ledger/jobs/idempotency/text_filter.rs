@@ -5,7 +5,7 @@
 //! filters still agree. A filter can't forget a key, so there is one for each day on which keys expire.
 
 use crate::rows::{Rows, tables};
-use relais_protocol::job::KeyRow;
+use relais_protocol::jobs::job::KeyRow;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;

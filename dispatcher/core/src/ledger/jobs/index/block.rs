@@ -1,9 +1,9 @@
 //! What the index knows of some hundred jobs with neighbouring ids.
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::spec::QueueName;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

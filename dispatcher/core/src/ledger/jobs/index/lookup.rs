@@ -2,8 +2,8 @@
 
 use super::block::{Block, Counts, QueuePart, Term, add_counts};
 use crate::ledger::jobs::filter::{CountBy, JobFilter};
-use relais_protocol::queue::selects;
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::queues::queue::selects;
 
 /// A filter in the terms of the index.
 pub(in crate::ledger::jobs) struct Lookup<'a> {

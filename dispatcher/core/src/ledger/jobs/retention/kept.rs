@@ -2,12 +2,12 @@
 //! workflow, the last crashes of each service, and failed runs whose alert is open.
 
 use crate::ledger::Ledger;
-use relais_protocol::alert_state::AlertState;
+use relais_protocol::alerts::alert_state::AlertState;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::role::JobRole;
-use relais_protocol::schedule::{Schedule, ScheduleName};
-use relais_protocol::state::StateName;
+use relais_protocol::jobs::job::{AttemptOutcome, Job};
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

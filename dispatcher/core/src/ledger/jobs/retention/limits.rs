@@ -4,9 +4,9 @@ use crate::ledger::Ledger;
 use crate::ledger::jobs::index::End;
 use crate::planted::is_planted;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
-use relais_protocol::queue::Retention;
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::queues::queue::Retention;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //! append one, decode at most one element.
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::JobPosition;
+use relais_protocol::jobs::job::JobPosition;
 use relais_protocol::time::UnixMs;
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! The number of running jobs for each concurrency key, and the concurrency groups that wait for the key.
 
 use super::order::LaneId;
-use relais_protocol::spec::{Concurrency, QueueName, Requires};
+use relais_protocol::jobs::spec::{Concurrency, QueueName, Requires};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

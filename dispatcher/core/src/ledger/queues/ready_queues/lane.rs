@@ -5,8 +5,8 @@
 
 use super::compact_set::{Arrival, CompactSet};
 use super::order::{SchedulingKey, arrival};
-use relais_protocol::job::Job;
-use relais_protocol::spec::Concurrency;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Concurrency;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The jobs with the same concurrency key and limit.

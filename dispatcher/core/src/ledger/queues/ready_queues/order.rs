@@ -13,8 +13,8 @@
 
 use super::compact_set::Arrival;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::spec::StartTime;
+use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::spec::StartTime;
 use relais_protocol::time::UnixMs;
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -1,8 +1,8 @@
 //! One share of a queue: its jobs, its last turns, and whether it is at a limit.
 
 use super::order::Turn;
-use relais_protocol::queue::{QueueUsage, ShareLimits};
-use relais_protocol::spec::Requires;
+use relais_protocol::jobs::spec::Requires;
+use relais_protocol::queues::queue::{QueueUsage, ShareLimits};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

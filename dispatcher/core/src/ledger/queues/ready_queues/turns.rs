@@ -3,9 +3,9 @@
 use super::ReadyQueues;
 use super::order::{LaneId, ShareId, Turn, share_of};
 use super::share::ShareUsage;
-use relais_protocol::job::Job;
-use relais_protocol::queue::Rate;
-use relais_protocol::spec::QueueName;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::queues::queue::Rate;
 use relais_protocol::time::UnixMs;
 
 /// The row of a share: its queue, its name, and its usage.

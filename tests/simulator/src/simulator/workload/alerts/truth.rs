@@ -4,14 +4,14 @@
 use crate::simulator::workload::pipeline;
 use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
-use relais_protocol::alert::Subject;
-use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_message::AlertMessage;
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{AttemptOutcome, ErrorKind, Job};
+use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, Job};
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName};
-use relais_protocol::state::StateName;
+use relais_protocol::schedules::schedule::{Missed, Overlap, Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,13 +4,13 @@ use super::{ITEMS, PlannedRun};
 use crate::simulator::Simulation;
 use relais_checkers::Violation;
 use relais_core::ledger::{Effects, Ledger};
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::group::GroupId;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Batch, Outcome, Record};
-use relais_protocol::spec::Origin;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{ODD_SIDE, RunChange, Skip, step_ids};
+use relais_protocol::workflows::workflow::{ODD_SIDE, RunChange, Skip, step_ids};
 use std::collections::BTreeMap;
 
 /// The id that each step has got, by run, round and name.

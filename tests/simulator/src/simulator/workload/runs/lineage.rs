@@ -7,10 +7,10 @@ use crate::simulator::Simulation;
 use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
-use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, step_ids};
+use relais_protocol::workflows::workflow::{RunChange, step_ids};
 use relais_workflow::{Need, Step, Versions, Workflow};
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use crate::simulator::node::Node;
 use relais_core::ledger::Ledger;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleSet;
+use relais_protocol::schedules::schedule::ScheduleSet;
 use serde_json::json;
 
 const NAME: &str = "changing";

@@ -3,10 +3,10 @@
 use super::{FOR_EVER_MS, service};
 use crate::simulator::node::Node;
 use relais_core::ledger::Ledger;
-use relais_protocol::deploy::{DeployCause, DeployState};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::ScheduleSet;
+use relais_protocol::schedules::schedule::ScheduleSet;
+use relais_protocol::services::deploy::{DeployCause, DeployState};
 use serde_json::json;
 
 const NAME: &str = "rolling-back";

@@ -8,7 +8,7 @@ use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 use relais_workflow::ValidWorkflow;

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use relais_checkers::Violation;
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted;
-use relais_protocol::file::{DEFAULT_MODE, JobFile};
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::Job;
+use relais_protocol::jobs::file::{DEFAULT_MODE, JobFile};
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::StartOrder;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::role::JobRole;
-use relais_protocol::workflow::{RunChange, step_ids};
+use relais_protocol::workflows::workflow::{RunChange, step_ids};
 use relais_spec::job::hash;
 use serde_json::{Value, json};
 

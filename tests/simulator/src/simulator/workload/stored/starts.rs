@@ -5,7 +5,7 @@ use crate::simulator::node;
 use relais_checkers::Violation;
 use relais_core::ledger::{Ledger, RunEntry};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::time::UnixMs;
 use relais_workflow::definition::params;

@@ -4,7 +4,7 @@ use super::starts::{Starts, Work};
 use crate::rng::Rng;
 use relais_core::ledger::Ledger;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::schedule::Overlap;
+use relais_protocol::schedules::schedule::Overlap;
 use relais_protocol::time::UnixMs;
 use relais_workflow::ValidWorkflow;
 use serde_json::json;
