@@ -12,14 +12,13 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 #[macro_use]
-mod terminal;
+mod shared;
 
 mod access;
 mod alerting;
 mod automation;
 mod data;
 mod operations;
-mod shared;
 mod work;
 pub use automation::project::readers;
 

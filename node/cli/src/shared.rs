@@ -1,5 +1,8 @@
 //! What the commands share: options, output, errors and the grammar of the command line.
 
+#[macro_use]
+pub(crate) mod terminal;
+
 pub(crate) mod args;
 pub(crate) mod completions;
 pub(crate) mod contexts;

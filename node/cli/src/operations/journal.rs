@@ -203,7 +203,8 @@ async fn export(data_dir: &Path, file: Option<&Path>, with_values: bool) -> Resu
     let line = |value: serde_json::Result<Value>| -> Result<(), ExportError> {
         let mut value = value.map_err(|error| ExportError::Output(error.into()))?;
         redact::redact(&mut value, with_values);
-        writeln!(out.borrow_mut(), "{}", crate::terminal::escaped(&value.to_string())).map_err(ExportError::Output)
+        writeln!(out.borrow_mut(), "{}", crate::shared::terminal::escaped(&value.to_string()))
+            .map_err(ExportError::Output)
     };
     let entry = |entry| line(with_key("entry", &entry));
     let result = inspection.export(entry, |row| line(serde_json::to_value(&row))).await;

@@ -120,14 +120,14 @@ pub(crate) fn verbs_of(noun: &Command) -> String {
 pub(crate) fn exit(error: &clap::Error, verbs: Option<String>) -> ! {
     let text = error.to_string();
     if let Some(verbs) = verbs.filter(|_| error.kind() == clap::error::ErrorKind::InvalidSubcommand) {
-        crate::terminal::write_error(&format!("{text}{verbs}\n"));
+        crate::shared::terminal::write_error(&format!("{text}{verbs}\n"));
         std::process::exit(error.exit_code())
     }
 
     let Some((said, plain)) = NUMBER_ERRORS.iter().find(|(said, _)| error.use_stderr() && text.contains(said)) else {
         error.exit()
     };
-    crate::terminal::write_error(&text.replace(said, plain));
+    crate::shared::terminal::write_error(&text.replace(said, plain));
     std::process::exit(error.exit_code())
 }
 

@@ -6,7 +6,7 @@ pub(crate) mod progress;
 pub(crate) mod table;
 
 use crate::shared::failure::{Failure, one_line};
-use crate::terminal::{escaped, write_error};
+use crate::shared::terminal::{escaped, write_error};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use relais_client::Response;
 use serde::de::DeserializeOwned;

@@ -3,6 +3,7 @@
 use crate::definition::description::WORKFLOW;
 use crate::expression::{Fuel, Scope};
 use crate::{Step, StepKind, ValidWorkflow, check, sample_job};
+use relais_formats::statement::names;
 use relais_spec::description::Type;
 use relais_spec::json::Json;
 use serde_json::{Value, json};
@@ -72,13 +73,18 @@ fn accepted(step: &Value, path: &[&str], value: &Value, param: &Value) -> Option
 
 /// Returns the job that a run would submit, unless the run rejects it.
 fn job_of(step: &Step, value: &Value) -> Option<Json> {
-    let names = [("params", Json::of(&json!({"value": value})))];
-    let scope = Scope { names: &names, steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
+    let values = [("params", Json::of(&json!({"value": value})))];
+    let scope = Scope { names: &values, steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
     let template = step.job_template().ok()?;
     let mut job = template.render_without_payload(Some(scope)).ok()?;
     job.payload = template.payload.render(Some(scope)).ok()?;
     step.copy().map_or(Ok(()), |copy| copy.check_window(job.payload.text())).ok()?;
-    Some(job.into_json()).filter(|job| step.check_job(job).is_ok())
+    let job = job.into_json();
+    step.check_job(&job).ok()?;
+
+    // In a query, a value is marked as a name, which the engine then quotes.
+    let name = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Json::parse(&job.text().replace(&format!("{}{name}{}", names::OPEN, names::CLOSE), &name)).ok()
 }
 
 /// What the workflow concludes about a step, whatever its parameters are.
@@ -124,7 +130,8 @@ fn a_parameter_behaves_like_its_value_or_is_rejected() {
                 allowed.insert(path);
 
                 // In a text, a number or a boolean becomes its digits or its word.
-                let spellings = [value.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned).into()];
+                let as_text = (value.is_number() || value.is_boolean()).then(|| Value::from(value.to_string()));
+                let spellings: Vec<Value> = [value.clone()].into_iter().chain(as_text).collect();
                 let literals: Vec<_> =
                     spellings.iter().filter_map(|literal| accepted(step, path, literal, &param)).collect();
                 if literals.is_empty() {

@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_format_goes_to_the_end_with_the_files() {
-        assert_eq!(payload("copy"), json!({"from": {}, "to": {}}));
+        assert_eq!(payload("copy"), Value::Null);
         assert_eq!(
             payload("copy --table t --split id --format parquet"),
             json!({"from": {"table": "t", "split": {"column": "id"}}, "to": {"format": {"type": "parquet"}}})

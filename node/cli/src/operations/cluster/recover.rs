@@ -72,7 +72,7 @@ pub(super) fn confirmed(question: &str) -> Result<bool, Failure> {
                 .to_owned(),
         ));
     }
-    crate::terminal::write_error(&format!("{question} [y/N] "));
+    crate::shared::terminal::write_error(&format!("{question} [y/N] "));
     io::stderr().flush()?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;

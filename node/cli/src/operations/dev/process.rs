@@ -134,7 +134,7 @@ fn print_lines(out: impl AsyncRead + Unpin + Send + 'static, prefix: Option<&str
         while let Ok(true) = next_line(&mut out, &mut line).await {
             let text = String::from_utf8_lossy(&line).into_owned();
             let Some(prefix) = prefix.as_ref().filter(|_| !log.is_muted.load(Ordering::Relaxed)) else { continue };
-            crate::terminal::write_error_after(prefix, &format!("{text}\n"));
+            crate::shared::terminal::write_error_after(prefix, &format!("{text}\n"));
             let mut last = log.last_lines.lock();
             if last.len() == KEPT_LINES {
                 last.pop_front();

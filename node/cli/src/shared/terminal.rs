@@ -8,7 +8,7 @@ use std::io::{self, Write};
 /// Prints a line to standard error, like `eprintln!`. A lint forbids that one.
 macro_rules! tell {
     ($($text:tt)*) => {
-        $crate::terminal::write_error(&(format!($($text)*) + "\n"))
+        $crate::shared::terminal::write_error(&(format!($($text)*) + "\n"))
     };
 }
 
