@@ -184,6 +184,12 @@ impl Text {
             if self.keeps_type() {
                 return Ok(value);
             }
+            // A list that is written in the step names a schema and a table. As text, it would name some other table.
+            if self.place == Place::Table && (value.is_list() || value.is_map()) {
+                return Err(named(
+                    "a table's name must be text, such as sales.orders; use `| join('.')` for a list".to_owned(),
+                ));
+            }
 
             text += before;
             let place = if self.place == Place::Url && !has_host(&text) { Place::Text } else { self.place };

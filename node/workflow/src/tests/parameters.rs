@@ -53,7 +53,7 @@ fn fields(described: &Type, path: &[&'static str], found: &mut BTreeMap<Vec<&'st
             json!(true),
             json!(["x"]),
         ];
-        values.extend([json!("1GiB"), json!("https://example.org/x")]);
+        values.extend([json!("any"), json!("1GiB"), json!("https://example.org/x")]);
         values
             .extend(field.value.definition(&mut Default::default())["enum"].as_array().into_iter().flatten().cloned());
         found.insert(path.clone(), values);
@@ -153,6 +153,8 @@ fn a_parameter_behaves_like_its_value_or_is_rejected() {
             }
         }
     }
+    // Only a map is valid here, and no parameter is one.
+    allowed.remove(&vec!["workflow", "params"]);
     assert_eq!(allowed, compared, "each field that takes a parameter needs a valid sample value");
     assert!(compared.len() > 40, "only {compared:?} were compared");
 }
