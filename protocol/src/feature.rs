@@ -106,6 +106,8 @@ pub enum Feature {
     /// An attempt that nothing could replace outlives its lease. A split pair holds back all shared work, silence doesn't time an
     /// external attempt out, and a stopping node starts work that can run nowhere else.
     UndisturbedAttempts,
+    /// A failure inside a pipe fails its script, and values are escaped in the text of a form or an XML body.
+    SafeSteps,
 }
 
 impl Feature {
@@ -145,7 +147,7 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
-            Self::ReasonCodes | Self::UndisturbedAttempts => 10,
+            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps => 10,
         }
     }
 

@@ -20,7 +20,8 @@ pub(crate) fn set_window(ledger: &Ledger, job: &Job, payload: &mut serde_json::V
 
     let is_backfill = started.role().workflow_run().is_some_and(WorkflowRun::is_backfill);
     let is_past = is_backfill || started.created_at.since(run.time) > PAST_MS;
-    let origin = (is_past || of_workflow.is_some()).then_some(run.time);
+    // For a run with a future time, every existing file would count as old.
+    let origin = (is_past || of_workflow.is_some()).then_some(run.time.min(job.created_at));
     pin_window(payload, &run.time_zone, origin, is_past);
 }
 

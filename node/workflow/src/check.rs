@@ -20,7 +20,6 @@ mod places;
 mod reachable;
 mod reloads;
 mod scripts;
-mod shell_code;
 mod short_forms;
 mod starts;
 mod steps;
@@ -113,6 +112,10 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let queue = queue_of(&written.defaults, &definition.steps);
     let schedule = check_starts(&written, &definition, &queue, &mut errors);
     let files = distinct(files, &text, &mut errors);
+    // These analyse the workflow as a whole, which needs valid steps.
+    if errors.is_empty() {
+        check_hazards(&definition, &mut errors);
+    }
     let (Some(name), Some(mut schedule), true) = (name, schedule, errors.is_empty()) else {
         // The jobs of a valid definition are checked later, against the cluster. Their mistakes shouldn't wait for a second try.
         steps::check_jobs(&readable_steps, &mut errors);
@@ -133,6 +136,14 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     Ok(ValidWorkflow { definition, schedule, text, files, warnings })
 }
 
+/// Rejects definitions that could succeed with a wrong result, or lose data.
+fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
+    let conditions: Vec<_> = workflow.steps.iter().map(truth::condition_of).collect();
+    approvals::check(workflow, &conditions, errors);
+    deletes::check(workflow, errors);
+    placeholders::check(&workflow.steps, errors);
+}
+
 fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
     let conditions: Vec<_> = workflow.steps.iter().map(truth::condition_of).collect();
     let mut warnings = comparisons::warnings(workflow, written);
@@ -142,11 +153,8 @@ fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
     unreachable.retain(|new| warnings.iter().all(|known| known.pointer != new.pointer));
     warnings.extend(unreachable);
 
-    warnings.extend(approvals::warnings(workflow, &conditions));
-    warnings.extend(workflow.steps.iter().filter_map(scripts::warning));
     warnings.extend(placeholders::warnings(&workflow.steps));
     warnings.extend(cursors::warnings(workflow));
-    warnings.extend(deletes::warnings(workflow));
     warnings.extend(starts::warnings(&written.on));
     warnings.extend(steps::warnings(&workflow.steps));
     warnings

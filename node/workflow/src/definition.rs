@@ -20,6 +20,7 @@ pub(crate) mod job;
 pub(crate) mod kinds;
 pub(crate) mod links;
 pub(crate) mod script;
+pub(crate) mod shell_code;
 mod sql_step;
 pub(crate) mod staging;
 mod starts;

@@ -4,6 +4,7 @@ mod definitions;
 mod expressions;
 mod parameters;
 mod rules;
+mod safe_defaults;
 mod step_data;
 mod variables;
 mod warnings;

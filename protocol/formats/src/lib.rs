@@ -62,7 +62,7 @@ pub use noop::NoopPayload;
 pub use path::check_name;
 pub use payload::{Payload, PayloadFields, pin_window};
 pub use receipt::{ReceiptCheck, SQL_RECEIPT_DAYS};
-pub use request::{Body, HttpPayload, RequestFields, ResultForm, parse_url};
+pub use request::{Body, FORM, HttpPayload, RequestFields, ResultForm, parse_url};
 pub use scan::{NewFile, QUIET_MS_MAX, ScanFields, ScanResult, ScanSpec};
 pub use sql::{Expect, ResultRow, SqlFields, SqlResult, SqlSpec, SqlTask};
 pub use task::{

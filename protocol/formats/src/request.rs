@@ -4,10 +4,15 @@ use crate::description::types::{choice, either, flag, json, map, or_secret, text
 use crate::job_payload::{fields_of, string, string_map};
 use crate::record;
 use crate::written::syntax::custom;
-use crate::written::{Input, Parsed, Templated};
+use crate::written::{Input, Invalid, Parsed, Templated};
+use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method};
 use relais_protocol::json_text::{self, Json};
+use serde_json::value::RawValue;
 use url::Url;
+
+/// The content type of a form.
+pub const FORM: &str = "application/x-www-form-urlencoded";
 
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
@@ -21,12 +26,24 @@ record! {
         /// The request headers.
         headers: Templated<Vec<(HeaderName, HeaderValue)>> =
             custom(map(or_secret(verbatim())), |headers| string_map(headers, header)).or(Vec::new()),
-        /// The request body. A string is sent unchanged, and any other value is sent as JSON.
+        /// The request body. A string is sent unchanged. Any other value is sent as JSON, or as a form if `Content-Type` says so.
         body: Templated<Body> = custom(json(), |body| {
             Ok(body.as_str().map_or_else(|| Body::Json(body.as_written()), |text| Body::Text(text.into_owned())))
         }),
         /// Stores the response body as the result. Use `json` or `text` to set the format, or `true` to detect it automatically.
         result: Templated<Option<ResultForm>> = custom(either(vec![choice(&["json", "text"]), flag()]), result_form).or(None),
+    }
+}
+
+impl RequestFields {
+    /// Returns the header `Content-Type`.
+    #[must_use]
+    pub fn content_type(&self) -> Option<Input> {
+        self.headers.members().find(|header| header.name().eq_ignore_ascii_case("content-type"))
+    }
+
+    fn is_form(&self) -> bool {
+        self.content_type().is_some_and(|header| header.as_written().to_lowercase().contains(FORM))
     }
 }
 
@@ -78,7 +95,12 @@ impl HttpPayload {
 
         let others = written.iter().filter(|(name, _)| name != "body" || json_body.is_none());
         let payload = Self::parse(Json::map(others.map(|(name, json)| (name, Json::parse(json).unwrap_or_default()))))?;
-        Ok(Self { body: json_body.map(|json| Body::Json(json.to_owned())).or(payload.body), ..payload })
+        let Some(json) = json_body else { return Ok(payload) };
+
+        let is_form = |value: &HeaderValue| value.to_str().is_ok_and(|value| value.to_lowercase().contains(FORM));
+        let has_form = payload.headers.iter().any(|(name, value)| name == CONTENT_TYPE && is_form(value));
+        let body = if has_form { Body::Text(form_of(json)?) } else { Body::Json(json.to_owned()) };
+        Ok(Self { body: Some(body), ..payload })
     }
 
     /// Parses and validates a payload.
@@ -87,6 +109,9 @@ impl HttpPayload {
     /// Returns the first error.
     pub fn parse(payload: Json) -> Parsed<Self> {
         let fields: RequestFields = fields_of(payload)?;
+        if fields.is_form() && fields.body.is_given() && !fields.body.json().is_string() {
+            form_of(fields.body.json().text())?;
+        }
         let method = fields.method.get()?;
         let url = fields
             .url
@@ -100,6 +125,28 @@ impl HttpPayload {
             result: fields.result.get()?,
         })
     }
+}
+
+/// Encodes the JSON text of a map as a form. A list repeats its name, and null leaves it out. Numbers keep their digits.
+fn form_of(json: &str) -> Parsed<String> {
+    let nested = || {
+        let why = "must be a map of strings, numbers or lists of those, because `Content-Type` says that it is a form; write \
+            nested fields with their full names, like `customer[name]`";
+        Invalid::new("/payload/body", why)
+    };
+
+    let mut form = url::form_urlencoded::Serializer::new(String::new());
+    for (name, json) in json_text::fields_of(json).ok_or_else(nested)? {
+        let items: Option<Vec<&RawValue>> = serde_json::from_str(json).ok();
+        let values = items.map_or_else(|| vec![json], |items| items.into_iter().map(RawValue::get).collect());
+        for value in values.into_iter().filter(|value| *value != "null") {
+            if value.starts_with(['{', '[']) {
+                return Err(nested());
+            }
+            form.append_pair(&name, &serde_json::from_str(value).unwrap_or_else(|_| value.to_owned()));
+        }
+    }
+    Ok(form.finish())
 }
 
 fn method(input: &Input) -> Parsed<Method> {

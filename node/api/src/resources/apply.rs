@@ -62,6 +62,8 @@ pub(crate) struct ApplyBody {
     /// environment.
     #[schema(value_type = Option<schema::DefinitionName>)]
     environment: Option<String>,
+    /// Allow `environment` to replace a different environment that the project was applied with.
+    switch_environment: Option<bool>,
     /// The queues of the team that owns the project, or an empty list for a cluster-wide project. Connections and channels
     /// without `queues` inherit this list. If the list contains only one queue, that queue becomes the project's default.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
@@ -196,7 +198,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     if let Some(project) = &body.project {
         let environments = Environments::of(&api.backend.ledger(), project, body.environment.as_deref());
         if objects.iter().any(|object| object.record.is_some()) {
-            warnings.extend(environments.check(dry_run)?);
+            warnings.extend(environments.check(dry_run, body.switch_environment == Some(true))?);
         }
         // A limited token must not change what holds for the objects of other queues.
         of_environment = environments.record();

@@ -6,15 +6,15 @@ use crate::expression::{Expr, Fuel};
 use crate::run::rules::{Gate, gate};
 use crate::run::state::Progress;
 use relais_protocol::workflows::workflow::Skip;
-use relais_spec::Warning;
-use std::collections::BTreeMap;
+use relais_spec::fields::{FieldErrors, push};
+use std::collections::BTreeSet;
 
 /// So many approvals are played through, which limits the time for a huge definition.
 const APPROVALS_MAX: usize = 100;
 
-pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<Warning> {
+pub(super) fn check(workflow: &Workflow, conditions: &[Option<Expr>], errors: &mut FieldErrors) {
     let fuel = Fuel::default();
-    let mut warnings = BTreeMap::new();
+    let mut bypassing = BTreeSet::new();
 
     let approvals = workflow.steps.iter().enumerate().filter(|(_, step)| step.kind() == StepKind::Approval);
     for (position, approval) in approvals.take(APPROVALS_MAX) {
@@ -41,10 +41,11 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
                 "this step also starts if the approval `{name}` {when}; add `{name}: {need}` to its `needs`, or set \
                  `without_approval: true` if the step only cleans up or reports"
             );
-            warnings.entry(at).or_insert_with(|| Warning::new(&format!("/steps/{}/needs", step.name), detail));
+            if bypassing.insert(at) {
+                push(errors, &format!("/steps/{}/needs", step.name), &detail);
+            }
         }
     }
-    warnings.into_values().collect()
 }
 
 /// Returns how all steps end if an approval ends with `answer`, and each other step that may start succeeds.

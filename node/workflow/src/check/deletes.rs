@@ -1,15 +1,19 @@
-//! Warns of a step that deletes files which no step has read.
+//! Rejects a step that deletes files which no step has read.
 
 use crate::definition::action::Action;
 use crate::definition::{Step, Workflow};
 use relais_formats::Input;
-use relais_spec::Warning;
+use relais_spec::fields::{FieldErrors, push};
 
-pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
-    workflow.steps.iter().filter_map(|step| warning(workflow, step)).collect()
+pub(super) fn check(workflow: &Workflow, errors: &mut FieldErrors) {
+    for step in &workflow.steps {
+        if let Some(why) = lost_files(workflow, step) {
+            push(errors, &format!("/steps/{}/delete/path", step.name), &why);
+        }
+    }
 }
 
-fn warning(workflow: &Workflow, step: &Step) -> Option<Warning> {
+fn lost_files(workflow: &Workflow, step: &Step) -> Option<String> {
     let Action::Delete(deleted) = &step.action else { return None };
     let has_wildcard = deleted.files.path.as_written().contains(['*', '?']);
     if !has_wildcard || deleted.modified.until.is_given() {
@@ -32,11 +36,10 @@ fn warning(workflow: &Workflow, step: &Step) -> Option<Warning> {
         _ => false,
     };
     let reader = &earlier().find(reads_them)?.name;
-    let detail = format!(
-        "also deletes files that arrive after `{reader}` runs, even though they haven't been read; `list` the files \
-         first, then read and delete each file with `for_each`"
-    );
-    Some(Warning::new(&format!("/steps/{}/delete/path", step.name), detail))
+    Some(format!(
+        "would also delete files that arrive after `{reader}` runs, even though they haven't been read; `list` the files \
+         first, then read and delete each file with `for_each`, or limit the age with `modified.until`"
+    ))
 }
 
 fn fixed_start(path: &Input) -> String {

@@ -1,8 +1,6 @@
 //! The fields that people know from Airflow, GitHub Actions, Argo, Dagu, Kestra and Azure Data Factory, and ours for them.
 
-use crate::definition::Step;
 use crate::names::unknown;
-use relais_spec::Warning;
 
 /// Each row has their words, a field of the place where it applies, and the advice. Case, `-` and `_` don't count.
 const WORDS: [(&str, &str, &str); 26] = [
@@ -56,13 +54,14 @@ const PLACEHOLDERS: [(&str, &str); 5] = [
     ("$GITHUB_OUTPUT", "JSON to $RELAIS_RESULT_FILE"),
 ];
 
-/// Warns of a placeholder that another tool would fill in. Here, `where day = '{{ ds }}'` succeeds without any row.
-pub(super) fn warning(step: &Step) -> Option<Warning> {
-    let text = step.own.json().text().replace(' ', "").replace("${{", "");
+/// Finds a placeholder that another tool would fill in. Here, `where day = '{{ ds }}'` would succeed without any row.
+pub(super) fn placeholder_in(text: &str) -> Option<String> {
+    let text = text.replace(' ', "");
     PLACEHOLDERS.iter().find_map(|(theirs, ours)| {
         let found = theirs.split(' ').find(|one| text.contains(one))?;
-        let detail =
-            format!("contains `{found}`, a placeholder from another tool that Relais doesn't expand; write {ours}");
-        Some(Warning::new(&format!("/steps/{}", step.name), detail))
+        Some(format!(
+            "contains `{found}`, a placeholder from another tool that Relais doesn't expand; write {ours}. To pass the text \
+             unchanged, write it as a string in an expression, like `${{{{ '{{{{ ds }}}}' }}}}`, which a script can read from `env`"
+        ))
     })
 }

@@ -1,11 +1,38 @@
-//! Warns about placeholders in steps that nothing will expand.
+//! Finds placeholders in steps that nothing will expand. They are errors where the text can hardly be meant literally.
 
 use super::fields::ERRORS_MAX;
 use super::other_tools;
 use crate::definition::Step;
 use crate::expression::template::replace_expressions;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::Warning;
+use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::unexpanded::{self, Origin};
+use relais_spec::json::Json;
+
+pub(super) fn check(steps: &[Step], errors: &mut FieldErrors) {
+    for step in steps {
+        if let Some(why) = of_other_tool(&step.written_job().payload) {
+            push(errors, &format!("/steps/{}", step.name), &why);
+        } else if step.kind().job_kind() == Some(JobKind::Copy) {
+            // Here it would become the name of a folder, or match no file.
+            of_step(step).iter().for_each(|found| push(errors, &found.pointer, &found.detail));
+        }
+    }
+}
+
+fn without_expressions(text: &str) -> String {
+    replace_expressions(text, |_| String::new())
+}
+
+fn of_other_tool(value: &Json) -> Option<String> {
+    if !value.text().contains(['{', '@', '$']) {
+        return None;
+    }
+    let mut parts = value.items().chain(value.members().map(|(_, member)| member));
+    let in_text = value.as_str().and_then(|text| other_tools::placeholder_in(&without_expressions(&text)));
+    in_text.or_else(|| parts.find_map(|part| of_other_tool(&part)))
+}
 
 pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
     let mut warnings: Vec<Warning> = Vec::new();
@@ -19,12 +46,6 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
 }
 
 fn of_step(step: &Step) -> Vec<Warning> {
-    // For a known placeholder of another tool, there is more precise advice.
-    if let Some(warning) = other_tools::warning(step) {
-        return vec![warning];
-    }
-
-    let without_expressions = |text: &str| replace_expressions(text, |_| String::new());
     let payload = step.written_job().payload;
     let found = unexpanded::warnings(step.kind().job_kind(), &payload, Origin::Step, &without_expressions);
     found.into_iter().map(|warning| Warning::new(&step.pointer(&warning.pointer), warning.detail)).collect()

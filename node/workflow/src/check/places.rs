@@ -4,7 +4,7 @@ use super::choices;
 use crate::definition::action::Action;
 use crate::definition::job::Expressions;
 use crate::definition::{Step, StepKind};
-use crate::expression::template::Place;
+use crate::expression::template::{Place, Text};
 use relais_formats::{CommandFields, Record};
 use relais_spec::job::code::{TAKE_ANY_CODE, code_positions};
 use relais_spec::json::Json;
@@ -18,6 +18,8 @@ pub(super) struct JobPlaces {
     /// For each position in the command and for the one after it: whether an argument there would be a program or code.
     is_code_at: Vec<bool>,
     has_json_text: bool,
+    /// Whether the body is text whose type depends on an expression.
+    has_text_of_unknown_type: bool,
 }
 
 impl JobPlaces {
@@ -26,6 +28,9 @@ impl JobPlaces {
         let command: Vec<String> = words.json().items().map(|word| word.as_str().unwrap_or_default().into()).collect();
         let has_json_text = matches!(&step.action, Action::Http(request)
             if request.body.as_str().is_some_and(|text| text.trim_start().starts_with(['{', '['])));
+        let has_text_of_unknown_type = matches!(&step.action, Action::Http(request)
+            if request.content_type().is_some_and(|header| header.has_expression())
+                && request.body.as_str().is_some_and(|text| Text::parse(&text, Place::Json).is_ok_and(|text| !text.keeps_type())));
 
         // The host of `ssh` or `psql` is such an argument.
         let mut is_code_at = code_positions(&command);
@@ -34,7 +39,7 @@ impl JobPlaces {
                 *is_code &= !choices::is_one_choice(word, step);
             }
         }
-        Self { kind: step.kind(), is_code_at, has_json_text }
+        Self { kind: step.kind(), is_code_at, has_json_text, has_text_of_unknown_type }
     }
 
     /// Returns the kind of a place in the job, or why it can't have an expression.
@@ -55,6 +60,9 @@ impl JobPlaces {
             (StepKind::Http, ["payload", "body"]) if self.has_json_text => {
                 Err("a value inserted here could break out of this JSON text; write the body as a map")
             }
+            (StepKind::Http, ["payload", "body"]) if self.has_text_of_unknown_type => Err(
+                "a value can't be escaped here, because `Content-Type` has an expression; write that header literally",
+            ),
             _ => Ok(place),
         }
     }

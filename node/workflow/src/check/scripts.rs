@@ -1,14 +1,13 @@
-//! Checks the field `shell`, and warns of scripts that can succeed although their work has failed.
+//! Checks the field `shell`, and rejects Bash syntax in a script that `sh` would misread.
 
-use super::shell_code::code_of;
 use crate::definition::Step;
+use crate::definition::shell_code::code_of;
 use crate::definition::step_fields::{SHELLS, StepFields};
 use crate::names::unknown;
-use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 
 /// What a plain `sh` does not know: anywhere in the code, at the start of a command, and as a variable.
-const BASH_SYMBOLS: [&str; 9] = ["[[ ", "<<<", "&>", "|&", "<(", ">(", "=(", "$'", "pipefail"];
+const BASH_SYMBOLS: [&str; 8] = ["[[ ", "<<<", "&>", "|&", "<(", ">(", "=(", "$'"];
 const BASH_COMMANDS: [&str; 11] = [
     "((",
     "for ((",
@@ -38,6 +37,7 @@ pub(super) fn check_name_of_shell(fields: &StepFields, pointer: &str, errors: &m
 }
 
 pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    check_syntax(step, pointer, errors);
     if !step.own.shell.is_given() {
         return;
     }
@@ -54,46 +54,19 @@ pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     push(errors, &format!("{pointer}/shell"), &why);
 }
 
-pub(super) fn warning(step: &Step) -> Option<Warning> {
-    let script = step.script().filter(|script| script.is_for_posix_shell() && !script.follows_shell())?;
-    let code = code_of(&script.text);
-    let is_plain_sh = ["sh", "dash", "ash"].contains(&script.program());
-    let advice = match (script.has_first_line(), is_plain_sh) {
-        (false, _) => "add `shell: bash`, or silence this warning with `shell: sh`",
-        (true, true) => "replace the `#!` line with `shell: bash`, or silence this warning with `shell: sh`",
-        (true, false) => "add `set -o pipefail` to the script, or silence this warning with `set +o pipefail`",
+fn check_syntax(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let Some(script) = step.script().filter(|script| script.is_for_plain_sh() && !script.follows_shell()) else {
+        return;
     };
-    let mentions_pipefail = code.contains("pipefail")
-        || script.has_first_line() && script.text.trim_start().lines().take(1).any(|line| line.contains("pipefail"));
+    let Some(syntax) = bash_syntax(&code_of(&script.text)) else { return };
 
-    let trouble = if is_plain_sh && let Some(syntax) = bash_syntax(&code) {
-        format!("`{}` is bash syntax, but this script runs in `sh`, which may silently misinterpret it", syntax.trim())
-    } else if has_pipe(&code) && !mentions_pipefail {
-        "if a command before a pipe (`|`) fails, this step still succeeds".to_owned()
-    } else {
-        return None;
-    };
-    Some(Warning::new(&format!("/steps/{}/run", step.name), format!("{trouble}; {advice}")))
-}
-
-fn has_pipe(code: &str) -> bool {
-    let spaced =
-        code.replace("||", " ").replace(">|", " ").replace(";;", " ;; ").replace(')', " ) ").replace("esac", "esac ");
-
-    // In the patterns of a `case`, a bar means "or".
-    let mut is_in_pattern = false;
-    let mut last_two = ["", ""];
-    for word in spaced.split_whitespace() {
-        match word {
-            "in" if last_two[0] == "case" => is_in_pattern = true,
-            ";;" => is_in_pattern = true,
-            ")" | "esac" => is_in_pattern = false,
-            _ if word.contains('|') && !is_in_pattern => return true,
-            _ => {}
-        }
-        last_two = [last_two[1], word];
-    }
-    false
+    let change = if script.has_first_line() { "replace the `#!` line with" } else { "add" };
+    let why = format!(
+        "`{}` is Bash syntax, but this script runs in `sh`, which may silently misread it; {change} `shell: bash`, or \
+         `shell: sh` if the script is right as it is",
+        syntax.trim()
+    );
+    push(errors, &format!("{pointer}/run"), &why);
 }
 
 /// Returns a piece of syntax in the code that needs bash.

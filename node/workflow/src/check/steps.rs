@@ -16,6 +16,7 @@ use crate::expression::Type;
 use crate::expression::template::Place;
 use crate::names::unknown;
 use relais_formats::{ApprovalFields, Input, Moment, ProgramFields, Record, RequestFields};
+use relais_protocol::feature::RULES;
 use relais_protocol::jobs::group::MEMBERS_MAX;
 use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::{self, Context};
@@ -123,6 +124,7 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) -> bool {
     chosen_names::check(workflow, step, &pointer, errors);
     cursors::check(workflow, step, errors);
     check_counts(step, &pointer, errors);
+    check_plain_needs(workflow, step, &pointer, errors);
     check_attachments(workflow, step, &pointer, errors);
     check_together(step, &job, &pointer, errors);
     errors.len() == errors_of_names
@@ -254,8 +256,10 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
 
 fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     for (field, least) in [(&step.own.parallel, 1), (&step.own.max_failures, 0)] {
-        if field.is_given() && !(step.has_list() && field.get().is_ok()) {
-            let why = format!("must be an integer from {least} to {MEMBERS_MAX}, and requires `for_each`");
+        if field.is_given() && !(step.has_items && field.get().is_ok()) {
+            let why = format!(
+                "must be an integer from {least} to {MEMBERS_MAX}, and requires `for_each`, `array` or `placement: every`"
+            );
             push(errors, &format!("{pointer}/{}", field.name()), &why);
         }
     }
@@ -283,7 +287,10 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     if step.has_list() && job.fields().array.is_given() {
         refuse("for_each", "can't be combined with `array`");
     }
-    if step.has_list() && step.own.parallel.json().as_u64().is_some() && job.fields().concurrency.is_given() {
+    if step.own.max_failures.is_given() && job.fields().array.max_failures.is_given() {
+        refuse("max_failures", "is the same setting as `array.max_failures`; remove one of them");
+    }
+    if step.has_items && step.own.parallel.json().as_u64().is_some() && job.fields().concurrency.is_given() {
         refuse("parallel", "can't be combined with `concurrency`");
     }
 
@@ -326,7 +333,7 @@ pub fn possible_jobs(step: &Step) -> impl Iterator<Item = Result<ValidSpec, Spec
 fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     let invalid = |why: String| SpecError::field(Cause::Invalid, "/payload", why);
     let written = job.payload.clone();
-    let template = step.template_of(job).map_err(invalid)?;
+    let template = step.template_of(job, RULES).map_err(invalid)?;
     let mut job = template.render_without_payload(None).map_err(invalid)?;
     job.payload = template.payload.render(None).map_err(invalid)?;
     if step.kind().job_kind() == Some(JobKind::Copy) {
@@ -339,27 +346,27 @@ fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     step.check_job(&job.into_json())
 }
 
-/// Returns whether a failure of `other` that is allowed skips a step with this need, where `ran` would not.
-fn stops_in_silence(other: &Step, need: Need) -> bool {
-    let needs_success = need == Need::Succeeded || need == Need::NotFailed && !other.has_condition();
+/// A plain name could mean "after it" or "only if it succeeded". The second skips the step in a run that succeeds.
+fn check_plain_needs(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    if step.own.needs.json().is_map() {
+        return;
+    }
+
     // To stop the steps after it is what an approval is for.
-    other.allow_failure && needs_success && other.kind() != StepKind::Approval
+    let mut needed = step.needs.iter().map(|(other, _)| &workflow.steps[*other]);
+    if let Some(Step { name, .. }) = needed.find(|other| other.allow_failure && other.kind() != StepKind::Approval) {
+        let why = format!(
+            "`{name}` has `allow_failure`, so say what happens if it fails: `needs: {{{name}: ran}}` runs this step anyway, \
+             and `needs: {{{name}: succeeded}}` skips it while the run still succeeds"
+        );
+        push(errors, &format!("{pointer}/needs"), &why);
+    }
 }
 
 /// Returns the values that may be mistakes.
 pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for step in steps {
-        let may_fail = |(other, need): &&(usize, Need)| stops_in_silence(&steps[*other], *need);
-        if let Some((other, _)) = step.needs.iter().find(may_fail) {
-            let other = &steps[*other].name;
-            let detail = format!(
-                "if `{other}` fails, this step is skipped, but the run still succeeds; to execute the step anyway, write \
-                 `needs: {{{other}: ran}}`"
-            );
-            warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));
-        }
-
         let payload = step.written_job().payload;
         let (program, request) = (ProgramFields::of(payload.clone()), RequestFields::of(payload));
         let maps: [&Input; 2] = [&program.env, &request.headers];

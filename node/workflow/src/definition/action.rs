@@ -74,9 +74,9 @@ impl Action {
     }
 
     /// Returns the payload of the step's job, and changes the other fields of that job as the kind needs them.
-    pub(super) fn payload(&self, job: &mut Draft<'_>) -> Json {
+    pub(super) fn payload(&self, job: &mut Draft<'_>, rules: u16) -> Json {
         match self {
-            Self::Run(script) => job.program(script.command()),
+            Self::Run(script) => job.program(script.command(rules)),
             Self::Command(words) => job.program(words.clone()),
             Self::Http(request) => request.json().clone(),
             Self::Copy(step) => copy::payload(step),

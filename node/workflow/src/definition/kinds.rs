@@ -7,13 +7,13 @@
 pub(crate) mod approval;
 pub(crate) mod copy;
 pub(crate) mod file_wait;
+pub(crate) mod http;
 pub(crate) mod message;
 pub(crate) mod task;
 
 mod child;
 mod command;
 mod files;
-mod http;
 mod run;
 mod sql;
 mod wait;

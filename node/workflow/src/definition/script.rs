@@ -2,7 +2,9 @@
 //!
 //! The result is a plain command, so a worker needs to know nothing of scripts, and an image needs nothing of Relais.
 
+use super::shell_code::{code_of, has_pipe};
 use super::step_fields::{SHELLS, StepFields};
+use relais_protocol::feature::Feature;
 use relais_spec::json::Json;
 
 /// The programs that take `-eu -c`.
@@ -10,6 +12,10 @@ const POSIX_SHELLS: [&str; 7] = ["sh", "dash", "ash", "bash", "ksh", "mksh", "zs
 /// Unlike `sh`, bash goes on after a failure in `$(…)`. Versions before 4.4 lack the option against that. This text has no line
 /// break, so that errors name the right lines.
 const BASH_PRELUDE: &str = "shopt -s inherit_errexit 2>/dev/null || :; ";
+/// Without `command`, an unknown option would end the shell.
+const TRY_PIPEFAIL: &str = "command set -o pipefail 2>/dev/null";
+/// If `sh` lacks `pipefail`, Bash runs the script in the first argument. Its options make it behave like `sh`.
+const OR_BASH: &str = r#"{ command -v bash >/dev/null && exec bash --posix -O xpg_echo -euo pipefail -c "$1" sh; echo 'relais: this script has a pipe, but this sh lacks pipefail, so a failure inside it would go unnoticed; install bash, or set `shell: sh` to accept that' >&2; exit 2; }"#;
 /// These two write their first argument to a file, and give that file to the command in the other arguments.
 const IN_PRIVATE_FOLDER: &str = r#"printf %s "$1" > .relais-script; shift; exec "$@" ./.relais-script"#;
 const IN_TEMPORARY_FILE: &str = r#"relais_script=$(mktemp); trap 'rm -f "$relais_script"' EXIT; trap : TERM; printf %s "$1" > "$relais_script"; shift; "$@" "$relais_script""#;
@@ -54,12 +60,16 @@ impl Script {
         self.shell.as_deref() == Some(self.program())
     }
 
-    pub(crate) fn is_for_posix_shell(&self) -> bool {
+    fn is_for_posix_shell(&self) -> bool {
         POSIX_SHELLS.contains(&self.program())
     }
 
-    /// Returns the command that runs it.
-    pub(super) fn command(&self) -> Json {
+    pub(crate) fn is_for_plain_sh(&self) -> bool {
+        ["sh", "dash", "ash"].contains(&self.program())
+    }
+
+    /// Returns the command that runs it under these rules of the cluster.
+    pub(super) fn command(&self, rules: u16) -> Json {
         let first_line = self.first_line.iter().map(String::as_str);
         if self.has_first_line() && !self.is_for_posix_shell() {
             // A file is the only way to give a script to any program, and leaves stdin to the step.
@@ -78,16 +88,24 @@ impl Script {
         if words.is_empty() {
             words.push(program);
         }
-        // `#!/bin/bash` alone gets no `pipefail`, because its author may rely on `… | head`.
-        if program == "bash" && self.follows_shell() {
-            words.extend(["-euo", "pipefail"]);
-        } else {
-            words.push("-eu");
-        }
+        let checks_pipes = Feature::SafeSteps.is_in(rules) || program == "bash" && self.follows_shell();
+        let has_pipefail = checks_pipes && !self.is_for_plain_sh();
+        words.extend(if has_pipefail { &["-euo", "pipefail"][..] } else { &["-eu"] });
 
-        let prelude = if program == "bash" { BASH_PRELUDE } else { "" };
+        let may_have_pipe = checks_pipes && !self.follows_shell() && self.text.replace("||", "").contains('|');
+        let (prelude, arguments) = match program {
+            "bash" => (BASH_PRELUDE.to_owned(), None),
+            _ if has_pipefail || !may_have_pipe => (String::new(), None),
+            _ if has_pipe(&code_of(&self.text)) => {
+                (format!("{TRY_PIPEFAIL} || {OR_BASH}; set --; "), Some(["sh", &self.text]))
+            }
+            // The bar is probably data, which is no reason to reject the shell.
+            _ => (format!("{TRY_PIPEFAIL} || :; "), None),
+        };
         let text = format!("{prelude}{}", self.text);
-        Json::list(words.into_iter().chain(["-c", text.as_str()]).map(Json::from))
+        Json::list(
+            words.into_iter().chain(["-c", text.as_str()]).chain(arguments.into_iter().flatten()).map(Json::from),
+        )
     }
 }
 

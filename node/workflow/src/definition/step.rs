@@ -4,7 +4,7 @@ use super::action::Action;
 use super::copy_step::{CopyStep, Values};
 use super::graph::{self, Need, Sorted};
 use super::job::{self, Draft, WrittenJob};
-use super::kinds::StepKind;
+use super::kinds::{StepKind, http};
 use super::links::{Wait, duration_ms};
 use super::script::Script;
 use super::sql_step::SqlStep;
@@ -13,6 +13,7 @@ use crate::definition::vars;
 use crate::expression::template::Template;
 use crate::expression::{Expr, Scope};
 use relais_formats::{Input, Payload, Record};
+use relais_protocol::feature::{Feature, RULES};
 use relais_spec::description::{Change, Context};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, are_same_lists, check_single, sql};
@@ -207,8 +208,12 @@ impl Step {
 
     /// Returns its job with the defaults, as it is written.
     pub(crate) fn written_job(&self) -> WrittenJob {
+        self.job_under(RULES)
+    }
+
+    fn job_under(&self, rules: u16) -> WrittenJob {
         let mut draft = Draft::new(&self.own, &self.defaults, self.kind().module().work());
-        let payload = self.action.payload(&mut draft);
+        let payload = self.action.payload(&mut draft, rules);
         draft.finish(payload)
     }
 
@@ -232,15 +237,19 @@ impl Step {
         Ok(valid)
     }
 
-    /// Parses the expressions in its job.
-    pub(crate) fn job_template(&self) -> Result<JobTemplate, String> {
-        self.template_of(self.written_job())
+    /// Parses the expressions in its job. While a cluster has older `rules`, all its nodes must make the same job.
+    pub(crate) fn job_template(&self, rules: u16) -> Result<JobTemplate, String> {
+        self.template_of(self.job_under(rules), rules)
     }
 
     /// Parses the expressions in one of its jobs.
-    pub(crate) fn template_of(&self, job: WrittenJob) -> Result<JobTemplate, String> {
+    pub(crate) fn template_of(&self, job: WrittenJob, rules: u16) -> Result<JobTemplate, String> {
         let WrittenJob { payload, files, rest } = job;
-        let place = |path: &[&str]| self.kind().expressions(path).place();
+        let of_body = if let Action::Http(request) = &self.action { http::place_of_body(request) } else { None };
+        let place = |path: &[&str]| match of_body {
+            Some(place) if path == ["payload", "body"] && Feature::SafeSteps.is_in(rules) => place,
+            _ => self.kind().expressions(path).place(),
+        };
         let payload = Template::parse(payload, &["payload"], &place)?;
         Ok(JobTemplate { payload, rest: Template::parse(rest, &[], &place)?, files })
     }

@@ -24,9 +24,10 @@ record! {
         r#if: Templated<Json> = unchecked(condition()),
         /// A list to iterate over. The step runs one job per `item`.
         for_each: Templated<Json> = unchecked(either(vec![plain("string"), list(json())])),
-        /// The maximum number of items that run concurrently.
+        /// The maximum number of items, array members or nodes that run concurrently.
         parallel: Templated<u32> = item_count(1),
-        /// How many items may fail; none by default.
+        /// How many of the step's jobs may fail. After one more, the step fails and starts no further jobs. If omitted, every job runs,
+        /// and any failure fails the step.
         max_failures: Templated<u32> = item_count(0),
         /// Lets the run succeed even if this step fails.
         allow_failure: Templated<bool> = flag(),
@@ -34,9 +35,9 @@ record! {
         keep: Templated<Vec<String>> = strings(one_or_more()).or(Vec::new()),
         /// The table and column names that the step's expressions can produce, such as `sales.*`.
         allowed_names: Templated<Vec<String>> = strings(texts()),
-        /// The interpreter for `run`; `sh` by default. Unlike `sh`, `bash` detects failures anywhere in a pipeline.
+        /// The interpreter for `run`; `sh` with `pipefail` by default. An explicit `sh` ignores failures inside a pipe.
         shell: Templated<&'static str> = choice(&SHELLS.map(|shell| (shell, shell))),
-        /// Silences the warning that this step can start even if an earlier approval was not granted.
+        /// Allows this step to start even if an earlier approval was not granted.
         without_approval: Templated<bool> = flag(),
         /// The fields of its job.
         job: JobFields = flattened::<JobFields>().hidden(),
@@ -55,7 +56,7 @@ record! {
         /// The retry policy.
         retry: RetryFields = nested::<RetryFields>(),
         /// Makes it a group.
-        array: Templated<Json> = unchecked(json()),
+        array: ArrayFields = nested::<ArrayFields>(),
         /// Makes it a group if it names every node.
         placement: Templated<String> = text(),
         /// The concurrency key.
@@ -66,6 +67,13 @@ record! {
         files: Templated<Json> = unchecked(json()),
         /// The folder that replaces the private one.
         cwd: Templated<String> = text(),
+    }
+}
+
+record! {
+    pub(crate) struct ArrayFields {
+        /// How many members may fail.
+        max_failures: Templated<u32> = item_count(0),
     }
 }
 

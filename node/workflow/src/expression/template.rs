@@ -34,6 +34,10 @@ pub(crate) enum Place {
     Table,
     /// A query. An expression and the letters around it are the name of a table or a column.
     Sql,
+    /// A request's body in the text of a form.
+    Form,
+    /// A request's body in XML.
+    Xml,
 }
 
 /// A value, and its strings that have expressions.
@@ -192,8 +196,13 @@ impl Text {
             }
 
             text += before;
-            let place = if self.place == Place::Url && !has_host(&text) { Place::Text } else { self.place };
-            text += &text_of(&value).and_then(|value| escape(place, &value)).map_err(named)?;
+            let value = text_of(&value).map_err(named)?;
+            text += &match self.place {
+                Place::Url if !has_host(&text) => value,
+                // Entities mean nothing in a CDATA section. Only its end needs care, and is split across two sections.
+                Place::Xml if text.rfind("<![CDATA[") > text.rfind("]]>") => value.replace("]]>", "]]]]><![CDATA[>"),
+                place => escape(place, &value).map_err(named)?,
+            };
         }
         text += &self.end;
 
@@ -245,7 +254,11 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
     match place {
         Place::Text | Place::Json | Place::Table => Ok(value.to_owned()),
         Place::Sql => names::check_part(value).map_or_else(refused, |()| Ok(value.to_owned())),
-        Place::Url => Ok(utf8_percent_encode(value, ENCODED).to_string()),
+        Place::Xml => {
+            let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&apos;")];
+            Ok(entities.into_iter().fold(value.to_owned(), |text, (sign, entity)| text.replace(sign, entity)))
+        }
+        Place::Url | Place::Form => Ok(utf8_percent_encode(value, ENCODED).to_string()),
         Place::Path if value.is_empty() => {
             Err("its value is empty, so the path would point to the parent directory".to_owned())
         }

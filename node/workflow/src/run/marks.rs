@@ -64,7 +64,7 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
 fn reads_result(reader: &Step, name: &str) -> bool {
     let written = reader.own.r#if.given_json().into_iter().chain(reader.own.for_each.given_json());
     let own: Vec<Template> = written.filter_map(|value| Template::of_json(value).ok()).collect();
-    let job = reader.job_template().ok();
+    let job = reader.job_template(relais_protocol::feature::RULES).ok();
     let of_job = job.iter().flat_map(|job| job.expressions());
 
     let mut is_read = false;

@@ -245,7 +245,7 @@ impl<S: Source> Decision<'_, S> {
         };
         let condition = parse(&step.own.r#if)?;
         let for_each = parse(&step.own.for_each)?;
-        let template = step.job_template()?;
+        let template = step.job_template(self.source.ledger().rules())?;
 
         let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
         let uses = Uses::of(own_expressions.chain(template.expressions()));
@@ -330,6 +330,7 @@ impl<S: Source> Decision<'_, S> {
         {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
+        let max_failures = step.own.max_failures.literal().or(max_failures);
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
         let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))

@@ -4,6 +4,7 @@ use crate::definition::description::WORKFLOW;
 use crate::expression::{Fuel, Scope};
 use crate::{Step, StepKind, ValidWorkflow, check, sample_job};
 use relais_formats::statement::names;
+use relais_protocol::feature::RULES;
 use relais_spec::description::Type;
 use relais_spec::json::Json;
 use serde_json::{Value, json};
@@ -75,7 +76,7 @@ fn accepted(step: &Value, path: &[&str], value: &Value, param: &Value) -> Option
 fn job_of(step: &Step, value: &Value) -> Option<Json> {
     let values = [("params", Json::of(&json!({"value": value})))];
     let scope = Scope { names: &values, steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
-    let template = step.job_template().ok()?;
+    let template = step.job_template(RULES).ok()?;
     let mut job = template.render_without_payload(Some(scope)).ok()?;
     job.payload = template.payload.render(Some(scope)).ok()?;
     step.copy().map_or(Ok(()), |copy| copy.check_window(job.payload.text())).ok()?;

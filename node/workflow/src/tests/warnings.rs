@@ -17,8 +17,49 @@ fn warns(steps: &Value, words: &str) {
     assert!(said.contains(words) && said.lines().count() == usize::from(!words.is_empty()), "{steps}: {said}");
 }
 
+/// Checks for one error with these words, or for a definition without findings if they are empty.
+#[track_caller]
+fn rejects(steps: &Value, words: &str) {
+    if words.is_empty() {
+        return warns(steps, "");
+    }
+    let text = json!({"workflow": "w", "params": {"dry": {"type": "boolean"}}, "steps": steps}).to_string();
+    let errors = crate::check(text.as_bytes(), None).expect_err(&text).errors_under("");
+    assert!(errors.len() == 1 && errors[0].detail.contains(words), "{steps}: {errors:?}");
+}
+
 #[test]
-fn a_path_around_an_approval_is_named() {
+fn a_plain_need_for_an_optional_step_is_rejected() {
+    for (needs, words) in [
+        (json!("announce"), "`needs: {announce: ran}`"),
+        (json!(["announce"]), "`needs: {announce: succeeded}`"),
+        (json!({"announce": "ran"}), ""),
+        (json!({"announce": "succeeded"}), ""),
+    ] {
+        rejects(
+            &json!({"announce": {"run": "true", "allow_failure": true}, "send": {"needs": needs, "run": "true"}}),
+            words,
+        );
+    }
+}
+
+#[test]
+fn a_placeholder_of_another_tool_is_rejected_unless_it_is_quoted() {
+    let copy = |path: &str| json!({"copy": {"from": {"path": "/a/"}, "to": {"path": path}}});
+    for (step, words) in [
+        (copy("/days/{{ ds }}/"), "`${{ run.date }}`"),
+        (copy("/days/{{ day }}/"), "{{ day }}"),
+        (json!({"run": "load --day {{ ds }}"}), "`${{ run.date }}`"),
+        (copy("/days/{date}/"), ""),
+        (json!({"run": "load \"$DAY\"", "env": {"DAY": "${{ '{{ ds }}' }}"}, "description": "Was {{ ds }}"}), ""),
+        (json!({"run": "docker ps --format '{{.ID}}'"}), ""),
+    ] {
+        rejects(&json!({"a": step}), words);
+    }
+}
+
+#[test]
+fn a_path_around_an_approval_is_rejected() {
     for (mut pay, words) in [
         (json!({"needs": ["mail"]}), "`needs: {mail: ran}`"),
         (json!({"needs": {"mail": "ran"}}), ""),
@@ -32,7 +73,7 @@ fn a_path_around_an_approval_is_named() {
     ] {
         pay["run"] = json!("true");
         let sign = json!({"approval": {"text": "Pay?"}, "allow_failure": true});
-        warns(
+        rejects(
             &json!({"sign": sign, "mail": {"needs": "sign", "run": "true", "allow_failure": true}, "pay": pay}),
             words,
         );
@@ -86,13 +127,9 @@ fn needs_that_exclude_each_other_are_named() {
 }
 
 #[test]
-fn pipes_and_bash_count_only_in_the_code_of_a_script() {
+fn bash_syntax_counts_only_in_the_code_of_a_script() {
     for (script, words) in [
-        ("dump|zip", "pipe"),
-        ("rows=\"$(query | wc -l)\"", "pipe"),
-        ("# don't\ncat <<'END'\nit's\nEND\na | b", "pipe"),
-        ("case $a in x) b;; esac; c | d", "pipe"),
-        ("#!/bin/bash\na | b", "set -o pipefail"),
+        ("set -o pipefail; dump|zip", ""),
         ("if [ \"$a\" == b ]; then exit 1; fi", "`==`"),
         ("if (( a > 1 )); then exit 1; fi", "`((`"),
         ("#!/bin/sh\nload &> log", "`&>`"),
@@ -104,9 +141,9 @@ fn pipes_and_bash_count_only_in_the_code_of_a_script() {
         ("#!/bin/bash\nset -o pipefail\n[[ -e a ]] | b", ""),
         ("#!/usr/bin/python3\nprint(1 | 2)", ""),
     ] {
-        warns(&json!({"a": {"run": script}}), words);
+        rejects(&json!({"a": {"run": script}}), words);
     }
-    warns(&json!({"a": {"run": "a | b", "shell": "sh"}, "b": {"run": "a | b", "shell": "bash"}}), "");
+    warns(&json!({"a": {"run": "rm {a,b}", "shell": "sh"}, "b": {"run": "rm {a,b}", "shell": "bash"}}), "");
 }
 
 #[test]

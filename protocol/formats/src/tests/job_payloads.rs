@@ -98,6 +98,23 @@ fn a_json_body_is_sent_as_it_is_written() {
 }
 
 #[test]
+fn a_map_is_sent_as_a_form_if_its_content_type_says_so() {
+    let request = |body: &str| {
+        format!(r#"{{"url":"http://a","headers":{{"content-type":"{}; charset=utf-8"}},"body":{body}}}"#, crate::FORM)
+    };
+    let sent = HttpPayload::parse_text(&request(r#"{"name":"Smith & Sons","tag":["a+b",2],"none":null,"sum":10.50}"#));
+    assert_eq!(sent.unwrap().body, Some(Body::Text("name=Smith+%26+Sons&tag=a%2Bb&tag=2&sum=10.50".to_owned())));
+    assert_eq!(HttpPayload::parse_text(&request(r#""a=b c""#)).unwrap().body, Some(Body::Text("a=b c".to_owned())));
+
+    for nested in [r#"{"a":{"b":1}}"#, r#"{"a":[[1]]}"#, "[1]"] {
+        assert_eq!(
+            check("http", &serde_json::from_str(&request(nested)).unwrap()).unwrap_err().pointer,
+            "/payload/body"
+        );
+    }
+}
+
+#[test]
 fn one_string_that_linux_does_not_take_is_refused() {
     let max = string_bytes_max();
     let text = |length: usize| "x".repeat(length);

@@ -26,6 +26,11 @@ const FOREIGN: [(&[u8], &str); 5] = [
 const PROCESSORS: [(u16, &str); 7] =
     [(3, "x86"), (21, "powerpc64"), (22, "s390x"), (40, "arm"), (62, "x86_64"), (183, "aarch64"), (243, "riscv64")];
 
+/// A shell's exit code for a command that SIGPIPE has killed.
+const BROKEN_PIPE: i32 = 141;
+const BROKEN_PIPE_REASON: &str = "a command wrote to a pipe whose reader had stopped, as `head` and `grep -q` do. If that is \
+    intended, read all the input, as `sed -n 1p` does, or put `set +o pipefail` before that line";
+
 /// A started command, as far as an explanation needs it.
 #[derive(Debug)]
 pub(super) struct Command {
@@ -72,6 +77,7 @@ impl Command {
     /// Returns what caused the failure and what to do, as far as that is known. Reads files.
     pub(super) fn explain(&self, failure: Failure) -> Option<String> {
         let errno = match failure {
+            Failure::ExitCode(BROKEN_PIPE) => return Some(BROKEN_PIPE_REASON.to_owned()),
             Failure::ExitCode(code) => return self.exit_reason(code),
             Failure::Refused(errno) => errno,
         };

@@ -2,7 +2,7 @@
 
 use super::blocking;
 use super::diagnosis::{Command, Failure};
-use super::files::{self, AttemptFiles, SpareFolders};
+use super::files::{self, AttemptFiles, ResultFileError, SpareFolders};
 use crate::executor::{AttemptStatus, Outcome, ProgressSink, StopSignal, Task, write_message};
 use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::jobs::role::JobRole;
@@ -103,6 +103,11 @@ pub(super) async fn clean_up(
         Err(error) if is_step && status.outcome == Outcome::Succeeded => {
             (status.outcome, status.error) =
                 (Outcome::Failed, Some((ErrorKind::Worker, format!("can't use the result file: {error}"))));
+        }
+        // The work is done, so a retry would repeat it and then lose the result again.
+        Err(error @ ResultFileError::TooLarge) if status.outcome == Outcome::Succeeded => {
+            let why = format!("the command succeeded and won't be retried, but its result file can't be used: {error}");
+            (status.outcome, status.error) = (Outcome::Failed, Some((ErrorKind::WorkerFinal, why)));
         }
         Err(error) => write_message(&task.output, &format!("ignored the result file: {error}")).await,
     }

@@ -1,4 +1,4 @@
-//! Remembers for which environment a project was applied, so that a forgotten `--env` deploys no wrong values.
+//! Remembers for which environment a project was applied, so that a forgotten or mistaken `--env` deploys no wrong values.
 
 use crate::http::problem::{Problem, ProblemKind};
 use relais_core::ledger::Ledger;
@@ -22,15 +22,16 @@ impl<'a> Environments<'a> {
     }
 
     /// Judges a request that changes objects. A dry run only warns, so that it can show those changes.
-    pub(super) fn check(&self, dry_run: bool) -> Result<Option<Warning>, Problem> {
+    pub(super) fn check(&self, dry_run: bool, may_switch: bool) -> Result<Option<Warning>, Problem> {
         let Some(stored) = &self.stored else { return Ok(None) };
         let fact =
             format!("project `{}` was last applied to this cluster with the `{stored}` environment", self.project);
         let detail = match self.wanted {
-            Some(wanted) if wanted == stored => return Ok(None),
+            Some(wanted) if wanted == stored || may_switch => return Ok(None),
             Some(wanted) => {
                 format!(
-                    "{fact}, but you are now applying it with `{wanted}`; check that you are using the right cluster"
+                    "{fact}, but you are now applying it with `{wanted}`; check that you are using the right cluster. \
+                     To switch its environment, add `--yes`, or `switch_environment` in the API"
                 )
             }
             None => {
@@ -38,7 +39,7 @@ impl<'a> Environments<'a> {
             }
         };
 
-        if self.wanted.is_none() && !dry_run {
+        if !dry_run {
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         Ok(Some(Warning::new("/environment", detail)))

@@ -34,7 +34,7 @@ pub(crate) struct Apply {
     /// Wait until every service in the files is deployed and stays healthy; fail if a deploy fails
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
-    /// Don't ask before switching the project to a different environment
+    /// Switch the project to a different environment without asking. A script must pass this to switch
     #[arg(short, long)]
     yes: bool,
 }
@@ -69,6 +69,8 @@ struct Files {
     /// Whether a dry run refers to files that haven't been uploaded to the cluster.
     #[arg(skip)]
     has_unsent_files: bool,
+    #[arg(skip)]
+    switches_environment: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -98,18 +100,23 @@ impl Apply {
         Ok(0)
     }
 
-    /// Asks a person at a terminal before the values of one environment replace those of another.
-    async fn may_change_environment(&self, documents: &Documents) -> Result<bool, Failure> {
+    /// Asks a person at a terminal before the values of one environment replace those of another. Without an answer or
+    /// `--yes`, the cluster rejects that.
+    async fn may_change_environment(&mut self, documents: &Documents) -> Result<bool, Failure> {
         let printer = self.files.options.printer();
-        if self.yes || self.dry_run || self.files.strict || self.files.env.is_none() || !printer.can_ask() {
+        let may_ask = printer.can_ask() && !self.files.strict;
+        if self.dry_run || self.files.env.is_none() || !(self.yes || may_ask) {
             return Ok(true);
         }
 
         let plan: Applied = self.files.post(documents, true).await?.json()?;
-        match plan.warnings.iter().find(|warning| warning.pointer == "/environment") {
-            Some(warning) => printer.confirm(&format!("{}. Continue?", warning.detail)),
-            None => Ok(true),
-        }
+        let Some(warning) = plan.warnings.iter().find(|warning| warning.pointer == "/environment") else {
+            return Ok(true);
+        };
+        let fact = warning.detail.split(';').next().unwrap_or_default();
+        self.files.switches_environment =
+            self.yes || printer.confirm(&format!("{fact}. Is this the right cluster?"))?;
+        Ok(self.files.switches_environment)
     }
 
     async fn waiters(&self, documents: &Documents) -> Result<Vec<Waiter>, Failure> {
@@ -175,9 +182,10 @@ impl Files {
         let queues = owner.map(|queues| format!(r#""queues":{},"#, json!(queues))).unwrap_or_default();
         let environment =
             self.env.as_ref().map(|name| format!(r#""environment":{},"#, json!(name))).unwrap_or_default();
+        let switch = if self.switches_environment { r#""switch_environment":true,"# } else { "" };
         let unsent = if self.has_unsent_files { r#""files_unsent":true,"# } else { "" };
         let body = format!(
-            r#"{{"project":{project},{queues}{environment}"prune":{},{strict}{unsent}"documents":[{list}]}}"#,
+            r#"{{"project":{project},{queues}{environment}{switch}"prune":{},{strict}{unsent}"documents":[{list}]}}"#,
             self.prune
         );
 

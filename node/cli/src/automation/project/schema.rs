@@ -70,7 +70,7 @@ pub(crate) fn project_file() -> Value {
                 "vars": {"type": "object", "description": "The variables that differ in this environment."},
                 "cluster": {"type": "string", "description": "The name of the target cluster. This environment can't be \
                  applied to any other cluster."}}}},
-        "gitignore": {"type": "boolean", "description": "Whether `files` skips files that match .gitignore."},
+        "gitignore": {"type": "boolean", "description": "Whether `files` skips files that match .gitignore; `true` by default."},
         "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and directories to skip when looking \
             for documents."},
     }})

@@ -13,16 +13,12 @@ use std::rc::Rc;
 
 /// Tools leave these behind. They would change the version of a workflow from machine to machine.
 const LEFTOVERS: [&str; 3] = ["__pycache__", ".git", ".DS_Store"];
-/// A warning names so many ignored paths.
-const IGNORED_SHOWN: usize = 10;
 
 /// The fate of a file that `.gitignore` lists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum IgnoredFiles {
-    /// The project has not chosen. Its jobs may need such a file, such as the output of a build.
-    #[default]
-    SentWithWarning,
     Sent,
+    #[default]
     LeftOut,
 }
 
@@ -91,7 +87,7 @@ impl Finder {
             return Err(format!("{why}; exclude some files with an entry like \"!target/\""));
         }
 
-        let mut warnings = Vec::from_iter(walk.warning(local));
+        let mut warnings = Vec::new();
         let mut files = Vec::new();
         for found in &walk.found {
             let file = self.read_file(found)?;
@@ -129,7 +125,6 @@ struct Walk {
     /// The `.gitignore` of each folder above the current entry, the outermost first.
     rules: Vec<Gitignore>,
     found: Vec<Found>,
-    ignored_but_sent: Vec<String>,
 }
 
 impl Walk {
@@ -139,7 +134,7 @@ impl Walk {
             builder.add_line(None, pattern).map_err(|error| error.to_string())?;
         }
         let excluded = builder.build().map_err(|error| error.to_string())?;
-        Ok(Self { ignored, excluded, rules: Vec::new(), found: Vec::new(), ignored_but_sent: Vec::new() })
+        Ok(Self { ignored, excluded, rules: Vec::new(), found: Vec::new() })
     }
 
     fn enter(&mut self, folder: &Path) -> Result<(), String> {
@@ -147,11 +142,8 @@ impl Walk {
         let counts = self.ignored != IgnoredFiles::Sent && file.is_file();
         let (rules, error) = if counts { Gitignore::new(file) } else { (Gitignore::empty(), None) };
         self.rules.push(rules);
-        match error {
-            // The line that can't be read may be the one that keeps a password here.
-            Some(error) if self.ignored == IgnoredFiles::LeftOut => Err(error.to_string()),
-            _ => Ok(()),
-        }
+        // The line that can't be read may be the one that keeps a password here.
+        error.map_or(Ok(()), |error| Err(error.to_string()))
     }
 
     fn add(&mut self, local: &Path, remote: &str) -> Result<(), String> {
@@ -184,7 +176,7 @@ impl Walk {
 
         let is_left_out = LEFTOVERS.iter().any(|leftover| name == *leftover)
             || self.excluded.matched(&remote, is_folder).is_ignore()
-            || is_ignored && self.ignored == IgnoredFiles::LeftOut
+            || is_ignored
             || is_folder && is_virtual_environment(local);
         if is_left_out {
             return Ok(());
@@ -198,15 +190,7 @@ impl Walk {
         }
 
         let remote = remote.to_str().ok_or_else(|| unreadable(local, "its name is not valid UTF-8"))?;
-        let found_before = self.found.len();
-        let named_before = self.ignored_but_sent.len();
-        self.add(local, remote)?;
-        if is_ignored && self.found.len() > found_before {
-            // A folder stands for all that it has.
-            self.ignored_but_sent.truncate(named_before);
-            self.ignored_but_sent.push(remote.to_owned());
-        }
-        Ok(())
+        self.add(local, remote)
     }
 
     /// Adds the files that git tracks although `.gitignore` lists them, since each clone has those.
@@ -227,24 +211,6 @@ impl Walk {
             }
         }
         Ok(())
-    }
-
-    fn warning(&self, local: &Path) -> Option<String> {
-        let mut paths = self.ignored_but_sent.clone();
-        if paths.is_empty() {
-            return None;
-        }
-        paths.sort();
-        if paths.len() > IGNORED_SHOWN {
-            paths.truncate(IGNORED_SHOWN);
-            paths.push("…".to_owned());
-        }
-        Some(format!(
-            "{}: warning: `files` includes paths listed in .gitignore: {}; in relais.yaml, set `gitignore: true` to exclude \
-             them, or `gitignore: false` to send them",
-            local.display(),
-            paths.join(", ")
-        ))
     }
 }
 
@@ -287,15 +253,14 @@ mod tests {
         fs::write(root.join(".gitignore"), ".env\n*.log\n!keep.log\n").unwrap();
         let excluded = ["app/docs/".to_owned()];
 
-        let mut obeying = Finder::of_project(&root, IgnoredFiles::LeftOut);
+        let mut obeying = Finder::of_project(&root, IgnoredFiles::default());
         let found = obeying.find(&app, "app", &excluded).unwrap();
         assert_eq!(paths(&found), ["app/a.py", "app/keep.log"]);
         assert!(found.warnings.is_empty());
         assert!(Rc::ptr_eq(&found, &obeying.find(&app.join("../app"), "app", &excluded).unwrap()));
         assert_eq!(paths(&obeying.find(&app.join(".env"), ".env", &[]).unwrap()), [".env"]);
 
-        let found = Finder::of_project(&root, IgnoredFiles::SentWithWarning).find(&app, "app", &excluded).unwrap();
+        let found = Finder::of_project(&root, IgnoredFiles::Sent).find(&app, "app", &excluded).unwrap();
         assert_eq!(paths(&found), ["app/.env", "app/a.log", "app/a.py", "app/keep.log"]);
-        assert!(found.warnings[0].contains("listed in .gitignore: app/.env, app/a.log;"), "{:?}", found.warnings);
     }
 }

@@ -3,9 +3,6 @@
 # Must be unique in the cluster. Otherwise, `relais apply --prune` deletes the other project's workflows.
 project: "NAME"
 
-# When uploading a directory listed in `files`, skip anything that matches .gitignore, such as `.env`.
-gitignore: true
-
 # Every YAML file in this project can use these variables.
 vars:
   greeting: Hello

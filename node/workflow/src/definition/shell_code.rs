@@ -1,4 +1,4 @@
-//! Tells the code of a shell script from its data. It is exact enough for warnings, and decides nothing about a run.
+//! Tells the code of a shell script from its data. It covers the usual syntax, so nothing may rely on it to enable a check.
 
 /// What encloses a place in a script.
 #[derive(Clone, Copy, PartialEq)]
@@ -49,6 +49,27 @@ pub(super) fn code_of(script: &str) -> String {
         code.push(c);
     }
     code
+}
+
+/// Returns whether the [code](code_of) of a script has a pipe.
+pub(super) fn has_pipe(code: &str) -> bool {
+    let spaced =
+        code.replace("||", " ").replace(">|", " ").replace(";;", " ;; ").replace(')', " ) ").replace("esac", "esac ");
+
+    // In the patterns of a `case`, a bar means "or".
+    let mut is_in_pattern = false;
+    let mut last_two = ["", ""];
+    for word in spaced.split_whitespace() {
+        match word {
+            "in" if last_two[0] == "case" => is_in_pattern = true,
+            ";;" => is_in_pattern = true,
+            ")" | "esac" => is_in_pattern = false,
+            _ if word.contains('|') && !is_in_pattern => return true,
+            _ => {}
+        }
+        last_two = [last_two[1], word];
+    }
+    false
 }
 
 /// Returns the texts before and after `end`.
